@@ -1,4 +1,4 @@
-/** `headrace`: the write path. */
+/** `headrace`: the main entry point. It exports the API for defining an app with its commands, queries and tables. */
 import type { AnyCommand } from './app/command.ts'
 import type { App } from './app/contract.ts'
 import { type AppDefinition, checkedDefinition } from './app/definition.ts'
@@ -70,10 +70,10 @@ export { errorTable } from './std/errors/error-table.ts'
 export { HeadraceError } from './std/errors/errors.ts'
 
 /**
- * Defines an app: commands and queries over databases. Nothing is opened until
- * `app.start()`.
+ * Defines an app, which is a set of commands and queries over databases. No database is opened until `app.start()` is
+ * called.
  *
- * Options are checked here: 'option-unknown', 'option-invalid', 'app-invalid'.
+ * Validates the definition and its options, and throws 'option-unknown', 'option-invalid' or 'app-invalid'.
  */
 export function defineApp<const Commands extends readonly AnyCommand[], const Queries extends readonly AnyQuery[] = readonly []>(
   definition: AppDefinition<Commands, Queries>,

@@ -1,9 +1,10 @@
 /**
- * Who may use the admin routes. With a token: whoever sends it, and nobody else.
- * Without one: whoever sends the key of the node (`admin-key.ts`) straight from its machine.
+ * Access control for the admin routes. If an admin token is configured, only requests with that token are allowed.
+ * Without a token, a request must carry the node's admin key (see `admin-key.ts`) and come directly from the node's
+ * machine.
  *
- * A loopback address proves nothing by itself: a proxy on the machine has one, and
- * so have its other users, and every page in its browser.
+ * A loopback address alone proves nothing. A local proxy, other users of the machine, and any web page in a local
+ * browser also connect from a loopback address.
  */
 import cluster from 'node:cluster'
 import { createHash, timingSafeEqual } from 'node:crypto'
@@ -15,20 +16,23 @@ import { errorMessage } from '../std/errors/thrown.ts'
 import { keyFileDisplayPath, type Listener, loopbacksOf, removeAdminKey, readTrustedAdminKey, writeAdminKey } from './admin-key.ts'
 
 export interface GuardOptions {
-  /** What callers must send as a bearer token. Default: none, and only the user who runs the node is let in. */
+  /** The bearer token that callers must send. Default: none, in which case only the operating system user who runs the node has access. */
   readonly token?: string | undefined
 }
 
-/** Characters of a token; a shorter one could be guessed. */
+/** The minimum length of an admin token. A shorter token could be guessed. */
 const tokenLengthMin = 16
-/** What a proxy or a browser adds to a request. */
+/** Headers which show that a request came through a proxy or from a browser. */
 const proxyOrBrowserHeaders = ['forwarded', 'x-forwarded-for', 'x-real-ip', 'via', 'origin', 'sec-fetch-site']
 
 const keyWriteFailure = 'Nobody can use /admin, since the node could not write its key'
 const keyWriteRemedy = 'Start the node with an admin token, or with XDG_STATE_HOME set to a directory that its user owns.'
 const noKeyMessage = `${keyWriteFailure}. ${keyWriteRemedy}`
 
-/** Refuses with 'admin-refused' on all routes of the instance, before a body is read. Throws 'option-invalid'. */
+/**
+ * Protects all routes of the Fastify instance. An unauthorized request is refused with 'admin-refused' before its body
+ * is read. Throws 'option-invalid' if the token is too short.
+ */
 export function guardAdminRoutes(fastify: FastifyInstance, { token }: GuardOptions): void {
   if (token !== undefined && (typeof token !== 'string' || token.length < tokenLengthMin))
     throw new HeadraceError('option-invalid', `The admin token must have at least ${tokenLengthMin} characters.`)
@@ -39,14 +43,17 @@ export function guardAdminRoutes(fastify: FastifyInstance, { token }: GuardOptio
   })
 }
 
-/** What a request is told that is not let in. */
+/** Returns the error message for a request that is refused, or null if the request is allowed. */
 type AccessCheck = (request: FastifyRequest) => string | null
 
 function createTokenCheck(token: string): AccessCheck {
   return (request) => (hasBearerSecret(request, token) ? null : "Send the admin token of the node, as 'Authorization: Bearer TOKEN'.")
 }
 
-/** The file is there while the server listens. A node that cannot write it serves its callers all the same. */
+/**
+ * Creates the access check that uses the admin key file. The file exists while the server listens. A node that cannot
+ * write the file still serves commands and queries.
+ */
 function createKeyCheck(fastify: FastifyInstance): AccessCheck {
   const writtenKeys = new Map<Listener, string>()
   let isClosed = false
@@ -55,16 +62,16 @@ function createKeyCheck(fastify: FastifyInstance): AccessCheck {
     try {
       for (const listener of listeners) writtenKeys.set(listener, writeAdminKey(listener))
     } catch (error) {
-      // The server may have no logger.
+      // Emit a process warning, because the server may have no logger.
       process.emitWarning(escapeForDisplay(`${keyWriteFailure} (${errorMessage(error)}). ${keyWriteRemedy}`), {
         code: 'HEADRACE_ADMIN_KEY',
       })
     }
     done()
   })
-  // While the port is still taken: afterwards the file may be that of the next node.
+  // Remove the key file while this server still holds the port. After that, the file may belong to the next node that listens on the port.
   fastify.addHook('preClose', (done) => {
-    // Other workers may go on at this port.
+    // A cluster worker leaves the key file in place, because other workers may still be listening on this port.
     if (!cluster.isWorker) for (const [listener, key] of writtenKeys) removeAdminKey(listener, key)
     isClosed = true
     done()
@@ -72,13 +79,14 @@ function createKeyCheck(fastify: FastifyInstance): AccessCheck {
   return (request) => {
     if (!isLocalRequest(request))
       return 'This node has no admin token, so it accepts admin requests only from its own machine: at localhost or a loopback address, and not through a proxy or a browser. Send the request from that machine, or start the node with an admin token and send the token.'
-    // Not a file that was there before: that key may have gone to whoever had the port meanwhile.
+    // Accept only key files that this server has written. A key from an older file may have been sent to another process that
+    // listened on the port in the meantime.
     const currentKeys = [...writtenKeys.keys()].map((listener) => ({ listener, key: readTrustedAdminKey(listener) }))
     if (currentKeys.some(({ key }) => hasBearerSecret(request, key))) return null
     const [first] = currentKeys
     if (first === undefined) return noKeyMessage
     try {
-      // The file may have been cleaned away.
+      // Write a new key if the file is missing. A cleanup job may have deleted it.
       for (const { listener, key } of currentKeys) if (key === null && !isClosed) writtenKeys.set(listener, writeAdminKey(listener))
     } catch {
       return noKeyMessage
@@ -97,7 +105,7 @@ function digest(text: string): Buffer {
 }
 
 function isLocalRequest({ headers, socket }: FastifyRequest): boolean {
-  // Anybody can let a name of theirs point to a loopback address.
+  // Check the Host header too, because anyone can point their own domain name to a loopback address (DNS rebinding).
   const host = /^(?:\[(.+)\]|([^:]+))(?::\d*)?$/.exec(headers.host ?? '')
   const name = (host?.[1] ?? host?.[2] ?? '').toLowerCase()
   return (

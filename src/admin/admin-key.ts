@@ -1,13 +1,14 @@
 /**
- * The key by which a caller proves to be the user who runs a node. It is in a file
- * that only this user can read, in the state folder of the XDG Base Directory
- * Specification, under the name of the port.
+ * The admin key, with which a caller proves that it is the operating system user who runs a node. The key is stored in
+ * a file that only this user can read. The file is in the state directory of the XDG Base Directory Specification, and
+ * is named after the port.
  *
- * Every start has a new key, and a key is sent only to the address in its name.
- * So another user who listens on that port before or after the node, or at another
- * loopback address meanwhile, is told nothing that opens a node.
+ * Every start creates a new key, and a client sends a key only to the address in the file's name. So another user never
+ * receives a valid key, whether that user listens on the same port before or after the node, or on another loopback
+ * address at the same time.
  *
- * The key is whatever the file holds: processes that share a port share the last one.
+ * The current content of the file is the valid key. Processes that share a port therefore all accept the key that was
+ * written last.
  */
 import { randomBytes } from 'node:crypto'
 import { readFileSync, renameSync, rmSync } from 'node:fs'
@@ -21,23 +22,29 @@ export type Listener = Pick<AddressInfo, 'address' | 'port'>
 
 const keyPattern = /^[\w-]{43}$/
 
-/** Where callers on this machine reach a server that listens there: nowhere, unless it is by loopback. */
+/**
+ * Returns the loopback addresses at which local callers can reach a server that listens on the given address. The list
+ * is empty if the server does not listen on loopback.
+ */
 export function loopbacksOf({ address, port }: Listener): Listener[] {
   const addresses = address === '::' ? ['127.0.0.1', '::1'] : address === '0.0.0.0' ? ['127.0.0.1'] : [address.replace(/^::ffff:/i, '')]
   return addresses.filter(isLoopback).map((each) => ({ address: each, port }))
 }
 
-/** The file as a person types it. It tells a stranger no name of a user or a folder. */
+/**
+ * Returns the path of the key file as a user would type it in a shell. The path is shown to untrusted clients, so it
+ * reveals neither the user's name nor the real directory.
+ */
 export function keyFileDisplayPath(listener: Listener): string {
   return `${stateHome() === null ? '~/.local/state' : '$XDG_STATE_HOME'}/headrace/${keyFileName(listener)}`
 }
 
-/** Writes a new key, and returns it. Throws what the file system does. */
+/** Writes a new key to the key file and returns the key. Throws if a file system operation fails. */
 export function writeAdminKey(listener: Listener): string {
   makeFolder(folder())
   restrictAccess(folder())
   const key = randomBytes(32).toString('base64url')
-  // A new file has nothing of the old one: neither its mode, nor its owner, nor a link.
+  // Write a new file and rename it, so that the key file does not inherit the mode, the owner or the links of an old file.
   const temporaryFile = `${keyFilePath(listener)}.${randomBytes(6).toString('hex')}`
   try {
     writeFile(temporaryFile, `${key}\n`)
@@ -48,12 +55,15 @@ export function writeAdminKey(listener: Listener): string {
   }
 }
 
-/** The key that opens a node: never one that somebody else has put there, or can read. */
+/** Reads the key that the server accepts. Returns null if the file is missing, or if another user has created the file or can read it. */
 export function readTrustedAdminKey(listener: Listener): string | null {
   return parseKey(readPrivateFile(keyFilePath(listener)) ?? '')
 }
 
-/** The key to send, also from the folder of another user, as root may. Null when there is none. */
+/**
+ * Reads the key that a client should send, or returns null if there is no key. The file may belong to another user, for
+ * example if the client runs as root.
+ */
 export function readAdminKey(listener: Listener): string | null {
   try {
     return parseKey(readFileSync(keyFilePath(listener), 'utf8'))
@@ -66,7 +76,7 @@ export function removeAdminKey(listener: Listener, key: string): void {
   try {
     if (readAdminKey(listener) === key) rmSync(keyFilePath(listener))
   } catch {
-    // A key that stays opens nothing.
+    // A leftover key file is harmless, because no node accepts its key.
   }
 }
 

@@ -1,4 +1,7 @@
-/** Asks the admin routes of a node: with the token that is given, or with the key that this user has for the node. */
+/**
+ * Sends requests to a node's admin routes. A request is authenticated with the given token, or with the current user's
+ * admin key for that node.
+ */
 import { isLoopback } from '../std/net/loopback.ts'
 import { readAdminKey } from './admin-key.ts'
 
@@ -6,11 +9,11 @@ export interface AdminRequest {
   readonly method?: 'GET' | 'POST'
   readonly token?: string | undefined
   readonly signal?: AbortSignal
-  /** As JSON text. */
+  /** The request body, as JSON text. */
   readonly body?: string | undefined
 }
 
-/** `url` is that of the route. Rejects as `fetch` does. */
+/** Sends a request to an admin route. `url` is the full URL of the route. Rejects with the same errors as `fetch`. */
 export async function fetchAdmin(url: string, { token, body, ...request }: AdminRequest = {}): Promise<Response> {
   const send = (target: string, secret: string | undefined): Promise<Response> =>
     fetch(target, {
@@ -24,7 +27,7 @@ export async function fetchAdmin(url: string, { token, body, ...request }: Admin
   const local = findLocalNode(url)
   if (local === null) return send(url, token)
   if (token !== undefined) {
-    // The environment may have the token of other nodes.
+    // Try the token first, and fall back to the local key after a 403. A token from the environment may be meant for other nodes.
     const response = await send(url, token)
     if (response.status !== 403) return response
     await response.body?.cancel()
@@ -32,7 +35,10 @@ export async function fetchAdmin(url: string, { token, body, ...request }: Admin
   return send(local.url, local.key)
 }
 
-/** The key for a url, and the url by the address of that key: a name may lead to somebody else. */
+/**
+ * Finds the admin key for a URL on this machine, or returns null. The returned URL contains the IP address that the key
+ * belongs to, because a host name could resolve to another user's server.
+ */
 function findLocalNode(urlText: string): { readonly url: string; readonly key: string } | null {
   const url = new URL(urlText)
   if (url.protocol !== 'http:') return null

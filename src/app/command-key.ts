@@ -1,4 +1,4 @@
-/** The key of a command: what orders it. */
+/** Computes and validates the key of a command. Commands with the same key are applied in order. */
 import { HeadraceError } from '../std/errors/errors.ts'
 import { isStorable } from '../std/text/storable-text.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
@@ -6,7 +6,10 @@ import type { AnyCommand, Identity } from './command.ts'
 
 const keyBytesMax = 512
 
-/** What `key()` of the command gives for a checked input. Throws 'key-invalid', and 'handler-failed' when it throws. */
+/**
+ * Calls the command's `key()` with a validated input, and returns the key as a string. Throws 'key-invalid' if the
+ * result is not a valid key, and 'handler-failed' if `key()` throws.
+ */
 export function keyOf(command: AnyCommand, value: unknown, identity: Identity): string {
   let key: unknown
   try {

@@ -1,11 +1,11 @@
 /**
- * A command: one kind of write. It has one of three forms.
+ * The API for defining commands. A command is one kind of write, and has one of three forms:
  *
- * - `run` with `tables`: Headrace batches the reads and writes of all such commands (`table.ts`).
- * - `run` with `databases`: one command at a time in the transaction of the
- *   batch, inside a savepoint, so that a rejection undoes only itself.
- * - `load / decide / save`: load and save run once per batch, decide once per
- *   command, in order of position per key.
+ * - `run` with `tables`: Headrace batches the reads and writes of all such commands (see `table.ts`).
+ * - `run` with `databases`: the commands run one at a time in the batch's transaction. Each command runs inside a
+ *   savepoint, so a rejection undoes only the changes of that command.
+ * - `load`, `decide` and `save`: `load` and `save` run once per batch. `decide` runs once per command, in order of
+ *   position within each key.
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { checkNames, checkInteger } from '../std/options/bounds.ts'
@@ -21,27 +21,30 @@ import { checkTables, type Tables, type TableWriters } from './table.ts'
 export interface Accepted<Result> {
   readonly accepted: true
   readonly result: Result
-  /** Published if and only if the command commits. */
+  /** The events to publish. They are published if and only if the command commits. */
   readonly events?: readonly EmittedEvent[]
-  /** Keys of cached answers that it makes old. */
+  /** The cache keys of the query results that the command invalidates. */
   readonly invalidates?: readonly string[]
 }
 
-/** What a command emits when it is accepted. */
+/** An event that a command emits when the command is accepted. */
 export interface EmittedEvent {
-  /** One of the topics that the app declares in `events`. */
+  /** The topic to publish the event to. The app must declare the topic in `events`. */
   readonly topic: string
-  /** Anything that JSON can hold. */
+  /** The event's payload, which can be any value that JSON can represent. */
   readonly message: unknown
-  /** What orders it. Default: the key of the command. */
+  /** The ordering key. Events with the same topic and key are published in order. Default: the command's key. */
   readonly key?: string | undefined
-  /** Attributes of CloudEvents and the like: texts by lower-case name. */
+  /** Message headers, such as CloudEvents attributes. The names are lowercase and the values are strings. */
   readonly headers?: MessageHeaders | undefined
 }
 
 export interface AcceptOptions {
   readonly emit?: readonly EmittedEvent[] | undefined
-  /** Keys of cached answers that it makes old, where the input alone does not tell them: see `invalidates` of the command. */
+  /**
+   * The cache keys of the query results that the command invalidates. Use this option if the keys cannot be computed
+   * from the input alone. Otherwise use the command's `invalidates` option.
+   */
   readonly invalidates?: readonly string[] | undefined
 }
 
@@ -55,9 +58,10 @@ export interface Rejected<Code extends string> {
 export type Decision = Accepted<unknown> | Rejected<string>
 
 /**
- * The command takes effect; `result` goes into its outcome, as JSON. What it
- * emits is published once it has committed, to topics that the app declares in
- * `events`. Throws 'option-unknown'.
+ * Accepts the command, so that its changes take effect. `result` is stored in the outcome as JSON.
+ *
+ * The events in `emit` are published after the command has committed. The app must declare their topics in `events`.
+ * Throws 'option-unknown'.
  */
 export function accept(): Accepted<null>
 export function accept<Result>(result: Result, options?: AcceptOptions): Accepted<Result>
@@ -68,28 +72,43 @@ export function accept(result: unknown = null, options?: AcceptOptions): Accepte
   return { accepted: true, result, events: emit, invalidates }
 }
 
-/** The command is refused by the rules of the business; it leaves nothing but its outcome. `code` is for programs, `detail` for people. */
+/**
+ * Rejects the command because of a business rule. Nothing is stored except the outcome. `code` is meant for programs,
+ * and `detail` is a message for people.
+ */
 export function reject<Code extends string>(code: Code, detail?: string): Rejected<Code> {
   return { accepted: false, code, detail }
 }
 
-/** Who sent a command, or asks a query. */
+/** The identity of the client that sent a command or a query. */
 export interface Identity<Caller = unknown> {
-  /** Whose ids and outcomes these are: an id is unique per tenant and command, and no tenant sees the outcomes of another. */
+  /**
+   * The tenant, which is the scope of ids and outcomes. An id is unique per tenant and command name, and a tenant
+   * cannot read the outcomes of another tenant.
+   */
   readonly tenant: string
-  /** What `identify` of the app told, as the `caller` schema of the command made it; null when it told none. */
+  /**
+   * The caller data that the app's `identify` returned, parsed by the command's `caller` schema. Null if `identify`
+   * returned no caller data.
+   */
   readonly caller: Caller
 }
 
-/** A command in the hands of the app. */
+/** A submitted command, as it is passed to the app's handlers. */
 export interface Submitted<Input, Caller = unknown> extends Identity<Caller> {
   readonly input: Input
-  /** The caller's id (Idempotency-Key), unique per tenant and command. */
+  /** The command id that the caller sent (the Idempotency-Key header). It is unique per tenant and command name. */
   readonly id: string
   readonly key: string
-  /** Grows with every command of the app; a good version for what it writes. */
+  /**
+   * A sequence number that increases with every command of the app. It is suitable as a version number for the rows
+   * that the command writes.
+   */
   readonly position: number
-  /** When it was accepted, in milliseconds since 1970: the clock that decide() may use. */
+  /**
+   * The time at which the command was accepted, in milliseconds since the Unix epoch. `decide()` can use this value
+   * instead of reading a clock.
+   */
   readonly acceptedAt: number
 }
 
@@ -100,7 +119,7 @@ export interface Applied<Input, Result, Caller = unknown> extends Submitted<Inpu
 export type Handles = Readonly<Record<string, DatabaseHandle>>
 export type Databases<H extends Handles> = { readonly [K in keyof H]: Database }
 
-/** What happens to the key of a command that was dead-lettered. */
+/** Whether the later commands with the same key continue ('skip') or are blocked ('block') after a command becomes a dead letter. */
 export type OnDeadLetter = 'skip' | 'block'
 
 export interface CommandOptions<
@@ -110,49 +129,72 @@ export interface CommandOptions<
   Code extends string = string,
   T extends Tables = Tables,
 > {
-  /** The shape of the input: any Standard Schema (zod, valibot, arktype …). */
+  /** The schema of the input. Any Standard Schema works, such as a zod, valibot or arktype schema. */
   readonly input: Schema
-  /** Who may send it: the shape of what `identify` of the app tells of a caller. Others are refused with 401 or 403. Default: everybody. */
+  /**
+   * Restricts who may send the command. The caller data from the app's `identify` must match this schema, or the
+   * request is refused with 401 or 403. Default: every caller is allowed.
+   */
   readonly caller?: CallerSchema | undefined
-  /** What orders commands: the same key is applied strictly in order. 1 to 512 bytes. */
+  /** Returns the command's ordering key, 1 to 512 bytes long. Commands with the same key are applied strictly in order. */
   readonly key: (input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<CallerSchema>>) => string | number
   /** The tables that `run` reads and writes. Commands that declare only tables are batched, and `run` may be called more than once. */
   readonly tables?: T | undefined
-  /** The databases on which the handlers run any SQL. With `run`, such commands run one after the other for the whole app. */
+  /**
+   * The databases on which the handlers can run arbitrary SQL. Commands that combine `databases` with `run` are
+   * executed one at a time across the whole app.
+   */
   readonly databases?: H | undefined
   /**
-   * Rejection codes by the name of a constraint: `{ item_file_key: 'file-taken' }`. One `*` in a name stands for any text.
-   * A command that breaks another constraint becomes a dead letter at once, whose message has the name.
+   * Maps database constraint names to rejection codes, as in `{ item_file_key: 'file-taken' }`. A name may contain one
+   * `*`, which matches any text.
+   *
+   * A command that violates an unlisted constraint immediately becomes a dead letter. The dead letter's message names
+   * the constraint.
    */
   readonly constraints?: Readonly<Record<string, Code>> | undefined
-  /** One line for /openapi.json. */
+  /** A one-line description of the command for /openapi.json. */
   readonly summary?: string | undefined
-  /** How often a command that fails alone is tried again before it is dead-lettered, at most 1000; never when a database refuses its data. Default: 3. */
+  /**
+   * How many times a command that fails on its own is retried before it becomes a dead letter. A command is never
+   * retried if a database refuses its data. Maximum: 1000. Default: 3.
+   */
   readonly retries?: number | undefined
-  /** What becomes of later commands of its key. Default: 'skip', they go on. */
+  /**
+   * Controls the later commands with the same key after this command becomes a dead letter: 'skip' applies them, and
+   * 'block' parks them. Default: 'skip'.
+   */
   readonly onDeadLetter?: OnDeadLetter | undefined
-  /** Which commands are refused first while more come than can be written: those of low priority. It changes no order. Default: 'normal'. */
+  /**
+   * The command's priority during an overload. When commands arrive faster than they can be written, those with a low
+   * priority are refused first. The priority does not change the order of commands. Default: 'normal'.
+   */
   readonly priority?: Priority | undefined
-  /** How often this command may come, beside the rates of the app. */
+  /** Rate limits for this command. They apply in addition to the app's rate limits. */
   readonly rates?: Rates | undefined
-  /** Longest time for load, save or run, in milliseconds. Default: the app's handlerTimeoutMs. */
+  /** The timeout for `load`, `save` or `run`, in milliseconds. Default: the app's `handlerTimeoutMs`. */
   readonly timeoutMs?: number | undefined
-  /** Keys of queries whose cached answers this command makes old, as the `key` of the query builds them. They fall before the outcome goes out. Where only the decision knows them: accept(result, { invalidates }). */
+  /**
+   * Returns the cache keys that this command invalidates, in the form that the query's `key` builds. The cached results
+   * are dropped before the outcome is sent. If the keys depend on the decision, use `accept(result, { invalidates })`.
+   */
   readonly invalidates?:
     | ((input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<CallerSchema>>) => readonly string[])
     | undefined
 }
 
 export interface BatchHandlers<Input, H extends Handles, State, BatchDecision extends Decision, Caller = unknown> {
-  /** Once per batch: reads what the whole batch needs to know. */
+  /** Reads the state that all commands in the batch need. Called once per batch. */
   readonly load: (batch: readonly Submitted<Input, Caller>[], databases: Databases<H>) => Promise<State> | State
   /**
-   * Once per command, in order: accept or reject, and on accept move `state` on
-   * for the commands that follow. Pure: no I/O, no clock, no randomness; reject
-   * before the first change.
+   * Accepts or rejects one command. Called once per command, in order. When it accepts a command, it updates `state`
+   * for the commands that follow.
+   *
+   * The function must be pure: no I/O, no clock and no randomness. It must not change `state` before it rejects a
+   * command.
    */
   readonly decide: (state: State, input: Input, command: Submitted<Input, Caller>) => BatchDecision
-  /** Once per batch that has an accepted command: writes all changes, as sets of rows. */
+  /** Writes all changes of the batch, as sets of rows. Called once per batch, if at least one command was accepted. */
   readonly save: (
     state: State,
     accepted: readonly Applied<Input, ResultOf<BatchDecision>, Caller>[],
@@ -162,16 +204,16 @@ export interface BatchHandlers<Input, H extends Handles, State, BatchDecision ex
 
 export interface RunContext<Input, H extends Handles, Caller = unknown> extends Submitted<Input, Caller> {
   readonly databases: Databases<H>
-  /** Aborts when the command has run out of time. */
+  /** Aborts when the command exceeds its timeout. */
   readonly signal: AbortSignal
 }
 
 export interface RunHandler<Input, H extends Handles, RunDecision extends Decision, Caller = unknown> {
-  /** Runs one command; what it changed is undone when it rejects or throws. */
+  /** Runs one command. The command's changes are rolled back if the function rejects the command or throws. */
   readonly run: (context: RunContext<Input, H, Caller>) => Promise<RunDecision> | RunDecision
 }
 
-/** What `run` gets when its command declares `tables`. */
+/** The argument of `run` for a command that declares `tables`. */
 export interface TableContext<Input, H extends Handles, T extends Tables, Caller = unknown> extends RunContext<Input, H, Caller> {
   readonly tables: TableWriters<T>
 }
@@ -179,28 +221,31 @@ export interface TableContext<Input, H extends Handles, T extends Tables, Caller
 export type ResultOf<MaybeAccepted> = MaybeAccepted extends Accepted<infer Result> ? Result : never
 export type CodeOf<MaybeRejected> = MaybeRejected extends Rejected<infer Code> ? Code : never
 
-/** A command as an app registers it. The type parameters carry its input, result and rejection codes. */
+/** A command definition that can be registered in an app. The type parameters describe the command's input, result and rejection codes. */
 export interface Command<Name extends string = string, Input = never, Output = unknown, Result = unknown, Code extends string = string> {
   readonly kind: 'command'
   readonly name: Name
   readonly options: CommandOptions<StandardSchemaV1<Input, Output>, Handles>
   readonly handlers: BatchHandlers<Output, Handles, unknown, Decision> | RunHandler<Output, Handles, Decision>
-  /** Types only; never present. */
+  /** Exists only for type inference. The property is never set at run time. */
   readonly types?: { readonly input: Input; readonly output: Output; readonly result: Result; readonly code: Code }
-  /** Never present: so the compiler names the kind when a command stands among the queries. */
+  /**
+   * Never set at run time. With this property declared, the compiler's error points to `kind` when a command is listed
+   * among the queries.
+   */
   readonly definition?: unknown
 }
 
-/** Any command, whatever its types. */
+/** A command with any input, result and rejection code types. */
 // biome-ignore lint/suspicious/noExplicitAny: the one place where the types of a command are forgotten
 export type AnyCommand = Command<string, any, any, any, any>
 
 const namePattern = /^[a-z][a-z0-9]*(?:[._-][a-z0-9]+)*$/
 
-/** Whether a command, a query or an app can be called so. */
+/** Returns true if `name` is a valid name for a command, a query or an app. */
 export const isName = (name: string): boolean => name.length <= 64 && namePattern.test(name)
 
-/** What a caller hears who names a command that is not among the `known` ones. */
+/** Creates the 'command-unknown' error for a command name that is not in `known`. The message suggests a similar name if there is one. */
 export function unknownCommand(name: string, known: readonly string[]): HeadraceError {
   const suggestion = nearestWord(name, known)
   return new HeadraceError(
@@ -219,9 +264,9 @@ export function checkName(what: string, name: string): void {
 }
 
 /**
- * Defines a command, with `load`, `decide` and `save` or with `run`.
+ * Defines a command, either with `run` or with `load`, `decide` and `save`.
  *
- * Throws 'app-invalid' when the definition is not complete.
+ * Throws 'app-invalid' if the definition is incomplete.
  */
 export function command<
   const Name extends string,
@@ -234,7 +279,8 @@ export function command<
   T extends Tables = Record<never, never>,
 >(
   name: Name,
-  // One signature: of two, the compiler tells what is wrong with either, and buries a missing key.
+  // This is one signature with a union instead of two overloads. With overloads, the compiler reports the errors of both, and a
+  // missing `key` is hard to find among them.
   definition: CommandOptions<Schema, H, CallerSchema, Code, T> &
     (
       | (BatchHandlers<StandardSchemaV1.InferOutput<Schema>, H, State, HandlerDecision, StandardSchemaV1.InferOutput<CallerSchema>> & {
@@ -335,13 +381,13 @@ function checkConstraints(name: string, constraints: unknown): void {
   )
 }
 
-/** Throws 'app-invalid' when something else than a schema was given. */
+/** Throws 'app-invalid' if the `caller` option is set but is not a Standard Schema. */
 export function checkCaller(owner: string, schema: StandardSchemaV1 | undefined): void {
   if (schema === undefined || typeof schema?.['~standard']?.validate === 'function') return
   throw new HeadraceError('app-invalid', `The caller of ${owner} must be a Standard Schema, such as z.object({ … }).`)
 }
 
-/** Throws 'app-invalid' when something else than handles of databases was given. */
+/** Throws 'app-invalid' if a value in `databases` is not a database handle. */
 export function checkDatabases(owner: string, databases: Handles | undefined): void {
   if (databases === undefined) return
   for (const [name, handle] of Object.entries(databases)) {
@@ -353,7 +399,7 @@ export function checkDatabases(owner: string, databases: Handles | undefined): v
   }
 }
 
-/** Most tries of a command that fails alone. */
+/** The largest allowed value of a command's `retries` option. */
 const retriesMax = 1_000
 
 const commandOptionNames = [

@@ -1,4 +1,4 @@
-/** An app as its user holds it: defined, started, written to and asked in the user's own process. */
+/** The public types of an app object. With this object, users start an app, submit commands and run queries in their own process. */
 import type { AppStatus, InPartition, OldApp, Receipt } from '../deprecated/app/contract.ts'
 import type { BlockedKey, DeadLetter } from '../home/contract.ts'
 import type { Link, NodeAddress } from '../link/contract.ts'
@@ -8,7 +8,7 @@ import type { AnyCommand, Command } from './command.ts'
 import type { Definition } from './definition.ts'
 import type { AnyQuery, Query } from './query.ts'
 
-/** The outcome of a command, as a document. */
+/** The outcome of a command: committed with a result, rejected with a code, or failed. */
 export type Outcome<Result = unknown, Code extends string = string> =
   | { readonly id: string; readonly command: string; readonly status: 'committed'; readonly position: number; readonly result: Result }
   | {
@@ -25,68 +25,81 @@ export type Outcome<Result = unknown, Code extends string = string> =
       readonly status: 'failed'
       readonly position: number
       readonly code: string
-      /** In general words. What was thrown is in `deadLetters.get(position)`. */
+      /** A generic description of the failure. `deadLetters.get(position)` returns the error that was thrown. */
       readonly detail: string
     }
 
 export interface SubmitOptions {
-  /** 1 to 128 visible ASCII characters, unique per tenant and command. Default: a new UUID. */
+  /** The command id: 1 to 128 visible ASCII characters, unique per tenant and command name. Default: a new UUID. */
   readonly id?: string | undefined
-  /** Default: 'default'. */
+  /** The tenant, which is the scope of the command's id and outcome. Default: 'default'. */
   readonly tenant?: string | undefined
-  /** Who sends it, as `check` of `identify` would tell: plain data. */
+  /** Plain data that describes the caller, in the form that the `check` function of `identify` would return. */
   readonly caller?: unknown
-  /** Stops the waiting, never the command. */
+  /** Aborts the wait for the result. It never cancels the command itself. */
   readonly signal?: AbortSignal | undefined
 }
 
-/** A command that is safe on disk and may have no outcome yet. */
+/** A command that is stored durably and may not have an outcome yet. */
 export interface Enqueued<Result = unknown, Code extends string = string> {
   readonly id: string
-  /** Waits for the outcome. */
+  /** Waits for the command's outcome. */
   outcome(options?: { readonly signal?: AbortSignal | undefined }): Promise<Outcome<Result, Code>>
 }
 
 export interface DeadLetterBox {
   list(options?: { readonly after?: number | undefined; readonly limit?: number | undefined }): Promise<(DeadLetter & InPartition)[]>
-  /** Throws 'dead-letter-unknown'. */
+  /** Returns the dead letter at `position`. Throws 'dead-letter-unknown' if there is none. */
   get(position: number): Promise<DeadLetter & InPartition>
   /**
-   * Lets the command be tried again, ahead of what waits behind it. When its id
-   * was sent again since, and that command was applied or rejected ('decided') or
-   * waits ('waiting'), the dead letter is only dropped, since an id applies once:
-   * then it resolves with that word. Throws 'dead-letter-unknown'.
+   * Queues the dead letter's command again, ahead of the commands that are waiting behind it.
+   *
+   * An id is applied only once, so the dead letter is dropped instead if the same id has been resent in the meantime.
+   * The promise then resolves with 'decided' if the resent command was applied or rejected, or with 'waiting' if it is
+   * still waiting. Throws 'dead-letter-unknown'.
    */
   redrive(position: number): Promise<'waiting' | 'decided' | undefined>
-  /** Gives it up and lets its key go on. Throws 'dead-letter-unknown'. */
+  /** Deletes the dead letter without retrying it, and unblocks its key. Throws 'dead-letter-unknown'. */
   drop(position: number): Promise<void>
   blockedKeys(): Promise<(BlockedKey & InPartition)[]>
 }
 
 export interface StartOptions {
   readonly dataDir?: string | undefined
-  /** Instead of the queue of the definition; 'none' leaves the one that home was used with, and what waits there. The app closes it. */
+  /**
+   * Overrides the `queue` in the app's definition. The app closes the engine when it stops. Pass 'none' to stop using
+   * the queue that is recorded in home. Commands that are waiting in that queue then stay there.
+   */
   readonly queue?: QueueEngine | LogEngine | 'none' | undefined
 }
 
-/** The type parameters carry the commands and queries to a typed client, which imports the type of the app alone. */
+/**
+ * An app, as returned by `defineApp`. The type parameters describe the commands and queries, so a typed client only
+ * needs to import the app's type.
+ */
 export interface App<
   Commands extends readonly AnyCommand[] = readonly AnyCommand[],
   Queries extends readonly AnyQuery[] = readonly AnyQuery[],
 > extends OldApp {
   readonly kind: 'headrace-app'
-  /** Types only; never present. */
+  /** Exists only for type inference. The property is never set at run time. */
   readonly types?: { readonly commands: Commands; readonly queries: Queries }
   readonly name: string
   readonly definition: Definition
   readonly deadLetters: DeadLetterBox
-  /** What the routes of a server speak to. It answers 'app-not-started' until the app is started. */
+  /** The interface through which a server's HTTP routes call the app. Its calls fail with 'app-not-started' until the app has started. */
   readonly link: Link
-  /** How a server tells where it listens for this app, before or after the start. Returns the way to take it back. */
+  /**
+   * Registers the address at which a server listens for this app. It can be called before or after the app starts.
+   * Returns a function that unregisters the address.
+   */
   listens?(address: NodeAddress): () => void
-  /** Opens the databases, recovers, and takes commands. Once. */
+  /** Opens the databases, runs recovery, and starts to accept commands. It can be called only once. */
   start(options?: StartOptions): Promise<void>
-  /** Stops taking, finishes what is in flight, and closes; within stopTimeoutMs. What is safe on disk goes on at the next start. */
+  /**
+   * Stops accepting commands, finishes the work in flight and closes the app, within `stopTimeoutMs`. Waiting commands
+   * that are stored durably are applied after the next start.
+   */
   stop(): Promise<void>
   status(): Promise<AppStatus>
   /** Submits a command and waits for its outcome. */
@@ -95,13 +108,13 @@ export interface App<
     input: NoInfer<Input>,
     options?: SubmitOptions,
   ): Promise<Outcome<Result, Code>>
-  /** Submits a command and returns once it is safe on disk. */
+  /** Submits a command and resolves as soon as the command is stored durably. */
   enqueue<Name extends string, Input, Output, Result, Code extends string>(
     command: Command<Name, Input, Output, Result, Code>,
     input: NoInfer<Input>,
     options?: SubmitOptions,
   ): Promise<Enqueued<Result, Code> & Receipt>
-  /** Runs a query. Its answer is plain data, as a caller over HTTP gets it. */
+  /** Runs a query. The result is plain JSON data, the same as an HTTP client would receive. */
   query<Name extends string, Input, Output, Result>(
     query: Query<Name, Input, Output, Result>,
     input: NoInfer<Input>,

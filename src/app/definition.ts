@@ -1,4 +1,4 @@
-/** The definition of an app: what `defineApp` is given, checked as a whole. */
+/** The types of the app definition that is passed to `defineApp`, and the validation of the definition as a whole. */
 import type { DatabaseHandle } from '../databases/contract.ts'
 import { isLog, type LogEngine } from '../command-log/contract.ts'
 import { checkQueueName, checkTopic, type QueueEngine } from '../queue/contract.ts'
@@ -11,7 +11,7 @@ import type { AnyQuery } from './query.ts'
 import { checkRates, type Rates } from './rate-limits.ts'
 import { databasesIn } from './table.ts'
 
-/** How a topic is made that commands emit to. */
+/** The settings with which an event topic is created. */
 export interface EventTopic {
   readonly partitions?: number | undefined
   readonly groups?: readonly string[] | undefined
@@ -20,11 +20,11 @@ export interface EventTopic {
 
 export interface EventOptions {
   readonly topics: Readonly<Record<string, EventTopic>>
-  /** Default: `queue` of the app. */
+  /** The queue that events are published to. Default: the app's `queue`. */
   readonly queue?: QueueEngine | undefined
 }
 
-/** Events that may go to a log, such as `kafkaLog({ url })`. */
+/** Like `EventOptions`, but the events can also be published to a log, such as `kafkaLog({ url })`. */
 export interface LogEventOptions extends Pick<EventOptions, 'topics'> {
   readonly queue: QueueEngine | LogEngine
 }
@@ -33,51 +33,61 @@ export interface AppDefinition<
   Commands extends readonly AnyCommand[] = readonly AnyCommand[],
   Queries extends readonly AnyQuery[] = readonly AnyQuery[],
 > extends AppOptions {
-  /** Names the app in logs and metrics. */
+  /** The app's name, which appears in logs and metrics. */
   readonly name: string
   readonly commands: Commands
   readonly queries?: Queries | undefined
-  /** Tells who is calling. Without it every caller is the same to the app. */
+  /** Authenticates callers. Without this option, the app treats all callers as the same caller. */
   readonly identify?: IdentifyOptions | undefined
-  /** How often commands may come, for each tenant and for each key, all commands of the app together. */
+  /** Rate limits per tenant and per key. All commands of the app count toward the same limits. */
   readonly rates?: Rates | undefined
   /**
-   * The database that remembers ids, outcomes and waiting commands. Default: the one that the data of the app has;
-   * for a new app its only SQLite file or its only PostgreSQL database, or else `home.sqlite` in the data directory.
+   * The database that stores command ids, outcomes and waiting commands.
+   *
+   * Default: an app that already has data keeps its current home. A new app uses its only SQLite file or its only
+   * PostgreSQL database, or otherwise `home.sqlite` in the data directory.
    */
   readonly home?: DatabaseHandle | undefined
   /**
-   * The queue that all commands go through, such as `rabbitmqQueue({ url })`; without it they wait in home.
-   * Or a log from which other programs send commands, such as `kafkaLog({ url })`. The app closes it.
+   * A queue that all commands pass through, such as `rabbitmqQueue({ url })`, or a log through which other programs
+   * send commands, such as `kafkaLog({ url })`.
+   *
+   * Without a queue, commands wait in home. The app closes the engine when it stops.
    */
   readonly queue?: QueueEngine | LogEngine | undefined
-  /** Topics that commands emit to, and the queue that has them. */
+  /** The topics that commands emit events to, and the queue that hosts these topics. */
   readonly events?: EventOptions | LogEventOptions | undefined
 }
 
 export interface Definition {
   readonly name: string
   readonly options: ResolvedOptions
-  /** Warnings for the start: several processes define the app, and one of them starts it. */
+  /**
+   * Deprecation warnings to print when the app starts. They are not printed earlier, because several processes define
+   * the app but only one process starts it.
+   */
   readonly deprecations: readonly string[]
   readonly commands: ReadonlyMap<string, AnyCommand>
   readonly queries: ReadonlyMap<string, AnyQuery>
   readonly identify: IdentifyOptions | null
   readonly rates: Rates | null
   readonly databases: readonly DatabaseHandle[]
-  /** The name of the database that is home; null when none is: then home is a file of its own. */
+  /** The name of the app's database that serves as home. Null if home is a separate file. */
   readonly home: string | null
-  /** False when the app leaves the choice: then `home` is that of a new app, and data that has another one keeps it. */
+  /**
+   * True if the app sets `home` explicitly. If false, `home` is only the default for a new app, and an app that already
+   * has data keeps its current home.
+   */
   readonly namesHome?: boolean
   readonly queue: QueueEngine | null
-  /** In place of `queue`. */
+  /** The log from which the app reads commands. At most one of `queue` and `log` is set. */
   readonly log?: LogEngine | null
   readonly events: EventOptions | null
-  /** In place of `events.queue`. */
+  /** The log to which the app publishes events. At most one of `events.queue` and `eventLog` is set. */
   readonly eventLog?: LogEngine | null
 }
 
-/** Throws 'app-invalid', 'option-unknown', 'option-invalid' and 'topic-invalid'. */
+/** Validates an app definition and resolves its defaults. Throws 'app-invalid', 'option-unknown', 'option-invalid' or 'topic-invalid'. */
 export function checkedDefinition(appDefinition: AppDefinition, environment: Readonly<Record<string, string | undefined>>): Definition {
   const options = resolveOptions(appDefinition, environment)
   const { name, identify, rates, home, queue, events } = appDefinition
@@ -120,13 +130,13 @@ function homeOf(databases: readonly DatabaseHandle[], home: DatabaseHandle | und
   )
 }
 
-/** Whether the app has one PostgreSQL database and no other, under however many names. */
+/** Returns true if all handles refer to the same PostgreSQL database, even if the handles have different names. */
 function isOnePostgres(databases: readonly DatabaseHandle[]): boolean {
   const servers = new Set(databases.map(({ options }) => options['url'] ?? options['pool']))
   return servers.size === 1 && databases.every(({ engine }) => engine === 'postgres')
 }
 
-/** Where commands come from, as a definition has it. Throws 'option-invalid'. */
+/** Converts the app's `queue` option into the `queue` and `log` fields of a `Definition`. Throws 'option-invalid'. */
 export function commandSourceOf(engine: QueueEngine | LogEngine | 'none'): Required<Pick<Definition, 'queue' | 'log'>> {
   if (engine === 'none') return { queue: null, log: null }
   checkEngine(engine)
@@ -168,7 +178,7 @@ function uniqueByName<T extends { readonly kind: string; readonly name: string }
   return byName
 }
 
-/** Every database of the commands and queries, once. */
+/** Returns the database handles without duplicates. Throws 'app-invalid' if two different handles have the same name. */
 function databasesOf(handles: readonly DatabaseHandle[]): DatabaseHandle[] {
   const byName = new Map<string, DatabaseHandle>()
   for (const handle of handles) {

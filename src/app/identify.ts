@@ -1,7 +1,9 @@
 /**
- * Who is calling. The app says which header fields tell it, and checks them; a
- * caller cannot set the answer. It stays with a command as long as the command
- * is kept, so that one that is applied later still knows its caller.
+ * Authentication of callers. The app lists the headers that identify a caller, and provides a function that checks
+ * these headers. A caller cannot set the resulting identity directly.
+ *
+ * The identity is stored with the command for as long as the command is stored, so it is still available if the command
+ * is applied later.
  */
 import type { FastifyRequest } from 'fastify'
 import type { IdentityRule, Sender } from '../link/contract.ts'
@@ -13,20 +15,27 @@ import type { Limits } from './options.ts'
 import { withUserCodeTimeout } from './user-code-timeout.ts'
 
 export interface CallerRequest {
-  /** The header fields that the app asked for, as far as they were sent. */
+  /** The request headers that the app lists in `identify.headers`. Headers that the client did not send are absent. */
   readonly headers: Readonly<Record<string, string | undefined>>
-  /** The request of your own server, when the plugin was given the app as an object; hooks may have put a user there. */
+  /**
+   * The Fastify request of your own server, on which your hooks may have stored a user. Only set if the app was passed
+   * to the plugin as an object.
+   */
   readonly request?: FastifyRequest
 }
 
 export interface IdentifyOptions {
-  /** Header fields that tell who is calling, such as 'authorization' or 'cookie'. No others are sent on. */
+  /** The names of the headers that identify the caller, such as 'authorization' or 'cookie'. No other headers are forwarded to the app. */
   readonly headers: readonly string[]
   /**
-   * Tells who is calling. `tenant` is 1 to 128 visible ASCII characters without a
-   * slash: the id of the user, or of what several users share. `caller` is plain
-   * data for the handlers, up to 4 KiB as JSON. Null refuses a request that does
-   * not say who is calling (401), and reject('code') one whose caller may not call (403).
+   * Authenticates a request, and returns its `tenant` and `caller`.
+   *
+   * - `tenant` is the id of the user, or of an account that several users share. It has 1 to 128 visible ASCII
+   *   characters and no slash.
+   * - `caller` is plain data for the handlers, up to 4 KiB as JSON.
+   *
+   * Return null to refuse an unauthenticated request with 401. Return `reject('code')` to refuse an unauthorized caller
+   * with 403.
    */
   readonly check: (request: CallerRequest) => IdentifyResult | Promise<IdentifyResult>
 }
@@ -37,7 +46,7 @@ const tenantPattern = /^[\x21-\x2e\x30-\x7e]{1,128}$/
 const callerBytesMax = 4 * 1024
 const headerPattern = /^[a-z0-9._-]{1,128}$/
 
-/** Throws 'tenant-invalid'. */
+/** Throws 'tenant-invalid' unless the tenant has 1 to 128 visible ASCII characters and no slash. */
 export function checkTenant(tenant: string): void {
   if (typeof tenant === 'string' && tenantPattern.test(tenant)) return
   throw new HeadraceError(
@@ -46,7 +55,10 @@ export function checkTenant(tenant: string): void {
   )
 }
 
-/** A caller as JSON text; empty for none. Throws 'parameter-invalid'. */
+/**
+ * Serializes the caller data as JSON. Returns an empty string if there is no caller data. Throws 'parameter-invalid' if
+ * the data is not serializable or is too large.
+ */
 export function serializeCaller(caller: unknown): string {
   if (caller === undefined || caller === null) return ''
   const text = JSON.stringify(caller) as string | undefined
@@ -59,7 +71,7 @@ export function serializeCaller(caller: unknown): string {
   )
 }
 
-/** Throws 'option-unknown' and 'app-invalid'. */
+/** Validates the `identify` option and converts its header names to lowercase. Throws 'option-unknown' or 'app-invalid'. */
 export function checkedIdentify(options: IdentifyOptions): IdentifyOptions {
   checkNames('identify', options, ['headers', 'check'])
   const { headers, check } = options
@@ -76,7 +88,10 @@ export function checkedIdentify(options: IdentifyOptions): IdentifyOptions {
   return Object.freeze({ headers: Object.freeze(names), check })
 }
 
-/** What edges are told. */
+/**
+ * Returns the authentication settings that the edges need: the headers to forward, and how long to cache an identity.
+ * Returns null if the app has no `identify`.
+ */
 export function identityRule({
   identify,
   options,
@@ -87,7 +102,10 @@ export function identityRule({
   return identify === null ? null : { headers: identify.headers, keepMs: options.identityMs }
 }
 
-/** Asks the app who is calling. Throws 'caller-unknown', 'caller-refused', and 'identify-failed' for a check that throws, hangs or answers something else. */
+/**
+ * Authenticates a request by calling the app's `check` function. Throws 'caller-unknown' or 'caller-refused' if `check`
+ * refuses the request. Throws 'identify-failed' if `check` throws, times out or returns an invalid value.
+ */
 export async function identifyCaller(
   { check }: Pick<IdentifyOptions, 'check'>,
   timeoutMs: number,

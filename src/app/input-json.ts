@@ -1,10 +1,10 @@
-/** An input as JSON text, from code in this process: what callers over HTTP send as a body. */
+/** Serializes the input of an in-process command or query to the JSON text that an HTTP client would send as the body. */
 import { HeadraceError } from '../std/errors/errors.ts'
 import { jsonDepth } from '../std/json/json-checks.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 import type { Limits } from './options.ts'
 
-/** Throws 'body-too-deep', 'body-missing' and 'input-invalid'. */
+/** Returns the input as JSON text. Throws 'body-too-deep', 'body-missing' or 'input-invalid'. */
 export function serializeInput(owner: string, input: unknown, { jsonDepthMax }: Pick<Limits, 'jsonDepthMax'>): string {
   if (jsonDepth(input, jsonDepthMax) > jsonDepthMax)
     throw new HeadraceError('body-too-deep', `The input of ${owner} is nested more than ${jsonDepthMax} levels deep.`)

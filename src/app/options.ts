@@ -1,6 +1,6 @@
 /**
- * The options of an app: one definition that gives type, default, bounds,
- * environment variable, flag and documentation.
+ * The options of an app. Each option is defined once, and its type, default, bounds, environment variable, flag and
+ * documentation are derived from that definition.
  */
 import { checkNames, checkOrder, type NumberOption, numberOption as number } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -8,7 +8,7 @@ import { deprecationMessages, renameOldOptions } from '../std/options/deprecatio
 import { type OldLimits, oldLimits, respellOptions } from '../deprecated/app/options.ts'
 import type { Optional } from '../std/options/optional.ts'
 
-/** Every limit of the write path, with its unit in its name. */
+/** All limits that apply to the processing of commands and queries. The name of each limit includes its unit. */
 export const limitTable = Object.freeze({
   inFlightMax: number(
     20_000,
@@ -105,46 +105,55 @@ export const limitTable = Object.freeze({
 })
 
 export type LimitName = keyof typeof limitTable
-/** Limits that a release lacked: its programs and its nodes give none. */
+/**
+ * Limits that do not exist in an earlier release. They are optional, because programs and nodes built for that release
+ * do not provide them.
+ */
 type LaterLimit = 'deadLettersMax' | 'deadEventsMax'
 export type Limits = { readonly [K in Exclude<LimitName, LaterLimit>]: number } & { readonly [K in LaterLimit]?: number | undefined }
 
 export interface AppOptions extends Optional<Limits>, Optional<OldLimits> {
-  /** Where the databases live. Default: ./data */
+  /** The directory that contains the database files. Default: ./data */
   readonly dataDir?: string | undefined
-  /** What tells this node from others on the same home. Default: the name of its machine, and four letters. */
+  /**
+   * The name that distinguishes this node from the other nodes that share its home. Default: the host name, followed by
+   * four random characters.
+   */
   readonly nodeName?: string | undefined
-  /** The address where other nodes on the same home reach this one. Default: the one by which it reaches home. */
+  /** The address at which other nodes that share home can reach this node. Default: the local address of this node's connection to home. */
   readonly linkHost?: string | undefined
 }
 
 export interface ResolvedOptions extends Limits {
   readonly dataDir: string
-  /** Whether nobody has named it. */
+  /** True if neither the options nor the environment set `dataDir`. */
   readonly isDataDirDefault: boolean
   readonly nodeName: string | undefined
   readonly linkHost: string | undefined
 }
 
-/** What `defineApp` may be given. */
+/** The option names that `defineApp` accepts. */
 const appOptionNames = [
   ...['name', 'commands', 'queries', 'identify', 'rates', 'home', 'queue', 'events'],
   ...['dataDir', 'nodeName', 'linkHost', ...Object.keys(limitTable)],
 ]
 
-/** The name of the environment variable of a limit: batchCommandsMax → HEADRACE_BATCH_COMMANDS_MAX. */
+/** Returns the name of a limit's environment variable: batchCommandsMax → HEADRACE_BATCH_COMMANDS_MAX. */
 export function environmentName(name: string): string {
   return `HEADRACE_${name.replace(/[A-Z]/g, (letter) => `_${letter}`).toUpperCase()}`
 }
 
-/** The flag of a limit: batchCommandsMax → --batch-commands-max. */
+/** Returns a limit's command-line flag: batchCommandsMax → --batch-commands-max. */
 export function flagName(limit: string): string {
   return `--${limit.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`
 }
 
 export type Environment = Readonly<Record<string, string | undefined>>
 
-/** The numbers of a table: what the code gives, then the environment, then the default. Throws 'option-invalid'. */
+/**
+ * Resolves each numeric option that `table` defines. A value in `options` takes precedence over the environment
+ * variable, which takes precedence over the default. Throws 'option-invalid'.
+ */
 export function resolveNumbers<Table extends Readonly<Record<string, NumberOption>>>(
   table: Table,
   options: object,
@@ -170,8 +179,8 @@ export function resolveNumbers<Table extends Readonly<Record<string, NumberOptio
 }
 
 /**
- * Options in order of weight: what the code gives, then the environment, then
- * the default. Throws 'option-unknown' and 'option-invalid'.
+ * Resolves the options of an app. A value in `options` takes precedence over the environment variable, which takes
+ * precedence over the default. Throws 'option-unknown' or 'option-invalid'.
  */
 export function resolveOptions(options: AppOptions, environment: Environment): ResolvedOptions {
   const normalized = renameOldOptions('of the app', options, oldLimits)
@@ -195,12 +204,12 @@ export function resolveOptions(options: AppOptions, environment: Environment): R
 
 const oldVariables = respellOptions(oldLimits, environmentName)
 
-/** A line for each old name among the options of an app. */
+/** Returns one warning for each deprecated name in the app's options or environment variables. */
 export function deprecationsOf(options: AppOptions, environment: Environment): string[] {
   return [...deprecationMessages('of the app', options, oldLimits), ...deprecationMessages('in the environment', environment, oldVariables)]
 }
 
-/** Throws 'option-invalid' for what names no machine. */
+/** Throws 'option-invalid' if `linkHost` is a wildcard address, because other nodes cannot connect to such an address. */
 function checkedLinkHost(linkHost: string | undefined): string | undefined {
   if (linkHost !== '0.0.0.0' && linkHost !== '::') return linkHost
   throw new HeadraceError(
@@ -209,7 +218,7 @@ function checkedLinkHost(linkHost: string | undefined): string | undefined {
   )
 }
 
-/** A name that may be left out. Throws 'option-invalid'. */
+/** Resolves an optional name from the option's value or its environment variable. Throws 'option-invalid' if the name is malformed. */
 function resolveNameOption(option: 'nodeName' | 'linkHost', value: unknown, environment: Environment): string | undefined {
   const name = value ?? (environment[environmentName(option)] || undefined)
   if (name === undefined || (typeof name === 'string' && /^[\w.:-]{1,128}$/.test(name))) return name

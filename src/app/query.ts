@@ -1,4 +1,4 @@
-/** A query: one kind of read, outside of any transaction, on committed data. */
+/** The API for defining queries. A query is one kind of read. It runs outside any transaction, and sees only committed data. */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { checkNames, checkInteger } from '../std/options/bounds.ts'
 import type { DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
@@ -13,31 +13,43 @@ export interface QueryDefinition<
   Result,
   CallerSchema extends StandardSchemaV1 = StandardSchemaV1,
 > {
-  /** The shape of the input: any Standard Schema. `headrace/client` sends what JSON can hold; in a plain address such as `?page=2` each field is a text. */
+  /**
+   * The schema of the input, which can be any Standard Schema. `headrace/client` can send any JSON value. In a plain
+   * URL such as `?page=2`, every field is a string.
+   */
   readonly input: Schema
-  /** Who may ask: the shape of what `identify` of the app tells of a caller. Others are refused with 401 or 403. Default: everybody. */
+  /**
+   * Restricts who may run the query. The caller data from the app's `identify` must match this schema, or the request
+   * is refused with 401 or 403. Default: every caller is allowed.
+   */
   readonly caller?: CallerSchema | undefined
-  /** The tables that `load` reads with `get` and `find`. It gets them in one object with the databases. */
+  /** The tables that `load` reads with `get` and `find`. `load` receives the tables and the databases in the same object. */
   readonly tables?: Tables | undefined
-  /** The databases on which `load` runs any SQL that only reads. */
+  /** The databases on which `load` can run arbitrary read-only SQL. */
   readonly databases?: H | undefined
   /**
-   * With a key the answer is cached under it: a command that names the key in
-   * its `invalidates` lets it fall before its outcome goes out. Without, every
-   * query reads the databases. 1 to 512 bytes, unique over all queries of the app.
-   * All who have the same key get the same answer: when `load` looks at who
-   * asks, the key must take that as its second parameter.
+   * Returns the cache key for the query's result. Without `key`, the result is not cached, and every call reads the
+   * databases.
+   *
+   * A key has 1 to 512 bytes, and must be unique across all queries of the app. If a command lists the key in
+   * `invalidates`, the cached result is dropped before the command's outcome is sent.
+   *
+   * All callers with the same key get the same result. If `load` depends on the caller's identity, the key must include
+   * that identity, which is the second parameter.
    */
   readonly key?:
     | ((input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<CallerSchema>>) => string)
     | undefined
-  /** How long a cached answer may stand at most, for changes made by other programs, in milliseconds. Default: 60,000. */
+  /**
+   * The maximum time for which a result is cached, in milliseconds. It limits how long changes by other programs can go
+   * unnoticed. Default: 60,000.
+   */
   readonly ttlMs?: number | undefined
-  /** One line for /openapi.json. */
+  /** A one-line description of the query for /openapi.json. */
   readonly summary?: string | undefined
-  /** Longest time, in milliseconds. Default: the app's queryTimeoutMs. */
+  /** The query's timeout, in milliseconds. Default: the app's `queryTimeoutMs`. */
   readonly timeoutMs?: number | undefined
-  /** Reads the answer; plain data that JSON can hold. */
+  /** Reads the query's result, which must be plain data that JSON can represent. */
   readonly load: (
     input: StandardSchemaV1.InferOutput<Schema>,
     databases: { readonly [K in keyof H]: ReadDatabase },
@@ -45,7 +57,7 @@ export interface QueryDefinition<
   ) => Promise<Result> | Result
 }
 
-/** A `QueryDefinition` whose `load` gets its tables with their types. */
+/** Like `QueryDefinition`, but `load` also receives the declared tables with their types. */
 export interface TableQueryDefinition<
   Schema extends StandardSchemaV1,
   H extends Handles,
@@ -54,7 +66,7 @@ export interface TableQueryDefinition<
   T extends Tables,
 > extends Omit<QueryDefinition<Schema, H, Result, CallerSchema>, 'load'> {
   readonly tables?: T | undefined
-  /** Reads the result, which must be plain data that JSON can hold. */
+  /** Reads the query's result, which must be plain data that JSON can represent. */
   readonly load: (
     input: StandardSchemaV1.InferOutput<Schema>,
     sources: { readonly [K in keyof H]: ReadDatabase } & ([keyof T] extends [never] ? unknown : TableReaders<T>),
@@ -66,23 +78,26 @@ export interface Query<Name extends string = string, Input = never, Output = unk
   readonly kind: 'query'
   readonly name: Name
   readonly definition: QueryDefinition<StandardSchemaV1<Input, Output>, Handles, unknown>
-  /** Types only; never present. */
+  /** Exists only for type inference. The property is never set at run time. */
   readonly types?: { readonly input: Input; readonly output: Output; readonly result: Result }
-  /** Never present: so the compiler names the kind when a query stands among the commands. */
+  /**
+   * Never set at run time. With these properties declared, the compiler's error points to `kind` when a query is listed
+   * among the commands.
+   */
   readonly options?: unknown
   readonly handlers?: unknown
 }
 
-/** Any query, whatever its types. */
+/** A query with any input and result types. */
 // biome-ignore lint/suspicious/noExplicitAny: the one place where the types of a query are forgotten
 export type AnyQuery = Query<string, any, any, any>
 
-/** Life of a cached answer whose query does not say, in milliseconds: the default of the cache. */
+/** The TTL of a cached result if the query sets no `ttlMs`, in milliseconds. It equals the cache's default TTL. */
 export const resultTtlMsDefault = 60_000
-/** Longest life of a cached answer, in milliseconds: a year. */
+/** The maximum TTL of a cached result, in milliseconds: one year. */
 const ttlMsMax = 365 * 86_400_000
 
-/** Defines a query. Throws 'app-invalid' when the definition is not complete. */
+/** Defines a query. Throws 'app-invalid' if the definition is incomplete. */
 export function query<
   const Name extends string,
   Schema extends StandardSchemaV1,

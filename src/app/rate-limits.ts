@@ -1,25 +1,25 @@
-/** How often commands may come: rates of an app, or of one of its commands. The owner counts them (`owner/admission/rate-limiter.ts`). */
+/** The rate limit options of an app or of a single command. The owner enforces the limits in `owner/admission/rate-limiter.ts`. */
 import { checkNames, checkInteger } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 
-/** So many commands in so many seconds: all of them at once, or one after the other. */
+/** A rate limit that allows `commands` commands per `seconds` seconds. The commands may arrive in one burst or be spread over that time. */
 export interface Rate {
   readonly commands: number
   readonly seconds: number
 }
 
 export interface Rates {
-  /** For each tenant. */
+  /** The rate limit that applies to each tenant. */
   readonly tenant?: Rate | undefined
-  /** For each key of commands. */
+  /** The rate limit that applies to each command key. */
   readonly key?: Rate | undefined
 }
 
 const commandsMax = 1_000_000
-/** A day. */
+/** The longest period of a rate limit: one day. */
 const secondsMax = 86_400
 
-/** Throws 'option-unknown' and 'option-invalid'. */
+/** Validates the `rates` option of an app or a command. Throws 'option-unknown' or 'option-invalid'. */
 export function checkRates(owner: string, rates: Rates | undefined): void {
   if (rates === undefined) return
   const example = `{ tenant: { commands: 100, seconds: 1 } }`

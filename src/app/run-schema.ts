@@ -1,8 +1,10 @@
 /**
- * Asks a schema. Through the Standard Schema interface zod first tries without
- * waiting, drops the promise of a check that takes time, and begins again: the check
- * runs twice, and when the first run rejects, that ends the process of the user. So a
- * schema of zod that is known to take time is asked by `safeParseAsync`.
+ * Validates a value with a Standard Schema, with a workaround for asynchronous zod schemas.
+ *
+ * Through the Standard Schema interface, zod first validates synchronously. If a check returns a promise, zod discards
+ * the promise and starts again asynchronously. The check therefore runs twice, and if the discarded promise rejects,
+ * the unhandled rejection terminates the user's process. To avoid this, a zod schema that is known to be asynchronous
+ * is run with `safeParseAsync`.
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { isThenable } from '../std/async/thenable.ts'
@@ -15,7 +17,11 @@ interface Zod<Output> {
   ): Promise<{ success: true; data: Output } | { success: false; error: { issues: readonly StandardSchemaV1.Issue[] } }>
 }
 
-/** How deep a schema is looked into, and into how many shapes of objects below its first levels: the getters of a shape can make new schemas without end. */
+/**
+ * Limits on the search for async functions in a schema: the maximum depth, and the maximum number of object shapes to
+ * visit below the first `uncountedDepthMax` levels. The limits are needed because the getters of a shape can create new
+ * schemas endlessly.
+ */
 const depthMax = 64
 const uncountedDepthMax = 8
 const shapesMax = 256
@@ -27,7 +33,7 @@ interface Search {
 
 const isAsyncBySchema = new WeakMap<object, boolean>()
 
-/** Throws, or rejects with, what the schema does. */
+/** Validates `value` with the schema. If the schema throws or rejects, the error is passed on unchanged. */
 export function runSchema<Output>(schema: StandardSchemaV1<unknown, Output>, value: unknown): SchemaResult<Output> {
   const standard = schema['~standard']
   if (standard.vendor !== 'zod' || !('safeParseAsync' in schema)) return standard.validate(value)
@@ -40,20 +46,24 @@ export function runSchema<Output>(schema: StandardSchemaV1<unknown, Output>, val
     return (schema as Zod<Output>).safeParseAsync(value).then((result) => (result.success ? { value: result.data } : result.error))
   const validation = standard.validate(value)
   if (!isThenable(validation)) return validation
-  // A promise that rejects says nothing: zod answers so for a check that throws at once, too.
+  // Mark the schema as asynchronous only if the promise resolves. A rejected promise proves nothing, because zod also returns one
+  // when a synchronous check throws.
   return validation.then((result) => {
     isAsyncBySchema.set(schema, true)
     return result
   })
 }
 
-/** Looks through the definitions that zod 4 shows to libraries, and those of zod 3. */
+/**
+ * Returns true if a schema contains an async function. Searches the internal definitions that zod 4 exposes to
+ * libraries, and those of zod 3.
+ */
 function hasAsyncFunction(part: unknown, search: Search, depth: number): boolean {
   if (typeof part === 'function') return Object.prototype.toString.call(part) === '[object AsyncFunction]'
   if (typeof part !== 'object' || part === null || search.seen.has(part) || depth > depthMax) return false
   search.seen.add(part)
   const { _zod, _def } = part as { readonly _zod?: { readonly def?: object }; readonly _def?: object }
-  // The getter of a default calls code of the app.
+  // The search skips `defaultValue`, because its getter would call the app's code.
   const definition = (_zod?.def ?? _def ?? part) as Record<string, unknown>
   if (depth > uncountedDepthMax && 'shape' in definition && ++search.shapes > shapesMax) return false
   return Object.keys(definition).some((name) => name !== 'defaultValue' && hasAsyncFunction(definition[name], search, depth + 1))

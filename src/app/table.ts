@@ -1,4 +1,4 @@
-/** `table()`: a table that commands and queries declare, so that Headrace can batch their reads and writes. */
+/** Defines `table()`. Commands and queries declare the tables that they use, so that Headrace can batch their reads and writes. */
 import type { DatabaseHandle, Row, RowOf } from '../databases/contract.ts'
 import { checkNames } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -18,10 +18,10 @@ export interface Table<R = unknown, Key extends keyof R = never, New = Partial<R
   readonly kind: 'table'
   readonly database: DatabaseHandle
   readonly name: string
-  /** Empty if the table has no key. Such a table only takes `insert`. */
+  /** The key columns. Empty if the table has no key, in which case the table supports only `insert`. */
   readonly keyColumns: readonly string[]
   readonly options: TableOptions
-  /** Types only; never present. */
+  /** Exists only for type inference. The property is never set at run time. */
   readonly types?: { readonly row: R; readonly key: Key; readonly new: New }
 }
 
@@ -30,7 +30,7 @@ export interface KeylessTable<R, New = Partial<R>> extends Table<R, never, New> 
   key<Key extends keyof R & string>(...columns: [Key, ...Key[]]): Table<R, Key, New>
 }
 
-/** Tables by the names under which a handler gets them. */
+/** Maps the names that a handler uses to the declared tables. */
 export type Tables = Readonly<Record<string, Omit<Table, 'types'>>>
 
 /** The value of the key column, or an object with the key columns if there are several. */
@@ -40,29 +40,35 @@ export type TableKey<R, Key extends keyof R, All = Key> = Key extends unknown
     : Pick<R, All & keyof R>
   : never
 
-/** A table as a query sees it. */
+/** The read methods of a table, which are available to queries and commands. */
 export interface TableReader<R, Key extends keyof R> {
-  /** Reads the row with this key, or null. In a command, the row stays locked until the commit. */
+  /** Reads the row with this key, or returns null if there is no such row. In a command, the row stays locked until the commit. */
   get(key: TableKey<R, Key>): Promise<Readonly<R> | null>
-  /** Reads all rows whose columns equal these values, in the order of their keys. More than 10,000 rows are an error. */
+  /** Reads all rows whose columns equal these values, ordered by key. Fails if more than 10,000 rows match. */
   find(where: { readonly [Column in keyof R]?: NonNullable<R[Column]> }): Promise<Readonly<R>[]>
 }
 
-/** A table without a key, as a command sees it. */
+/** The methods that a command can call on a table without a key. */
 export interface TableAppender<New> {
   /** Inserts a row. Omitted columns get their defaults. */
   insert(row: New): void
 }
 
-/** A table as a command sees it. Writes return nothing, and take effect only if the command is accepted. */
+/** The methods that a command can call on a table with a key. Writes return nothing, and take effect only if the command is accepted. */
 export interface TableWriter<R, Key extends keyof R, New = Partial<R>> extends TableReader<R, Key>, TableAppender<New & Pick<R, Key>> {
-  /** Reserves an unused value of the key, which must be one integer column. Ids may have gaps. */
+  /** Reserves an unused key value. The key must be a single integer column. The reserved ids may have gaps. */
   nextId(): Promise<R[Key]>
   /** Sets columns of the row with this key. Does nothing if there is no such row. */
   update(key: TableKey<R, Key>, changes: Partial<Omit<R, Key>>): void
-  /** Adds amounts to columns of the row with this key. Does nothing if there is no such row. A string is an exact decimal. */
+  /**
+   * Adds amounts to columns of the row with this key. Does nothing if there is no such row. An amount given as a string
+   * is treated as an exact decimal.
+   */
   add(key: TableKey<R, Key>, amounts: { readonly [Column in Exclude<keyof R, Key>]?: number | bigint | string }): void
-  /** Inserts a row, or updates the row that has its key. An existing row gets the `add` columns added, and keeps its `insertOnly` columns. */
+  /**
+   * Inserts a row, or updates the existing row with the same key. In an update, the values of the `add` columns are
+   * added to the stored values, and the `insertOnly` columns are left unchanged.
+   */
   upsert(
     row: New & Pick<R, Key>,
     options?: {
@@ -74,7 +80,7 @@ export interface TableWriter<R, Key extends keyof R, New = Partial<R>> extends T
   delete(key: TableKey<R, Key>): void
 }
 
-/** The `tables` that `run` gets. */
+/** The type of the `tables` object that is passed to a command's `run`. */
 export type TableWriters<T extends Tables> = {
   readonly [Name in keyof T]: T[Name] extends Table<infer R, infer Key, infer New>
     ? [Key] extends [never]
@@ -83,7 +89,7 @@ export type TableWriters<T extends Tables> = {
     : never
 }
 
-/** The tables that the `load` of a query gets. */
+/** The type of the tables that are passed to a query's `load`. */
 export type TableReaders<T extends Tables> = {
   readonly [Name in keyof T]: T[Name] extends Table<infer R, infer Key, infer _New> ? TableReader<R, Key> : never
 }
@@ -128,7 +134,7 @@ export function table<R extends RowOf<R> = Row, New = Partial<R>>(
   })
 }
 
-/** Throws 'app-invalid' if one of the values was not made by `table()`. */
+/** Throws 'app-invalid' if a value in `tables` was not created by `table()`. */
 export function checkTables(owner: string, tables: Tables | undefined): void {
   for (const [name, declared] of Object.entries(tables ?? {})) {
     if ((declared as Tables[string] | null | undefined)?.kind !== 'table')

@@ -1,9 +1,12 @@
-/** The bound on the time of the app's own code. */
+/** Enforces timeouts on calls to the app's code. */
 import { HeadraceError } from '../std/errors/errors.ts'
 import { isThenable } from '../std/async/thenable.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 
-/** Runs `action` and waits at most `ms` for it; its signal aborts when the time is up, and is made only when it is read. Throws 'handler-timeout'. */
+/**
+ * Runs `action` and waits at most `ms` milliseconds for its result. On timeout, aborts the signal that was passed to
+ * `action` and throws `code` ('handler-timeout' by default). The signal is created only if `action` reads it.
+ */
 export async function withUserCodeTimeout<T>(
   what: string,
   ms: number,
@@ -13,7 +16,7 @@ export async function withUserCodeTimeout<T>(
   const controller = new AbortController()
   const running = action(controller)
   if (!isThenable(running)) return running
-  // A thenable of the app, such as a query that runs when it is awaited, may have nothing else of a promise.
+  // Convert the result to a real promise. The app may return a thenable that has only `then`, such as a query that runs when it is awaited.
   return withTimeout(Promise.resolve(running), ms, () => {
     const error = handlerTimeoutError(what, ms, code)
     controller.abort(error)

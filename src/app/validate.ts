@@ -1,4 +1,4 @@
-/** Checks an input against the schema of a command or a query, within a bound on time. */
+/** Validates inputs and callers against the schemas of a command or a query, with a timeout. */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { isThenable } from '../std/async/thenable.ts'
@@ -7,17 +7,22 @@ import { runSchema } from './run-schema.ts'
 import type { AnyCommand } from './command.ts'
 import { withUserCodeTimeout } from './user-code-timeout.ts'
 
-/** Issues told to the caller; a hostile input could make thousands. */
+/** The maximum number of validation issues that are reported to the caller. A malicious input could produce thousands. */
 const issuesMax = 20
 
-/** What an owner says of itself, and nodes act on. From a schema it is about another app. */
+/**
+ * Error codes with which an owner reports its own state, and to which nodes react. If a schema throws such an error,
+ * the error comes from another app and must not be passed on with its code.
+ */
 const ownerErrorCodes: ReadonlySet<string> = new Set(['owner-changed', 'stopping', 'fenced', 'storage-failed', 'command-unknown'])
 
 /**
- * The value that the schema makes of `input`; a promise only when the schema has
- * checks that take time. Throws, or rejects with, 'input-invalid' with the
- * issues, each with a path and a message, 'handler-failed' when the schema
- * itself throws, and 'handler-timeout' when it does not answer within `ms`.
+ * Validates `input` and returns the schema's output. Returns a promise only if the schema has asynchronous checks.
+ *
+ * Throws, or rejects with:
+ * - 'input-invalid' if the input does not match. The error lists the issues, each with a path and a message.
+ * - 'handler-failed' if the schema itself throws.
+ * - 'handler-timeout' if the schema does not finish within `ms` milliseconds.
  */
 export function validateInput<Output>(
   owner: string,
@@ -28,7 +33,10 @@ export function validateInput<Output>(
   return runSchemaWithTimeout(`schema of ${owner}`, schema, input, ms, (result) => outputOf(owner, result))
 }
 
-/** What `read` makes of the answer of a schema. What a check of the app throws is no fault of the caller. */
+/**
+ * Runs a schema with a timeout, and converts its result with `read`. An exception from one of the app's checks is not
+ * the caller's fault, so it is not reported as an invalid input.
+ */
 function runSchemaWithTimeout<Output>(
   what: string,
   schema: StandardSchemaV1<unknown, Output>,
@@ -62,16 +70,17 @@ function outputOf<Output>(owner: string, result: StandardSchemaV1.Result<Output>
   })
 }
 
-/** The input of a command, checked; `timeoutMs` where the command sets none of its own. */
+/** Validates the input of a command. `timeoutMs` applies only if the command does not set its own timeout. */
 export function validateCommandInput({ name, options }: AnyCommand, input: unknown, timeoutMs: number): unknown {
   return validateInput(`command '${name}'`, options.input, input, options.timeoutMs ?? timeoutMs)
 }
 
 /**
- * Who sent a command or asks a query, as its `caller` schema makes it of the JSON
- * text; a promise only when the schema has checks that take time. Throws, or
- * rejects with, 'caller-unknown' when nobody told and the schema wants somebody,
- * and 'caller-refused' for a caller who does not fit.
+ * Parses the caller data from JSON text, and validates it with the `caller` schema of a command or a query. Returns a
+ * promise only if the schema has asynchronous checks.
+ *
+ * Throws, or rejects with, 'caller-unknown' if there is no caller data and the schema requires it, and 'caller-refused'
+ * if the caller data does not match the schema.
  */
 export function validateCaller(owner: string, schema: StandardSchemaV1 | undefined, text: string, ms: number): unknown {
   const caller: unknown = text === '' ? null : JSON.parse(text)

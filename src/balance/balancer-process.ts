@@ -1,4 +1,7 @@
-/** The program of a balancer: found, asked to check a configuration, and run as a child that never outlives this process. */
+/**
+ * Finds the executable of a balancer, uses it to check a configuration, and runs it as a child process that never
+ * outlives this process.
+ */
 import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { accessSync, constants } from 'node:fs'
@@ -9,25 +12,25 @@ import { Lifetime } from '../std/async/lifetime.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 import { timedOut, withTimeout } from '../std/async/timeout.ts'
 
-/** Longest time for a check, in milliseconds. */
+/** The timeout for a configuration check, in milliseconds. */
 const checkTimeoutMs = 30_000
-/** nginx answers with its whole configuration. */
+/** The output limit is large because `nginx -T` prints the whole configuration. */
 const checkOutputBytesMax = 64 * 1024 * 1024
-/** Longest time until a program that was started takes requests. */
+/** The maximum time for a newly started balancer to accept requests. */
 const startTimeoutMs = 15_000
-/** How often it is looked whether it does. */
+/** The interval between readiness checks while the balancer starts. */
 const startPollMs = 20
-/** Longest time in which a program finishes what it has; then it is killed. */
+/** The maximum time for a stopping balancer to finish its requests in flight. After this time, the balancer is killed. */
 const stopTimeoutMs = 30_000
-/** Longest wait for the last output of a program that has ended, in milliseconds. */
+/** The maximum wait for the remaining output of a balancer that has exited, in milliseconds. */
 const outputMsMax = 1_000
-/** What it has written last is kept, to explain why it ended. */
+/** The number of characters that are kept from the end of the balancer's output, to explain why it exited. */
 const outputLengthMax = 4_000
 
-/** Where servers are, for users whose PATH does not have them. */
+/** The usual directories of server executables. They are searched too, because a user's PATH may not include them. */
 const serverFolders = ['/usr/local/sbin', '/usr/sbin', '/sbin', '/opt/homebrew/bin']
 
-/** The full path of a program. Throws 'balancer-missing'. */
+/** Returns the full path of an executable. Throws 'balancer-missing' if the executable is not found. */
 export function findProgram(name: string): string {
   for (const folder of [...(process.env['PATH'] ?? '').split(delimiter), ...serverFolders]) {
     if (folder === '') continue
@@ -36,13 +39,16 @@ export function findProgram(name: string): string {
       accessSync(path, constants.X_OK)
       return path
     } catch {
-      // Not here: look on.
+      // The executable is not in this directory, so continue with the next directory.
     }
   }
   throw new HeadraceError('balancer-missing', `${name} is not installed here. On Debian and Ubuntu: apt-get install ${name}`)
 }
 
-/** Runs a program to its end, and gives its standard output. Throws 'balancer-refused' with what it wrote, when it ends with anything but 0. */
+/**
+ * Runs a program until it exits, and returns its standard output. If the exit code is not 0, throws 'balancer-refused'
+ * with the program's output.
+ */
 export function runProgram(program: string, args: readonly string[], what: string): Promise<string> {
   return new Promise((resolve, reject) => {
     execFile(program, args, { timeout: checkTimeoutMs, maxBuffer: checkOutputBytesMax }, (error, stdout, stderr) => {
@@ -53,15 +59,17 @@ export function runProgram(program: string, args: readonly string[], what: strin
 }
 
 /**
- * A shell becomes the program, and leaves a watcher behind that ends it when the
- * pipe from this process closes, also after SIGKILL.
- * It has a group of its own: Ctrl-C is for this process, which then asks it to finish.
- * The group ends with the program: workers of nginx would keep the port without their master.
+ * A shell script that starts a watchdog in the background, and then replaces itself with the balancer. The watchdog
+ * terminates the balancer when the pipe from this process closes, which also happens after SIGKILL.
+ *
+ * The balancer runs in a separate process group, so Ctrl-C reaches only this process, which then stops the balancer
+ * gracefully. The whole group is killed when the balancer exits. Otherwise nginx workers would keep the port open
+ * without their master process.
  */
 const watchdogScript = '(read -r _ <&3 || kill -TERM $$) >/dev/null 2>&1 & exec "$@" 3<&-'
 
 export class BalancerProcess {
-  /** Resolves when it ends without having been told to. */
+  /** Resolves with an error if the balancer exits without a call to `stop`. */
   readonly failure: Promise<Error>
   readonly #name: string
   readonly #child: ChildProcess
@@ -92,28 +100,31 @@ export class BalancerProcess {
     })
   }
 
-  /** Resolves when nothing of it runs, and its output is read. */
+  /** Resolves when the balancer has exited, the rest of its process group has been killed, and its output has been read. */
   async #waitForExit(): Promise<void> {
     const child = this.#child
     const closed = new Promise((resolve) => child.once('close', resolve))
     try {
       await once(child, 'exit')
-      // The watcher is in the group, so its number is not that of another one yet.
+      // The watchdog is still in the process group, so the group id cannot have been reused yet.
       process.kill(-Number(child.pid), 'SIGKILL')
     } catch (error) {
-      // It could not be started, or its group has ended.
+      // The balancer could not be started, or its process group no longer exists.
       this.#output ||= errorMessage(error)
     }
     await withTimeout(closed, outputMsMax)
     this.#hasExited = true
   }
 
-  /** Sends a signal, such as the one that loads a configuration. */
+  /** Sends a signal to the balancer, for example to make it reload its configuration. */
   signal(signal: NodeJS.Signals): void {
     this.#child.kill(signal)
   }
 
-  /** Resolves as soon as `isReady` says so. Throws 'balancer-refused' when the program ends before, or takes too long. */
+  /**
+   * Resolves as soon as `isReady` returns true. Throws 'balancer-refused' if the balancer exits first, or does not
+   * become ready in time.
+   */
   async waitUntilReady(isReady: () => Promise<boolean> | boolean): Promise<void> {
     const endAt = performance.now() + startTimeoutMs
     while (!(await isReady())) {
@@ -127,7 +138,10 @@ export class BalancerProcess {
     }
   }
 
-  /** Asks it to finish what it has, by the signal that means this to the program, and waits for its end. */
+  /**
+   * Stops the balancer and waits for it to exit. `signal` is the signal that makes this balancer finish its requests in
+   * flight and then exit.
+   */
   stop(signal: NodeJS.Signals): Promise<void> {
     return this.#lifetime.close(async () => {
       this.#child.kill(signal)
@@ -137,13 +151,16 @@ export class BalancerProcess {
   }
 }
 
-/** Sees to it that a file goes when this process ends, also by SIGKILL. Returns what ends the watch. */
+/**
+ * Starts a watchdog process that deletes a file when this process exits, even after SIGKILL. Returns a function that
+ * cancels the watchdog.
+ */
 export function removeOnExit(file: string): () => void {
   const watcher = spawn('/bin/sh', ['-c', 'trap "" HUP INT TERM; read -r _ || rm -f -- "$0"', file], {
     stdio: ['pipe', 'ignore', 'ignore'],
     detached: true,
   })
-  // Without a watcher the file is still removed in the usual way.
+  // Errors of the watchdog process are ignored, because the caller still deletes the file during normal operation.
   watcher.on('error', () => {})
   watcher.stdin?.on('error', () => {})
   return () => watcher.stdin?.end('\n')

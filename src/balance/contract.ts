@@ -1,49 +1,55 @@
-/** What the rules ask of a balancer, and what they tell it. */
+/** The interface between the shared balancing logic and a specific balancer, such as HAProxy or nginx. */
 
-/** A node as a balancer needs it: where requests go, and whether new ones may. */
+/** The information that a balancer needs about a node: its address, and whether it may receive new requests. */
 export interface Target {
-  /** An IP address. */
+  /** The node's IP address. */
   readonly host: string
   readonly port: number
-  /** Where it answers GET /readyz, when that is another port. */
+  /** The address at which the node serves GET /readyz, if it uses a separate port for that route. */
   readonly check?: Endpoint | undefined
-  /** False when it answers what it has, and gets nothing new: it leaves, or gives no sign of life. */
+  /**
+   * False if the node is shutting down or has stopped sending heartbeats. Such a node receives no new requests, but may
+   * finish its requests in flight.
+   */
   readonly acceptsRequests: boolean
-  /** Its share of the requests, beside the other nodes. */
+  /** The node's share of the requests, relative to the other nodes. */
   readonly weight: number
 }
 
-/** Who gets a request: the node with the fewest at work, each in turn, or the one that a header field leads to. */
+/** How the balancer selects a node for a request: by the fewest active connections, in turn, or by the hash of a request header. */
 export type Algorithm = 'least-connections' | 'round-robin' | `hash:${string}`
 
-/** What a configuration is made of. */
+/** The settings from which a balancer's configuration is generated. */
 export interface BalancerSettings {
-  /** The backend of HAProxy, or the upstream of nginx. */
+  /** The name of the HAProxy backend or of the nginx upstream. */
   readonly name: string
   readonly algorithm: Algorithm
-  /** Bytes of the header fields of a request that the nodes take. */
+  /** The maximum size of the request headers that the nodes accept, in bytes. */
   readonly headerBytesMax: number
 }
 
-/** Bytes that hold the head of any request which the nodes take: they count neither separators nor what a balancer notes of each field. */
+/**
+ * Returns a buffer size, in bytes, that fits the headers of any request that the nodes accept. The size includes a
+ * margin, because the nodes' limit counts neither the separators nor the balancer's overhead per header.
+ */
 export const headerBufferBytes = ({ headerBytesMax }: BalancerSettings): number => Math.ceil(headerBytesMax / 1024 + 16) * 1024
 
-/** Where something listens. */
+/** The host and port on which a server listens. */
 export interface Endpoint {
   readonly host: string
   readonly port: number
 }
 
-/** A balancer that runs. */
+/** A running load balancer. */
 export interface Balancer {
   /**
-   * Sends requests to these nodes, and to no others. Costs next to nothing when
-   * nothing has changed. Throws 'balancer-refused' or 'balancer-unreachable'; the
-   * balancer then goes on as before, and the next call tries again.
+   * Makes the balancer send requests to exactly these nodes. The call is cheap if nothing has changed. Throws
+   * 'balancer-refused' or 'balancer-unreachable'. After an error, the balancer continues as before, and the next call
+   * retries the update.
    */
   setTargets(targets: readonly Target[]): Promise<void>
-  /** Lets go of it. A program that was started here finishes what it has, and ends. */
+  /** Stops managing the balancer. If this process started the balancer, the balancer finishes its requests in flight and exits. */
   close(): Promise<void>
-  /** Resolves when a program that was started here ends by itself; never for one that was running. */
+  /** Resolves if a balancer that this process started exits unexpectedly. Never resolves for a balancer that was already running. */
   readonly failure: Promise<Error>
 }

@@ -1,11 +1,13 @@
 /**
- * The nodes of an app, as they tell themselves: any node has the list of all.
- * One is asked as long as it answers; then whichever of those that are known
- * answers first, so the ones that were given may be gone later. One that takes
- * all for gone has lost its database, and is heard only when none knows better.
+ * Discovers the nodes of an app. Every node can return the list of all nodes.
  *
- * Only nodes that serve the same routes share a balancer: either servers of our
- * own, or servers of a user that have the plugin under one prefix.
+ * The same node, called the source, is queried for as long as it responds. If the source fails, all known nodes are
+ * queried, and the first node to respond becomes the new source. The nodes that were specified at startup therefore do
+ * not have to stay available. A node that reports all nodes as 'gone' has lost its database, so its list is used only
+ * if no node returns a better list.
+ *
+ * Only nodes that serve the same routes can share a balancer. Either they all run Headrace's own server, or they all
+ * run the plugin in a user's server under the same prefix.
  */
 import { lookup } from 'node:dns/promises'
 import { networkInterfaces } from 'node:os'
@@ -17,33 +19,33 @@ import { formatAddress } from '../std/net/address.ts'
 import type { Endpoint } from './contract.ts'
 import { errorMessage, fieldOf } from '../std/errors/thrown.ts'
 
-/** Longest wait for the list, in milliseconds. */
+/** The timeout of a request for the node list, in milliseconds. */
 const responseTimeoutMs = 1_000
 
-/** A node that can be reached. */
+/** A node that the balancer can reach. */
 export interface ListedNode extends Endpoint {
   readonly name: string
   readonly url: string
-  /** Where it answers /readyz, when that is another port. */
+  /** The address at which the node serves /readyz, if it uses a separate port for that route. */
   readonly check?: Endpoint
   readonly state: NodeStatus['state']
 }
 
 export interface Listing {
-  /** Each host is an IP address. */
+  /** The nodes that the balancer can use. The `host` of each node is an IP address. */
   readonly nodes: readonly ListedNode[]
-  /** Why nodes are left out, or why there is none. */
+  /** An error that explains why some nodes were left out, or why the list is empty. Null if there is no problem. */
   readonly problem: HeadraceError | null
-  /** Of the node that was asked; those of earlier versions do not tell it. */
+  /** The request header limit of the node that returned the list. Nodes of earlier versions do not report this limit. */
   readonly headerBytesMax: number | undefined
 }
 
 type Urls = Pick<NodeStatus, 'operationsUrl' | 'ownServer'> & { readonly url: string }
 
-/** What `GET /admin/nodes` answers, as far as it is read here. */
+/** The fields of the response to `GET /admin/nodes` that this file uses. */
 interface NodesDocument {
   readonly nodes: readonly Pick<NodeStatus, 'name' | 'url' | 'operationsUrl' | 'ownServer' | 'state'>[]
-  /** Told by a node inside the server of a user. */
+  /** The route prefix of the plugin. It is reported only by a node that runs inside a user's server. */
   readonly pluginPrefix?: string
   readonly headerBytesMax?: unknown
 }
@@ -51,13 +53,16 @@ interface NodesDocument {
 export class NodeDiscovery {
   readonly #seedUrls: readonly string[]
   readonly #token: string | undefined
-  /** Urls by name, of the last list. A node whose process was started anew tells its own a moment later. */
+  /**
+   * The URLs from the previous node list, by node name. They are needed after a node's process restarts, because the
+   * node reports its URLs only after a short delay.
+   */
   #urlsByName: ReadonlyMap<string, Urls> = new Map()
-  /** Where the nodes of the last list tell the others. */
+  /** The URLs at which the nodes from the previous list can be queried for the node list. */
   #discoveredUrls: readonly string[] = []
-  /** Who answered last. */
+  /** The URL of the node that returned the most recent list. */
   #source: string | null = null
-  /** Addresses by name, for when a name server is away. */
+  /** The last resolved IP address of each host name, for use while DNS is unavailable. */
   readonly #addresses = new Map<string, string>()
 
   constructor(urls: readonly string[], token: string | undefined) {
@@ -65,7 +70,7 @@ export class NodeDiscovery {
     this.#token = token
   }
 
-  /** The nodes at this moment. Throws 'nodes-unreachable' when none answers, and 'admin-refused' when none may tell. */
+  /** Returns the current nodes. Throws 'nodes-unreachable' if no node responds, or 'admin-refused' if the nodes deny access to the list. */
   async list(): Promise<Listing> {
     const { nodes: all, pluginPrefix, headerBytesMax } = await this.#fetchList()
     const routes = pluginPrefix === undefined ? null : new URL(`http://host${pluginPrefix}`).pathname
@@ -80,14 +85,17 @@ export class NodeDiscovery {
       typeof located === 'string' && state !== 'gone' ? [`${name} at ${url} is left out: ${located}.`] : [],
     )
     this.#discoveredUrls = nodes.map((node) => `http://${formatAddress(node.check ?? node)}`)
-    // Programs without HTTP are nodes too, and beside others no trouble.
+    // A program without an HTTP server is also a node, but has no URL. This is a problem only if no node has a URL.
     if (withUrls.length === 0)
       problems.push('No node reports its address, so every request gets 503. Inside Fastify, the server must listen on a TCP port.')
     const problem = problems.length === 0 ? null : new HeadraceError('nodes-unusable', problems.sort().join(' '))
     return { nodes, problem, headerBytesMax: typeof headerBytesMax === 'number' ? headerBytesMax : undefined }
   }
 
-  /** The node, or why a balancer cannot use it. `routes` is the path of the plugin in the node that was asked; null for a server of our own. */
+  /**
+   * Returns the node with its resolved addresses, or the reason why a balancer cannot use the node. `routes` is the
+   * plugin's path on the node that returned the list, or null if that node runs Headrace's own server.
+   */
   async #locate(
     { name, state, url, operationsUrl, ownServer }: NodesDocument['nodes'][number] & Urls,
     routes: string | null,
@@ -100,7 +108,7 @@ export class NodeDiscovery {
     if (endpoint === null) return 'its host name cannot be resolved'
     if (operationsUrl === undefined) return { name, url, state, ...endpoint }
     const check = operationsUrl === null ? null : await this.#resolveEndpoint(operationsUrl)
-    // The loopback address of another machine would lead to this one.
+    // If a node on another machine reports a loopback address, a health check to that address would reach this machine instead.
     if (check === null || (isLoopback(check.host) && !isLocalAddress(endpoint.host)))
       return `its health check is not reachable from this machine. Give ${ownServer === true ? 'it --operations-host and --admin-token' : 'its plugin operations: { port, host, token }'}`
     if (isLoopback(endpoint.host) && !isLocalAddress(check.host))
@@ -108,14 +116,17 @@ export class NodeDiscovery {
     return { name, url, state, ...endpoint, check }
   }
 
-  /** Balancers get addresses: they would look a name up once, and refuse an unknown one. */
+  /**
+   * Resolves the host name of a URL to an IP address. Balancers are given IP addresses, because they would resolve a
+   * name only once, and would refuse a name that does not resolve.
+   */
   async #resolveEndpoint(url: string): Promise<Endpoint | null> {
     const { hostname, port } = new URL(url)
-    // Only a node that is alone says so: it is the one that was asked.
+    // Only a standalone node reports the host 0.0.0.0, so this node must be the node that returned the list.
     const effectiveHostname = hostname === '0.0.0.0' ? new URL(this.#source ?? url).hostname : hostname
     const bareHostname = effectiveHostname.replace(/^\[|\]$/g, '')
     const addresses = await lookup(bareHostname, { all: true }).catch(() => [])
-    // In order, since a name server may turn them each time.
+    // Sort the addresses, because a DNS server may rotate them in each response.
     const [host = this.#addresses.get(bareHostname)] = addresses.map(({ address }) => address).sort()
     if (host === undefined) return null
     this.#addresses.set(bareHostname, host)
@@ -132,13 +143,14 @@ export class NodeDiscovery {
     const requests = known.map(async (url) => [url, await this.#fetchListFrom(url)] as const)
     const usable = requests.map(async (each) => (reportsAllGone((await each)[1]) ? Promise.reject(new Error('all seem gone')) : each))
     try {
-      // Those that answer later are not heard: the list is read with the address of its source.
+      // Later responses are ignored and must not change `#source`, because the list is interpreted with the address of the node
+      // that returned it.
       const [source, document] = await Promise.any(usable).catch(() => Promise.any(requests))
       this.#source = source
       return document
     } catch (error) {
       const { errors } = error as AggregateError
-      // One that answers and refuses says more than one that is away.
+      // Prefer the error of a node that refused the request, because it is more informative than the error of an unreachable node.
       throw errors.find((each) => HeadraceError.is(each) && each.code !== 'nodes-unreachable') ?? errors[0]
     }
   }
@@ -188,7 +200,7 @@ const reportsAllGone = ({ nodes }: NodesDocument): boolean => nodes.length > 0 &
 
 const isUrl = (text: unknown): boolean => typeof text === 'string' && URL.canParse(text)
 
-/** Whether this machine has the address. */
+/** Returns true if the IP address belongs to this machine. */
 function isLocalAddress(host: string): boolean {
   return isLoopback(host) || Object.values(networkInterfaces()).some((own) => own?.some(({ address }) => address === host))
 }

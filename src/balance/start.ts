@@ -1,12 +1,12 @@
 /**
- * Puts a balancer in front of the nodes of an app, and keeps it on them:
+ * Puts a balancer in front of the nodes of an app, and keeps the balancer's node list up to date:
  *
  *   const balance = await startBalancer({ program: 'haproxy', nodes: ['http://10.0.0.5:8080'] })
- *   balance.url // takes requests for all nodes
+ *   balance.url // accepts requests for all nodes
  *   await balance.close()
  *
- * When no node answers, or the balancer refuses what it is told, everything
- * stays as it was, and the next round tries again.
+ * If no node responds, or if the balancer refuses an update, the balancer keeps its current nodes. The next poll
+ * retries the update.
  */
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
@@ -16,43 +16,55 @@ import { formatAddress } from '../std/net/address.ts'
 import type { Algorithm, Balancer, Endpoint, BalancerSettings, Target } from './contract.ts'
 import { type ListedNode, type Listing, NodeDiscovery } from './node-discovery.ts'
 
-/** Between two looks at the list of the nodes, in milliseconds. */
+/** The interval between polls of the node list, in milliseconds. */
 const pollMs = 500
-/** Header fields that are let through, in bytes: what a node takes by default, and what it can be told to take. */
+/**
+ * The range of the balancer's request header limit, in bytes. The minimum is a node's default limit, and the maximum is
+ * the highest limit that can be configured on a node.
+ */
 const headerBytesRange = { min: 16 * 1024, max: 1024 * 1024 }
 
 export interface BalanceOptions {
   readonly program: 'haproxy' | 'nginx'
-  /** Urls of one or more nodes; they tell the others. */
+  /** The URLs of one or more nodes. The remaining nodes are discovered through these nodes. */
   readonly nodes: readonly string[]
-  /** As the nodes were started with. */
+  /** The admin token that the nodes were started with. */
   readonly adminToken?: string | undefined
-  /** Where a program that is started takes requests. Default: a free port of this machine alone. */
+  /** The address on which a newly started balancer accepts requests. Default: a free port on 127.0.0.1. */
   readonly endpoint?: Endpoint | undefined
-  /** The runtime socket of a HAProxy that runs, or the file that a running nginx includes: then none is started. */
+  /**
+   * The runtime socket of a running HAProxy, or the file that a running nginx includes. If this option is set, no new
+   * balancer is started.
+   */
   readonly running?: { readonly socket: string } | { readonly include: string; readonly config?: string | undefined } | undefined
-  /** The backend of HAProxy, or the upstream of nginx. Default: headrace. */
+  /** The name of the HAProxy backend or of the nginx upstream. Default: headrace. */
   readonly name?: string | undefined
-  /** Default: least-connections. */
+  /** The balancing algorithm. Default: least-connections. */
   readonly algorithm?: Algorithm | undefined
-  /** The share of nodes that do not have 1, by host:port. */
+  /** The relative weights of nodes, by host:port. A node that is not listed has the weight 1. */
   readonly weights?: Readonly<Record<string, number>> | undefined
-  /** Hears the nodes when they have changed, and the balancer has taken the change. */
+  /** Called with the nodes at startup, and again whenever a change of the nodes has been applied to the balancer. */
   readonly onNodes?: (nodes: readonly ListedNode[]) => void
-  /** Hears what is wrong when it begins, and null when all is well again. */
+  /** Called with the error when a problem begins, and with null when the problem is resolved. */
   readonly onProblem?: (problem: Error | null) => void
 }
 
 export interface RunningBalancer {
-  /** Where requests go to; null when the program was running, and only its owner knows. */
+  /** The URL at which the balancer accepts requests. Null if the balancer was already running, because its address is then unknown. */
   readonly url: string | null
-  /** Resolves when the program that was started ends by itself. */
+  /** Resolves if a balancer that this process started exits unexpectedly. */
   readonly failure: Promise<Error>
-  /** Follows no more. A program that was started here finishes what it has, and ends. Repeated calls share one closing. */
+  /**
+   * Stops updating the balancer. If this process started the balancer, the balancer finishes its requests in flight and
+   * exits. Repeated calls wait for the same shutdown.
+   */
   close(): Promise<void>
 }
 
-/** Resolves when the balancer has its nodes. Throws 'nodes-unreachable', 'admin-refused' and the errors that begin with 'balancer-'. */
+/**
+ * Resolves when the balancer has been configured with the nodes. Throws 'nodes-unreachable', 'admin-refused', or an
+ * error whose code begins with 'balancer-'.
+ */
 export async function startBalancer(options: BalanceOptions): Promise<RunningBalancer> {
   const { running, endpoint: configured } = options
   const nodes = new NodeDiscovery(options.nodes, options.adminToken)
@@ -73,8 +85,8 @@ export async function startBalancer(options: BalanceOptions): Promise<RunningBal
 }
 
 /**
- * A configuration for somebody who starts the program by other means: with the
- * nodes of this moment, or ready to be followed, when `running` says by what.
+ * Returns a configuration for users who start the balancer themselves. The configuration contains the current nodes. If
+ * `running` specifies a socket or an include file, the configuration is set up to receive node updates that way.
  */
 export async function configurationOf(options: BalanceOptions, endpoint: Endpoint): Promise<string> {
   const { program, running, nodes, adminToken, weights } = options
@@ -124,7 +136,10 @@ async function openBalancer(
   )
 }
 
-/** A program that runs must take the nodes at once, or its owner is to hear why not. */
+/**
+ * Passes the initial nodes to a balancer that is already running. If the balancer does not accept them immediately, the
+ * error is thrown so that the operator sees the reason.
+ */
 async function initializeAdopted(balancer: Balancer, targets: readonly Target[]): Promise<Balancer> {
   try {
     await balancer.setTargets(targets)
@@ -135,7 +150,7 @@ async function initializeAdopted(balancer: Balancer, targets: readonly Target[])
   }
 }
 
-/** Gives what makes one round: it asks for the nodes, and tells the balancer. */
+/** Returns a function that performs one poll: it fetches the node list and passes the list to the balancer. */
 function createPoll(
   balancer: Balancer,
   nodes: NodeDiscovery,
@@ -157,7 +172,7 @@ function createPoll(
     }
     if (lifetime.isClosed) return
     try {
-      // Also when no node answers: the balancer may have been started anew by others, or a node have died.
+      // Update the balancer even if no node responded. The balancer may have been restarted externally, or a node may have crashed.
       await balancer.setTargets(targetsOf(known, weights))
       if (describeNodes(applied) !== describeNodes(known)) onNodes?.(known)
       applied = known
@@ -172,9 +187,13 @@ function createPoll(
 
 const describeNodes = (nodes: readonly ListedNode[]): string => nodes.map(({ name, url, state }) => `${name} ${url} ${state}`).join('\n')
 
-/** A node that was started anew on its old address is listed twice for a while, and counts as the better of the two. */
+/**
+ * Converts the nodes to one balancer target per address. A node that restarted on the same address is listed twice for
+ * a while. Its target accepts requests if either entry does.
+ */
 function targetsOf(nodes: readonly ListedNode[], weights: BalanceOptions['weights'] = {}): Target[] {
-  // When all seem gone, nobody could tell: they lost their database, and wait for it with their callers.
+  // If no node is ready, send requests to the nodes that are listed as 'gone'. When all nodes seem gone, their real state is
+  // unknown. They have lost their database, and they keep requests waiting until the database is back.
   const acceptingStates: ReadonlySet<ListedNode['state']> = new Set([nodes.some(({ state }) => state === 'ready') ? 'ready' : 'gone'])
   const targets = new Map<string, Target>()
   for (const node of nodes) {

@@ -1,4 +1,7 @@
-/** A cache: L1 in process, a store that processes share, a bus between them; any of the three can be left out. */
+/**
+ * A cache with three optional parts: an in-process tier (L1), a store that processes share (L2), and a bus that carries
+ * invalidations between the processes.
+ */
 import { loadHotKeys, saveHotKeys } from '../deprecated/cache/hot-keys.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { withTimeout } from '../std/async/timeout.ts'
@@ -9,7 +12,7 @@ import { Namespace } from './namespace.ts'
 import type { CacheStats } from './stats.ts'
 import { Tiers } from './tiers.ts'
 
-/** The namespace of a cache that is used without naming one. */
+/** The namespace that a cache uses when the caller does not specify one. */
 const mainNamespace = 'main'
 
 export class Cache extends Namespace {
@@ -25,7 +28,10 @@ export class Cache extends Namespace {
     this.#namespaces.set(mainNamespace, this)
   }
 
-  /** Keys of their own, with defaults of their own, in the same memory. Asked for again without options, it is the same one. */
+  /**
+   * Returns a namespace: a separate set of keys with its own defaults, which shares this cache's memory. A later call
+   * with the same name and no options returns the same namespace.
+   */
   namespace(name: string, options?: NamespaceOptions): Namespace {
     checkNamespace(name)
     const existing = this.#namespaces.get(name)
@@ -42,7 +48,10 @@ export class Cache extends Namespace {
     return created
   }
 
-  /** Joins the bus and makes itself known to the store. Not needed: gets work at once, and without L2 until then. Rejects with what is wrong with either. */
+  /**
+   * Resolves when the cache has joined the bus and registered with the shared store. Calling this method is optional:
+   * gets work immediately, and bypass L2 until the cache is ready. Rejects with the error of the bus or the store.
+   */
   ready(): Promise<void> {
     return this.#tiers.ready()
   }
@@ -53,28 +62,31 @@ export class Cache extends Namespace {
     return { ...stats, entries: pool.entries, bytes: pool.bytes, entriesMax, bytesMax }
   }
 
-  /** The keys that are asked for most, the hottest first. */
+  /** Returns the most frequently requested keys, in descending order of frequency. */
   hotKeys(count?: number): HotKey[] {
     return this.#core.hot?.top(count) ?? []
   }
 
-  /** @deprecated Keep what `hotKeys()` returns in a place of your own. */
+  /** @deprecated Store the result of `hotKeys()` yourself. */
   saveHotKeys(): Promise<void> {
     return saveHotKeys(this.#tiers, this.hotKeys())
   }
 
-  /** @deprecated Keep what `hotKeys()` returns in a place of your own. */
+  /** @deprecated Store the result of `hotKeys()` yourself. */
   savedHotKeys(): Promise<HotKey[]> {
     return loadHotKeys(this.#tiers)
   }
 
-  /** Lets all keys fall, also those of the namespaces that this process uses. As `namespace(…).clear()`. */
+  /**
+   * Invalidates all keys, including the keys of every namespace that this process uses. Works like calling
+   * `namespace(…).clear()` on each namespace.
+   */
   override async clear(): Promise<void> {
     const others = [...this.#namespaces.values()].filter((each) => each !== this)
     await Promise.all([super.clear(), ...others.map((each) => each.clear())])
   }
 
-  /** Ends all waiting with 'cache-closed', gives back the leases of its loads, and closes the store and the bus. */
+  /** Rejects all waiting calls with 'cache-closed', releases the leases of the loads in flight, and closes the store and the bus. */
   close(): Promise<void> {
     const { life: lifetime, limits, deadlines } = this.#core
     return lifetime.close(async () => {
@@ -83,7 +95,7 @@ export class Cache extends Namespace {
         local.flights.close(error)
         local.flush()
       }
-      // Other processes would wait for a lease until it runs out.
+      // Wait until the load leases are released. Otherwise other processes would have to wait until the leases expire.
       if (this.#tiers.shared) await withTimeout(lifetime.settled(), limits.storeTimeoutMs)
       await this.#tiers.close()
       deadlines.close()
@@ -91,7 +103,10 @@ export class Cache extends Namespace {
   }
 }
 
-/** What of the cache's options its main namespace takes, serializer and freezing included; numbers pass to all namespaces. */
+/**
+ * Returns the cache options that apply to the main namespace, including `serializer` and `freeze`. The other namespaces
+ * inherit the numeric options.
+ */
 function namespaceOptionsOf(options: CacheOptions): NamespaceOptions {
   const picked: Record<string, unknown> = {}
   for (const name of namespaceNames) {
@@ -101,7 +116,7 @@ function namespaceOptionsOf(options: CacheOptions): NamespaceOptions {
   return picked
 }
 
-/** Makes a cache. Throws 'option-unknown' and 'option-invalid'. */
+/** Creates a cache. Throws 'option-unknown' or 'option-invalid' if an option is wrong. */
 export function createCache(options: CacheOptions = {}): Cache {
   const core = new CacheCore(options)
   return new Cache(options, core, new Tiers(core, options))

@@ -1,31 +1,27 @@
 /**
- * What the cache asks of a store that processes share (L2) and of the bus
- * between them.
+ * The interfaces that the cache requires from a shared store (L2) and from the bus between processes.
  *
- * Versions and floors. Every key has a *floor*: the lowest version that a
- * cached value of it may have. A floor only grows. A store keeps value, version,
- * floor and load lease of a key together, so that they are lost together: a
- * loader whose lease is gone cannot fill, and a value below the floor is never
- * a hit.
+ * Every key has a *version floor*: the lowest version that a cached value of the key may have. A floor never decreases.
+ * A store keeps the value, version, floor and load lease of a key together, so that they can only be lost together. A
+ * loader that has lost its lease cannot store its value, and a value below the floor is never a hit.
  *
- * The cache sets a timeout on every call, and drops what comes later. A driver
- * rejects at once when it has no connection, and keeps nothing of a call that
- * nobody waits for any more.
+ * The cache sets a timeout on every call, and ignores late responses. A driver must reject a call immediately if it has
+ * no connection, and must retain nothing of a call whose caller has stopped waiting.
  */
 
-/** A value as a store keeps it. The bytes are made by the cache; a store does not look inside. */
+/** A cached value in the shared store. The cache encodes the bytes, and the store treats them as opaque. */
 export interface StoredEntry {
   readonly version: number
   readonly body: Uint8Array
-  /** How long the value is fresh from now on, in milliseconds; negative when it is over. */
+  /** How long the value remains fresh from now, in milliseconds. Negative if the value is stale. */
   readonly freshMs: number
 }
 
 export interface StoreRead {
-  /** What is stored, fresh or not, at or above the floor or not; null when there is no value. */
+  /** The stored value, even if it is stale or below the version floor. Null if the key has no value. */
   readonly entry: StoredEntry | null
   readonly floor: number
-  /** How long ago the floor went above the stored value, in milliseconds; 0 while it is not above. */
+  /** How long ago the version floor rose above the stored value's version, in milliseconds. 0 if the value is not below the floor. */
   readonly belowMs: number
 }
 
@@ -35,125 +31,161 @@ export const floorKeepMsDefault = 600_000
 
 export interface LeaseRequest {
   readonly key: string
-  /** The floor that the caller knows; the store takes it over when it is higher than its own. */
+  /** The version floor that the caller knows. The store adopts this floor if it is higher than the stored floor. */
   readonly floor: number
-  /** The caller needs at least this version; the floor is left as it is. */
+  /** The lowest version that the caller accepts. Does not change the key's version floor. */
   readonly minVersion: number
   /** How long the lease lasts unless it is extended, in milliseconds. */
   readonly leaseMs: number
-  /** Take the lease although the stored value is a hit (early refresh). */
+  /** If true, the load lease is acquired even if the stored value is a hit. Used for an early refresh. */
   readonly refresh: boolean
-  /** How long a floor outlives its last raise, in milliseconds. Default: `floorKeepMsDefault`. */
+  /** How long a version floor is retained after it was last raised, in milliseconds. Default: `floorKeepMsDefault`. */
   readonly floorKeepMs?: number
-  /** How long the stored value may be served after its time, in milliseconds: for a store that must name a time whenever it writes. */
+  /**
+   * How long the stored value may be served after it becomes stale, in milliseconds. Needed by a store that must
+   * specify an expiry on every write.
+   */
   readonly staleKeepMs?: number
 }
 
 export type LeaseAnswer =
-  /** Somebody filled the key in the meantime. */
+  /** Another caller has stored a value for the key in the meantime. */
   | { readonly state: 'hit'; readonly read: StoreRead }
-  /** The caller loads, and fills with `token`. */
+  /** The caller has acquired the load lease. It loads the value, and passes `token` to `fill`. */
   | { readonly state: 'leased'; readonly token: string; readonly read: StoreRead }
-  /** Another loads. `filled` resolves when it has filled or given up, or after `forMs`; it never rejects. */
+  /**
+   * Another caller is loading the value. `filled` resolves when that caller has stored the value or given up, or after
+   * `forMs`. It never rejects.
+   */
   | { readonly state: 'wait'; readonly read: StoreRead; readonly filled: (forMs: number, signal?: AbortSignal) => Promise<void> }
 
 export interface FillRequest {
   readonly key: string
-  /** The lease under which the value was loaded; null for a value that the caller sets, which ends the lease there is. */
+  /**
+   * The token of the lease under which the value was loaded. Null if the caller sets the value directly, which ends any
+   * existing load lease.
+   */
   readonly token: string | null
-  /** Null: at the floor, whatever it is. */
+  /** The version of the value. If null, the value gets the key's current version floor as its version. */
   readonly version: number | null
-  /** Raises the floor to the version as well: what is set is the newest there is. */
+  /** If true, also raises the key's version floor to `version`, because the value being set is the newest one. */
   readonly raise: boolean
-  /** The value that the lease found has fallen with a tag or its namespace: its version refuses no lower one. */
+  /**
+   * True if the value that was stored when the lease was acquired has been invalidated through a tag or its namespace.
+   * The new value may then replace it even with a lower version.
+   */
   readonly replaces?: boolean
   readonly body: Uint8Array
   readonly freshMs: number
-  /** How long to keep the value; at least freshMs. */
+  /** How long the store retains the value, in milliseconds. At least `freshMs`. */
   readonly keepMs: number
-  /** As of a lease. */
+  /** How long a version floor is retained after it was last raised, in milliseconds. Default: `floorKeepMsDefault`. */
   readonly floorKeepMs?: number
-  /** Nothing is stored later than so long after the call, in milliseconds: nobody waits for it any more, and what is there may be newer. Without it, no matter how late. */
+  /**
+   * The value is not stored if more than this many milliseconds have passed since the call. By then the caller has
+   * stopped waiting, and the stored value may be newer. Default: no limit.
+   */
   readonly withinMs?: number
 }
 
-/** `superseded`: the lease was lost, or cut by an invalidation, or it was too late. */
+/**
+ * The result of storing a value. `superseded` means that the load lease was lost or revoked by an invalidation, or that
+ * the write arrived too late.
+ */
 export type FillAnswer = 'stored' | 'below-floor' | 'superseded' | 'too-large'
 
-/** An invalidation of a key or a tag. With a version: raises the floor. Without: drops the value and cuts loads in flight. */
+/**
+ * An invalidation of a key or a tag. With a version, it raises the version floor. Without a version, it drops the value
+ * and prevents loads in flight from storing their results.
+ */
 export interface Change {
   readonly kind: 'key' | 'tag'
   readonly name: string
   readonly version: number | null
 }
 
-/** Where a tag stands. An entry is a hit only while the stamp is the one it was loaded under, and its version is at or above the floor. */
+/**
+ * The invalidation state of a cache tag. A tagged entry is a hit only if the tag's `stamp` has not changed since the
+ * entry was loaded, and the entry's version is at least `floor`.
+ */
 export interface TagMark {
   readonly stamp: string
   readonly floor: number
-  /** How long ago an invalidation changed it, in milliseconds. */
+  /** How long ago the tag was last invalidated, in milliseconds. */
   readonly changedMs: number
 }
 
 export interface CacheStore {
-  /** For messages and metrics; no password. */
+  /** The name of the store in messages and metrics. Must not contain a password. */
   readonly name: string
   readonly engine: string
-  /** True when waiters are woken by the store; false when they look again from time to time. */
+  /** True if the store notifies callers that wait for a load. False if those callers poll the store. */
   readonly push: boolean
-  /** Largest body it takes, in bytes. */
+  /** The size of the largest value that the store accepts, in bytes. */
   readonly bodyBytesMax: number
-  /** Reads one key; `emptyRead` when it is not there. */
+  /** Reads one key. Returns `emptyRead` if the key does not exist. */
   read(key: string): Promise<StoreRead>
-  /** Asks for the right to load a key. */
+  /** Requests the lease that allows the caller to load a key's value. */
   lease(request: LeaseRequest): Promise<LeaseAnswer>
-  /** Extends a lease; false when it is lost. */
+  /** Extends a load lease. Returns false if the lease has been lost. */
   extend(key: string, token: string, leaseMs: number): Promise<boolean>
-  /** Stores a value, unless the floor or the lease forbid it, and wakes the waiters. */
+  /**
+   * Stores a value and wakes the callers that wait for it. The value is not stored if it is below the version floor or
+   * its load lease has been lost.
+   */
   fill(request: FillRequest): Promise<FillAnswer>
-  /** Gives a lease back without a value, and wakes the waiters. */
+  /** Releases a load lease without storing a value, and wakes the waiting callers. */
   release(key: string, token: string): Promise<void>
-  /** Applies invalidations; resolves when all of them are in force. Repeating one with a version changes nothing. */
+  /** Applies invalidations, and resolves when all of them have taken effect. An invalidation with a version is idempotent. */
   change(changes: readonly Change[], floorKeepMs: number): Promise<void>
-  /** The mark of a tag; one that is not known gets the stamp given. */
+  /** Returns the invalidation state of a tag. An unknown tag is initialized with the given `stamp`. */
   mark(tag: string, stamp: string): Promise<TagMark>
-  /** Writes a small text under a name unless there is one; returns what is there then. */
+  /** Stores a short text under a name, unless that name already has a text. Returns the text that is stored afterwards. */
   claim(name: string, text: string): Promise<string>
   close(): Promise<void>
 }
 
-/** What one node tells the others. */
+/** The invalidations that one node sends to the other nodes. */
 export interface BusMessage {
   readonly namespace: string
   readonly changes: readonly Change[]
 }
 
 /**
- * The bus. While a node holds its *trust*, it has seen every message whose
- * `publish` has resolved: a publisher waits until each node that holds trust
- * has applied the message, or has lost its trust because its lease of it ran
- * out (leases as in Gray and Cheriton, 1989).
+ * The bus that carries invalidations between nodes. Each node holds a lease, called its *trust*, during which it may
+ * rely on its cached values. While a node holds this lease, it has received every message whose `publish` has resolved.
+ * To guarantee this, a publisher waits until each such node has applied the message, or until that node's lease has
+ * expired (leases as in Gray and Cheriton, 1989).
  */
 export interface CacheBus {
   readonly name: string
-  /** Longest time that a dead or paused node holds a publisher up, in milliseconds. */
+  /** The longest time that a dead or paused node can delay a publisher, in milliseconds. */
   readonly trustMs: number
-  /** Joins, and goes on trying when that fails; the promise tells of the first try. */
+  /** Joins the bus, and keeps retrying if that fails. The returned promise reports the result of the first attempt. */
   join(listener: BusListener): Promise<void>
-  /** The moment, on `performance.now()`, until which nothing is missed; 0 while out of touch. It comes nearer when the machine sleeps. */
+  /**
+   * Returns the time, on the clock of `performance.now()`, until which this node is guaranteed to miss no message.
+   * Returns 0 while disconnected. The time moves earlier if the machine is suspended.
+   */
   trustedUntil(): number
-  /** Resolves when no other node trusts anything older than the messages. Rejects when they may not have got through. */
+  /**
+   * Publishes invalidations. Resolves when no other node relies on a cached value that predates them. Rejects if the
+   * messages may not have been delivered.
+   */
   publish(messages: readonly BusMessage[]): Promise<void>
   close(): Promise<void>
 }
 
 export interface BusListener {
-  /** True when nodes rely on their trust: `publish` then also waits out the trust of those that the bus may have forgotten. */
+  /**
+   * True if the nodes rely on missing no message while they hold their bus lease. `publish` then also waits until the
+   * leases of nodes that the bus may have lost track of have expired.
+   */
   readonly strict?: boolean
-  /** A message of another node. It must have taken full effect when this returns. */
+  /** Applies a message from another node. The message must have taken full effect when this method returns. */
   apply(message: BusMessage): void
-  /** Out of touch: messages may be missed from now on. */
+  /** Called when the node loses contact with the bus. From then on, the node may miss messages. */
   lost(reason: string): void
-  /** In touch, for the first time or again. `missed` when messages may have been missed. */
+  /** Called when the node connects or reconnects to the bus. `missed` is true if the node may have missed messages. */
   regained(missed: boolean): void
 }

@@ -1,4 +1,4 @@
-/** What the namespaces of one cache share: the room of L1, the limits, the clock and the counts. */
+/** The state that all namespaces of one cache share: the capacity of the in-process tier (L1), the limits, the clock and the statistics. */
 import type { CacheBus } from './contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
@@ -15,12 +15,12 @@ export class CacheCore {
   readonly limits: Limits
   readonly stats = newStats()
   readonly now: () => number
-  /** For hits: cheaper, and good to a turn of the event loop. */
+  /** The clock for cache hits. It is cheaper than `now`, but accurate only to one turn of the event loop. */
   readonly hitNow: () => number
   readonly random: () => number
   readonly l1: boolean
   readonly bus: CacheBus | null
-  /** True when L1 may be used only while the bus is in touch. */
+  /** True if the in-process tier (L1) may be used only while the invalidation bus is connected. */
   readonly bypass: boolean
   readonly pool: S3Fifo<Entry>
   readonly hot: HotKeys | null
@@ -35,7 +35,7 @@ export class CacheCore {
     this.bypass = this.bus !== null && options.whenBusLost === 'bypass'
     this.now = options.now ?? (() => performance.now())
     const coarseClock = new CoarseClock(this.now)
-    // A clock that was handed in is asked each time.
+    // If the user supplied a clock, every hit reads that clock directly, without caching the time.
     this.hitNow = options.now !== undefined ? this.now : () => coarseClock.now()
     this.random = options.random ?? Math.random
     this.hot = this.limits.hotKeysMax === 0 ? null : new HotKeys(this.limits.hotKeysMax)
@@ -49,17 +49,23 @@ export class CacheCore {
     return new HeadraceError('cache-closed', `The cache '${this.name}' is closed.`)
   }
 
-  /** Whether no message of the bus can have been missed. */
+  /** Returns true if the invalidation bus currently guarantees that this process has missed no message. */
   busInTouch(): boolean {
     return this.bus !== null && performance.now() < this.bus.trustedUntil()
   }
 
-  /** Whether what this process knows may be trusted now: L1, the loads under way, the eras. */
+  /**
+   * Returns true if this process may currently rely on its local state: the L1 entries, the in-flight loads and the
+   * namespace eras (see `l2/namespace-eras.ts`).
+   */
   trusted(): boolean {
     return !this.bypass || this.busInTouch()
   }
 
-  /** Refuses a load or a wait past its bound. */
+  /**
+   * Returns an error if the cache is closed, or if a new load would exceed `loadsMax` or a new waiting get would exceed
+   * `waitersMax`. Otherwise returns null.
+   */
   admit(startsLoad: boolean): HeadraceError | null {
     if (this.life.isClosed) return this.closedError()
     const { waitersMax } = this.limits
@@ -72,7 +78,7 @@ export class CacheCore {
     return null
   }
 
-  /** Refuses a load past its bound. */
+  /** Returns a 'cache-busy' error if a new load would exceed `loadsMax`. Otherwise returns null. */
   admitLoad(): HeadraceError | null {
     const { loadsMax } = this.limits
     if (this.stats.loading < loadsMax) return null

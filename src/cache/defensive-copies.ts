@@ -1,22 +1,26 @@
 /**
- * What freezing cannot protect is copied for each reader: a Date, a Map, a Set, bytes, and the
- * arrays and plain objects that lead to one or are not frozen. All other parts of a value stay shared.
+ * Gives each caller its own copy of the parts of a cached value that freezing cannot protect. These parts are dates,
+ * maps, sets and binary data, and the arrays and plain objects that contain such a part or are not frozen. All other
+ * parts of the value stay shared.
  *
- * Instances of other classes stay shared, too: a copy would lack their private fields.
+ * Instances of other classes also stay shared, because a copy would lack their private fields.
  */
 import { types } from 'node:util'
 
-/** One object that is made anew. Those that it holds may not exist before all are made: a value can contain itself. */
+/** Copies one object in two phases. All copies are created first and filled afterwards, because a value can contain circular references. */
 interface CopyStep {
   create(): object
   fill(copy: object, copies: readonly object[]): void
 }
 
-/** Stands for a value where it is kept. It has a copy of its own, so that whoever gave the value may change that, too. */
+/**
+ * Replaces a mutable value in the cache, and creates copies of it on demand. It holds a private copy, so the caller
+ * that supplied the value may also modify the original.
+ */
 export class DefensiveCopies {
   readonly #steps: readonly CopyStep[]
 
-  /** The value itself, when no reader could change it. */
+  /** Wraps a value that a caller could modify. Returns an immutable value unchanged. */
   static of(value: unknown): unknown {
     if (!isObject(value) || value instanceof DefensiveCopies) return value
     const mutable = findMutableObjects(value)
@@ -36,12 +40,12 @@ export class DefensiveCopies {
   }
 }
 
-/** What one reader gets of a value that is kept. */
+/** Converts a stored value into the value that one caller receives: a new copy if the value is mutable, otherwise the shared value. */
 export const valueForReader = (stored: unknown): unknown => (stored instanceof DefensiveCopies ? stored.createCopy() : stored)
 
 const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null
 
-/** Every realm has prototypes of its own, so they are counted. */
+/** Returns the length of the prototype chain. Prototypes cannot be compared by identity, because every JavaScript realm has its own. */
 function prototypeDepth(object: object): number {
   let depth = 0
   for (let at: unknown = Object.getPrototypeOf(object); at !== null; at = Object.getPrototypeOf(at)) depth++
@@ -57,7 +61,7 @@ export const isBytes = (object: object): object is Bytes => ArrayBuffer.isView(o
 const isBuiltIn = (object: object): boolean =>
   isBytes(object) || ((types.isDate(object) || types.isMap(object) || types.isSet(object)) && prototypeDepth(object) === 2)
 
-/** What an object holds; of a Map each key, then its value. */
+/** Returns the values that an object contains. For a Map, each key is followed by its value. */
 export function itemsOf(object: object): readonly unknown[] {
   if (Array.isArray(object)) return object
   if (types.isMap(object)) return [...object].flat()
@@ -65,7 +69,10 @@ export function itemsOf(object: object): readonly unknown[] {
   return isBytes(object) || types.isDate(object) ? [] : Object.values(object)
 }
 
-/** The root first. With lists of its own, so that a deep value does not end the stack. */
+/**
+ * Returns the objects that must be copied, starting with the root. The traversal is iterative, so a deeply nested value
+ * cannot overflow the stack.
+ */
 function findMutableObjects(root: object): object[] {
   const parents = new Map<object, object[]>([[root, []]])
   const mutable = new Set<object>()
@@ -114,7 +121,7 @@ function plainStep(object: object, indexes: ReadonlyMap<unknown, number>): CopyS
   const isFrozen = Object.isFrozen(object)
   const isList = Array.isArray(object)
   const template = (isList ? object.slice() : { ...object }) as Record<string | number, unknown>
-  // What a spread or a slice leaves out, such as the `total` of a list or a hidden `toJSON`.
+  // Collect the properties that a spread or `slice` omits, such as a `total` property on an array or a non-enumerable `toJSON`.
   const extraProperties = Reflect.ownKeys(object)
     .filter((name) => !Object.hasOwn(template, name))
     .map((name) => [name, Object.getOwnPropertyDescriptor(object, name) as PropertyDescriptor] as const)
@@ -123,7 +130,7 @@ function plainStep(object: object, indexes: ReadonlyMap<unknown, number>): CopyS
     const index = indexes.get(template[name])
     if (index === undefined) continue
     links.push({ name, index })
-    // Else the original would stay in memory beside its copy.
+    // Remove the reference. Otherwise the original object would stay in memory in addition to its copy.
     template[name] = null
   }
   return {
@@ -139,6 +146,6 @@ function plainStep(object: object, indexes: ReadonlyMap<unknown, number>): CopyS
 
 function copyBytes(bytes: Bytes): Bytes {
   if (types.isDataView(bytes)) return new DataView(bytes.buffer.slice(bytes.byteOffset, bytes.byteOffset + bytes.byteLength))
-  // The `slice` of a Buffer is no copy.
+  // `Buffer.prototype.slice` returns a view instead of a copy, so use the method of `Uint8Array`.
   return ArrayBuffer.isView(bytes) ? Uint8Array.prototype.slice.call(bytes) : bytes.slice(0)
 }

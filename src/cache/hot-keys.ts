@@ -1,31 +1,29 @@
 /**
- * Which keys are asked for most, in bounded memory: Space-Saving ("Efficient
- * computation of frequent and top-k elements", Metwally, Agrawal and El Abbadi,
- * ICDT 2005) over a sample of the gets, halved from time to time so that what
- * was hot yesterday makes room.
+ * Finds the most frequently requested keys, in bounded memory. It applies the Space-Saving algorithm ("Efficient
+ * computation of frequent and top-k elements", Metwally, Agrawal and El Abbadi, ICDT 2005) to a sample of the gets. All
+ * counts are halved periodically, so that keys that are no longer hot get replaced.
  *
- * A key that is asked for in more than one of `max` sampled gets is in the list
- * for certain.
+ * A key that occurs in more than 1/`max` of the sampled gets is guaranteed to be in the list.
  */
 export interface HotKey {
   readonly namespace: string
   readonly key: string
-  /** Its share of the gets of late, from 0 to 1; never too low, too high by at most 1 in `max`. */
+  /** The key's share of recent gets, from 0 to 1. The estimate is never too low, and is too high by at most 1/`hotKeysMax`. */
   readonly share: number
 }
 
-/** Every so many gets, one is counted. */
+/** On average, one in this many gets is sampled. */
 export const sampleEvery = 64
 
-/** After this many counted gets all counts are halved. */
+/** All counts are halved when the total of sampled gets reaches this number. */
 const halveAfter = 65_536
 
 export class HotKeys {
   readonly #max: number
-  /** Namespace → key → place in the lists below. */
+  /** Maps a namespace and a key to an index in `#names` and `#counts`. */
   readonly #indexes = new Map<string, Map<string, number>>()
   readonly #names: { readonly namespace: string; readonly key: string }[] = []
-  /** In a list of its own, since the least of them is looked for at every key that is not followed. */
+  /** The counts are in a separate typed array, because every sample of an untracked key scans them for the minimum. */
   readonly #counts: Uint32Array
   #total = 0
 
@@ -45,7 +43,7 @@ export class HotKeys {
     if (++this.#total >= halveAfter) this.#halve()
   }
 
-  /** The hottest first. */
+  /** Returns the tracked keys, the most frequently requested key first. */
   top(count = this.#max): HotKey[] {
     return this.#names
       .map((name, index) => ({ ...name, share: (this.#counts[index] as number) / Math.max(this.#total, 1) }))
@@ -54,7 +52,7 @@ export class HotKeys {
       .slice(0, count)
   }
 
-  /** Takes a free place, or that of the least counted key, whose count the newcomer inherits. */
+  /** Assigns a free slot to a new key. If no slot is free, the new key replaces the key with the lowest count, and inherits that count. */
   #track(indexes: Map<string, number>, namespace: string, key: string): number {
     let index = this.#names.length
     if (index === this.#max) {

@@ -1,4 +1,7 @@
-/** `headrace/cache`: a cache of up to three tiers that never serves a value older than its floor. */
+/**
+ * `headrace/cache`: a cache with up to three tiers. It never serves a value below its key's version floor, the lowest
+ * version that is still valid.
+ */
 export { type Cache, createCache } from './cache.ts'
 export type { HotKey } from './hot-keys.ts'
 export { type Cached, cached, type Load, type LoadContext, type LoadMany, type LoadManyContext } from './loading/load-context.ts'

@@ -1,10 +1,9 @@
 /**
- * The part of a namespace that lives in this process: its entries in L1, its
- * floors, its tags, and the loads under way.
+ * The in-process state of a cache namespace: its entries in the in-process tier (L1), its version floors, its tags and
+ * its in-flight loads. A version floor is the lowest version that a cached value may have.
  *
- * What must hold: an entry that `holds` lets pass is at or above the floor of
- * its key and of its tags, and was loaded after every invalidation of them that
- * has been applied here.
+ * Invariant: if `holds` returns true for an entry, the entry is at or above the version floors of its key and of its
+ * tags. The entry was also loaded after every invalidation of that key and those tags that this process has applied.
  */
 import type { Change } from './contract.ts'
 import { hash32 } from '../std/hash.ts'
@@ -23,7 +22,7 @@ export class LocalState {
   readonly floors: VersionFloors
   readonly tags: Tags
   readonly flights = new InFlightLoads()
-  /** How often it was emptied. */
+  /** The number of times that `flush` has emptied this namespace's in-process state. */
   flushes = 0
   readonly #core: CacheCore
   readonly #freeze: boolean
@@ -31,7 +30,10 @@ export class LocalState {
   readonly #sharedTags: boolean
   readonly #seed: number
 
-  /** `keepBelow`: entries below their floor are kept, since a get may ask for them. `sharedTags`: the marks of tags are made by a shared store. */
+  /**
+   * If `keepBelow` is true, entries below their version floor are retained, because a get may accept them as stale
+   * values. If `sharedTags` is true, a shared store assigns the stamps of the tags.
+   */
   constructor(
     namespace: string,
     core: CacheCore,
@@ -47,12 +49,12 @@ export class LocalState {
     this.tags = new Tags(core.limits.tagsMax, new VersionFloors(core.limits.floorsMax), core.now)
   }
 
-  /** Whether the entry may be served without further thought, but for its time. */
+  /** Returns true if the entry has not been invalidated, by key or by tag. Does not check whether the entry has expired. */
   holds(entry: Entry): boolean {
     return entry.belowSince === 0 && (entry.seals === null || areTagsValid(entry.seals, entry.version))
   }
 
-  /** The entry as a stale value, unless an invalidation without a version has dropped it. */
+  /** Returns the entry as a stale value, or null if an invalidation without a version has dropped the entry through one of its tags. */
   staleOf(entry: Entry, now: number): StaleValue | null {
     let belowSince = entry.belowSince
     if (entry.seals !== null && belowSince === 0 && !areTagsValid(entry.seals, entry.version)) {
@@ -63,12 +65,12 @@ export class LocalState {
     return { value: entry.value, version: entry.version, freshUntil: entry.freshUntil, belowSince, seals: entry.seals, isKept: true }
   }
 
-  /** The version that a load which begins now must reach. */
+  /** Returns the minimum version that a load must return if it starts now: the highest version floor of the key and its tags. */
   floorOf(key: string, snapshots: readonly TagSnapshot[]): number {
     return Math.max(this.floors.get(key), highestTagFloor(snapshots))
   }
 
-  /** Whether the result of a flight is still good to store. */
+  /** Returns true if the result of an in-flight load may still be stored, because no invalidation has made it outdated. */
   storable(flight: Flight, version: number, snapshots: readonly TagSnapshot[]): boolean {
     return (
       !flight.cut &&
@@ -79,7 +81,13 @@ export class LocalState {
     )
   }
 
-  /** Puts a value in L1, unless a newer one is there and fresh: a row that is gone has no version. `force` is for a value that the caller sets without a version, or that the store has taken. */
+  /**
+   * Stores a value in L1, unless L1 has a valid, fresh entry with a higher version. An expired entry is always
+   * replaced, because the load of a deleted row has no version to compete with.
+   *
+   * `force` skips the version check. It is for a value that the caller sets without a version, or that the shared store
+   * has accepted.
+   */
   put(key: string, content: EntryContent, earlyRefresh: number, force = false): void {
     if (!this.#core.l1) return
     const { pool, stats } = this.#core
@@ -95,7 +103,7 @@ export class LocalState {
     this.index.delete(key)
   }
 
-  /** A value as it is kept for several readers, of whom none is to change it for the others. */
+  /** Prepares a value for sharing between callers, so that no caller can modify the value that other callers see. */
   readonly forMany = (value: unknown): unknown => (this.#freeze ? DefensiveCopies.of(value) : value)
 
   apply({ kind, name, version }: Change): void {
@@ -130,7 +138,7 @@ export class LocalState {
     this.forget(key)
   }
 
-  /** Takes the value of a key out of L1. */
+  /** Removes the value of a key from the in-process tier (L1). */
   forget(key: string): void {
     const entry = this.index.get(key)
     if (entry !== undefined) this.drop(entry)
@@ -141,7 +149,7 @@ export class LocalState {
     this.index.delete(entry.key)
   }
 
-  /** The marks as they stand when there is no shared store to ask. */
+  /** Returns snapshots of the tags from this process's own state. Used when no shared store can be queried. */
   seal(tags: readonly string[]): readonly TagSnapshot[] {
     if (tags.length === 0) return noSnapshots
     const snapshots = this.tags.sealed(tags)
@@ -152,7 +160,10 @@ export class LocalState {
     return snapshots
   }
 
-  /** Empties L1 and lets no load under way fill it: anything may have been missed. Floors stay, since they only grow. */
+  /**
+   * Empties L1 and prevents all in-flight loads from storing their results, because any invalidation may have been
+   * missed. The version floors stay valid, because they only increase.
+   */
   flush(): void {
     this.#core.stats.flushes++
     this.flushes++

@@ -1,7 +1,7 @@
 /**
- * A namespace of a cache: keys with the same defaults and the same serializer.
+ * A namespace of a cache: a group of keys with the same default options and the same serializer.
  *
- * A hit in L1 is synchronous and short; everything else is in `loading/fill.ts`.
+ * A hit in the in-process tier (L1) takes a short, synchronous path. `loading/fill.ts` handles all other gets.
  */
 import type { Change } from './contract.ts'
 import { getNames } from './options.ts'
@@ -47,7 +47,7 @@ export class Namespace {
   readonly #wildcardWarnings = new WildcardWarnings()
   #getsUntilSample = 1
 
-  /** @internal Made by `cache.namespace()`. */
+  /** @internal Called by `cache.namespace()`. */
   constructor(name: string, core: CacheCore, tiers: Tiers, options: NamespaceOptions, base: Settings | null) {
     this.name = name
     this.#core = core
@@ -74,14 +74,13 @@ export class Namespace {
   }
 
   /**
-   * The value of a key, from the nearest tier that has it, or loaded.
+   * Returns the value of a key from the nearest tier that has it, or calls `load` if no tier has it.
    *
-   * Of all who ask at once, in all processes that share a store, one loads. The
-   * value is shared by all who ask: it is frozen, and what cannot be frozen
-   * (a Date, a Map, a Set, bytes) is copied for each of them.
+   * Concurrent gets of a key share one load, across all processes that share a store. All callers also share the value,
+   * so the value is frozen. Parts that cannot be frozen (a Date, a Map, a Set, binary data) are copied for each caller.
    *
-   * Rejects with what the load threw, or with 'cache-load-timeout',
-   * 'cache-below-floor', 'cache-busy', 'cache-key-invalid', 'wait-aborted'.
+   * Rejects with the error that `load` threw, or with 'cache-load-timeout', 'cache-below-floor', 'cache-busy',
+   * 'cache-key-invalid' or 'wait-aborted'.
    */
   get<T>(key: string, load: Load<T>, options?: GetOptions): Promise<T> {
     const entry = this.#index.get(key)
@@ -91,7 +90,7 @@ export class Namespace {
         this.#countHit(entry)
         return Promise.resolve(entry.value as T)
       }
-      // A call with an unknown option continues as a miss, which rejects it.
+      // A call with an unknown option is treated as a miss, because the miss path validates the options and rejects the call.
       if (this.#canServe(entry, options, now) && (options === undefined || findUnknownName(options, getNames) === undefined)) {
         this.#countHit(entry)
         if (now >= entry.calmUntil) this.#refreshEarly(entry, load, options, now)
@@ -101,7 +100,10 @@ export class Namespace {
     return this.#handleMiss(key, { load }, options) as Promise<T>
   }
 
-  /** The value of a key if L1 has it, fresh and at or above its floor; else undefined. Never waits, never loads. */
+  /**
+   * Returns the value of a key if the in-process tier (L1) has a fresh value at or above the key's version floor.
+   * Otherwise returns undefined. Never waits and never loads.
+   */
   getSync<T>(key: string): T | undefined {
     const entry = this.#index.get(key)
     if (entry === undefined) return undefined
@@ -112,7 +114,10 @@ export class Namespace {
     return (isPlain ? entry.value : valueForReader(entry.value)) as T
   }
 
-  /** The values of many keys; those that are nowhere are loaded with one call. What does not exist is left out. */
+  /**
+   * Returns the values of several keys. The keys that no tier has are loaded with a single call to `load`. Keys that do
+   * not exist are omitted from the result.
+   */
   async getMany<T>(keys: readonly string[], load: LoadMany<T>, options?: GetOptions): Promise<Map<string, T>> {
     if (options !== undefined) checkNames('getMany()', options, getNames)
     if (keys.length > manyKeysMax)
@@ -142,9 +147,10 @@ export class Namespace {
   }
 
   /**
-   * Puts a value in all tiers. With a version it raises the floor to it; a value
-   * older than the floor is not taken. Without one, it cuts the loads under way,
-   * and the last `set` wins. Resolves when no node serves an older value.
+   * Stores a value in all tiers, and resolves when no node serves an older value.
+   *
+   * With a version, it raises the key's version floor to that version, and a value below the floor is not stored.
+   * Without a version, it prevents in-flight loads from storing their results, and the last `set` wins.
    */
   async set(key: string, value: unknown, options: SetOptions = {}): Promise<void> {
     checkKey('key', key)
@@ -156,7 +162,8 @@ export class Namespace {
     const change: Change = { kind: 'key', name: key, version: version ?? null }
     const changes = this.#shared?.afterSets(change)?.changes ?? [change]
     for (const each of changes) this.#local.apply(each)
-    // Whoever has raised the floor may not have told all nodes yet.
+    // The value is outdated and is not stored. Still send the invalidation, because the call that raised the version floor may
+    // not have notified all nodes yet.
     if (version !== undefined && version < this.#local.floors.get(key)) return this.#tiers.deliver(this.#local, [change])
     const freshMs = ttlOf(value, { ttlMs, negativeTtlMs: this.#settings.negativeTtlMs })
     if (this.#shared === null) {
@@ -169,14 +176,14 @@ export class Namespace {
       )
       return this.#tiers.deliver(this.#local, [change])
     }
-    // Stands in for a load, so that an invalidation on the way keeps the value out of L1.
+    // Track the `set` like an in-flight load, so that an invalidation that arrives in the meantime keeps the value out of L1.
     const flight = this.#local.flights.trackSet(key, tags, this.#core)
     let current: LoadResult | null = null
     try {
       const content = await this.#shared.set({ flight, version: change.version, changes }, value, freshMs, this.#settings)
       if (content !== null && this.#local.storable(flight, content.version, content.seals)) current = content
     } finally {
-      // A read of the store that was under way may have brought the old value in the meantime.
+      // Invalidate again, because a concurrent read of the shared store may have put the old value back into L1.
       for (const each of changes) if (each.version === null) this.#local.apply(each)
       this.#local.flights.remove(flight)
     }
@@ -184,30 +191,31 @@ export class Namespace {
   }
 
   /**
-   * Lets a key fall. With a version, the floor goes up to it: nothing older is
-   * served or stored again, whoever loaded it. Without one, the value is dropped
-   * and the loads under way are cut. The key is no pattern: for many keys use a tag.
+   * Invalidates a key. With a version, it raises the key's version floor to that version, so that no older value is
+   * served or stored again, whichever process loaded it. Without a version, it drops the value and prevents in-flight
+   * loads from storing their results. The key is not a pattern: use a tag to invalidate many keys.
    *
-   * In this process it is in force when the call returns; the promise resolves
-   * when it is in force on all nodes. Rejects with 'cache-unavailable' when the
-   * store or the bus did not answer in time: it is in force here all the same,
-   * and is told to the others as soon as they can be reached.
+   * The invalidation takes effect in this process before the call returns. The promise resolves when it has taken
+   * effect on all nodes.
+   *
+   * Rejects with 'cache-unavailable' if the store or the bus did not respond in time. The invalidation still applies in
+   * this process, and is sent to the other nodes as soon as they are reachable.
    */
   invalidate(key: string, version?: number): Promise<void> {
     return this.change([{ kind: 'key', name: key, version: version ?? null }])
   }
 
-  /** Lets all keys that carry the tag fall, as `invalidate` does with one. */
+  /** Like `invalidate`, but invalidates all keys that have the tag. */
   invalidateTag(tag: string, version?: number): Promise<void> {
     return this.change([{ kind: 'tag', name: tag, version: version ?? null }])
   }
 
-  /** Lets all keys of the namespace fall, as `invalidate` does with one. */
+  /** Like `invalidate`, but invalidates all keys of the namespace. */
   clear(): Promise<void> {
     return this.#change([{ kind: 'tag', name: allKeysTag, version: null }])
   }
 
-  /** Many invalidations in one: one message to the store and one to the bus. */
+  /** Applies several invalidations together, with one message to the store and one message to the bus. */
   async change(changes: readonly Change[]): Promise<void> {
     for (const { kind, name, version } of changes) {
       checkKey(kind, name)
@@ -230,12 +238,12 @@ export class Namespace {
     await Promise.all(waits)
   }
 
-  /** The floor of a key, as far as this process knows. */
+  /** Returns the key's version floor as known to this process: the lowest version that a cached value of the key may have. */
   floor(key: string): number {
     return this.#local.floors.get(key)
   }
 
-  /** Loads keys before they are asked for. See `warm-up.ts`. */
+  /** Loads keys into the cache before they are requested. See `warm-up.ts`. */
   warm<T>(keys: Iterable<string> | AsyncIterable<string>, load: Load<T>, options: WarmOptions = {}): Promise<WarmReport> {
     return warm((key, signal) => this.get(key, load, { signal }), keys, options, this.#core)
   }
@@ -246,7 +254,7 @@ export class Namespace {
     this.#local.put(key, this.#shared === null ? timed : this.#shared.forL1(timed), this.#settings.earlyRefresh, force)
   }
 
-  /** Whether L1 may answer with this entry. */
+  /** Returns true if this L1 entry may be returned as a cache hit. */
   #canServe(entry: Entry, options: GetOptions | undefined, now: number): boolean {
     return (
       now < entry.freshUntil &&
@@ -264,7 +272,7 @@ export class Namespace {
   }
 
   #sample(key: string): void {
-    // A random distance, so that a program that asks in a fixed round is not seen from one side only.
+    // Randomize the sampling interval. A fixed interval would give a biased sample if a program requests its keys in a fixed cycle.
     this.#getsUntilSample = 1 + Math.floor(this.#core.random() * 2 * sampleEvery)
     this.#core.hot?.note(this.name, key)
   }
@@ -276,7 +284,10 @@ export class Namespace {
     if (this.#filler.start(entry.key, { load }, settings, 'refresh') instanceof Flight) this.#core.stats.early++
   }
 
-  /** No fresh value in L1: join the load under way or start one, and take a stale value if the settings say so. */
+  /**
+   * Handles a get for which L1 has no fresh value. Joins the in-flight load of the key or starts a new load, and
+   * returns a stale value if the settings allow it.
+   */
   #handleMiss(key: string, loader: Loader, options: GetOptions | undefined): Promise<unknown> {
     const { stats, now: clock } = this.#core
     let settings: Settings
@@ -323,5 +334,5 @@ export class Namespace {
   }
 }
 
-/** Keys of one getMany. */
+/** The maximum number of keys in one `getMany` call. */
 const manyKeysMax = 10_000

@@ -1,6 +1,6 @@
 /**
- * The options of the cache: one definition that gives type, default, bounds and
- * documentation. Unknown names are refused with the nearest known one.
+ * The options of the cache. A single definition gives each option's type, default, bounds and documentation. An unknown
+ * option is rejected with an error that suggests the most similar known name.
  */
 import { checkBounds, checkNames, checkInteger, numberOption as whole } from '../std/options/bounds.ts'
 import type { Optional } from '../std/options/optional.ts'
@@ -10,7 +10,7 @@ import type { Serializer } from './l2/codec.ts'
 
 const yearMs = 365 * 24 * 3_600_000
 
-/** What one get may say, and a namespace may say for all of its gets. */
+/** The numeric options of a get. A namespace can set them as defaults for all of its gets. */
 export const getTable = Object.freeze({
   ttlMs: whole(60_000, 1, yearMs, 'How long a value is fresh.'),
   negativeTtlMs: whole(1_000, 0, yearMs, 'How long an empty result (null or undefined) is fresh. With 0, empty results are not cached.'),
@@ -37,7 +37,7 @@ export const getTable = Object.freeze({
   },
 })
 
-/** The limits of a cache. */
+/** The limits that apply to a whole cache. */
 export const limitTable = Object.freeze({
   bytesMax: whole(64 * 1024 ** 2, 64 * 1024, 2 ** 40, 'Bytes of values kept in process (L1).'),
   entriesMax: whole(1_000_000, 16, 16_000_000, 'Entries kept in process (L1).'),
@@ -71,62 +71,74 @@ export type GetNumbers = Readonly<Numbers<typeof getTable>>
 export type Limits = Readonly<Numbers<typeof limitTable>>
 
 export interface GetOptions extends Optional<GetNumbers> {
-  /** The value falls with any of these. */
+  /** Tags for the value. Invalidating any of these tags invalidates the value. */
   readonly tags?: readonly string[] | undefined
-  /** Read your writes: the value must be at least of this version. */
+  /** The lowest version that the returned value may have. Use it to read your own writes. */
   readonly minVersion?: number | undefined
-  /** Stops the waiting, not the load. */
+  /** Aborting this signal stops the caller from waiting. The load itself continues. */
   readonly signal?: AbortSignal | undefined
 }
 
 export interface SetOptions {
-  /** The version of the value; raises the floor to it. Without: loads in flight are cut. */
+  /**
+   * The version of the value. The key's version floor is raised to this version. If omitted, in-flight loads of the key
+   * cannot store their results.
+   */
   readonly version?: number | undefined
   readonly ttlMs?: number | undefined
   readonly tags?: readonly string[] | undefined
 }
 
-/** What a load says of its value. */
+/** The metadata that a load function can return together with its value. */
 export interface About {
-  /** The version that was read. Default: the floor of the moment at which the load began. */
+  /** The version that the load read. Default: the key's version floor at the time when the load started. */
   readonly version?: number | undefined
-  /** How long the value is fresh, in milliseconds; 0 does not keep it. Default: as the call says. */
+  /** How long the value is fresh, in milliseconds. With 0, the value is not cached. Default: the TTL of the get. */
   readonly ttlMs?: number | undefined
-  /** The value falls with any of these, beside those of the call. */
+  /** Tags for the value, in addition to the tags of the get. Invalidating any of these tags invalidates the value. */
   readonly tags?: readonly string[] | undefined
 }
 
 export interface NamespaceOptions extends Optional<GetNumbers> {
   readonly tags?: readonly string[] | undefined
-  /** Writes values for the shared store. Default: JSON that keeps Date, Map, Set, bytes, bigint, undefined and NaN. */
+  /**
+   * Serializes values for the shared store. Default: a JSON format that preserves Date, Map, Set, binary data, bigint,
+   * undefined and NaN.
+   */
   readonly serializer?: Serializer | undefined
-  /** Freeze plain objects and arrays, since all callers share them, and copy a Date, Map, Set or bytes for each. Default: true. */
+  /**
+   * If true, plain objects and arrays are frozen, because all callers share them. Each caller gets its own copy of a
+   * Date, Map, Set or binary data. Default: true.
+   */
   readonly freeze?: boolean | undefined
 }
 
 export interface CacheOptions extends NamespaceOptions, Optional<Limits> {
-  /** For messages and metrics. Default: 'cache'. */
+  /** The name of the cache in messages and metrics. Default: 'cache'. */
   readonly name?: string | undefined
-  /** False leaves out the tier in process. Default: true. */
+  /** Set to false to disable the in-process tier (L1). Default: true. */
   readonly l1?: boolean | undefined
-  /** The tier that processes share (L2). Of several, each holds its share of the keys, the same in every process. */
+  /**
+   * The tier that processes share (L2). With several stores, the keys are sharded across them, and every process maps a
+   * key to the same store.
+   */
   readonly store?: CacheStore | readonly CacheStore[] | undefined
-  /** Tells the other nodes what falls. */
+  /** Delivers invalidations to the other nodes. */
   readonly bus?: CacheBus | undefined
   /**
-   * What L1 does while the bus is out of touch. 'serve': go on, so that hits are
-   * not touched by its failure, and start empty when it is back. 'bypass': no
-   * hits, so that nothing older than an acknowledged write is ever served.
-   * Default: 'serve'.
+   * How the in-process tier (L1) behaves while the bus is disconnected. Default: 'serve'.
+   * - 'serve': L1 continues to serve hits, so a bus failure does not affect them. L1 is emptied when the bus
+   *   reconnects.
+   * - 'bypass': L1 serves no hits, so a value that is older than an acknowledged write is never served.
    */
   readonly whenBusLost?: 'serve' | 'bypass' | undefined
-  /** Milliseconds above 0, on a clock that never goes back. Default: performance.now. */
+  /** A monotonic clock that returns a positive number of milliseconds. Default: performance.now. */
   readonly now?: (() => number) | undefined
-  /** From 0 up to 1. Default: Math.random. */
+  /** Returns a random number that is at least 0 and less than 1. Default: Math.random. */
   readonly random?: (() => number) | undefined
 }
 
-/** What one get goes by. */
+/** The effective options of one get. */
 export interface Settings extends GetNumbers {
   readonly tags: readonly string[]
   readonly minVersion: number
@@ -156,7 +168,7 @@ export function resolveNamespace(options: NamespaceOptions, base: Settings | nul
   })
 }
 
-/** The settings of one get: those of the namespace, and what the call says. Throws 'option-unknown' and 'option-invalid'. */
+/** Merges the options of one get into the settings of its namespace. Throws 'option-unknown' or 'option-invalid'. */
 export function resolveGet(base: Settings, options: GetOptions | undefined): Settings {
   if (options === undefined) return base
   checkNames('get()', options, getNames)
@@ -180,7 +192,7 @@ export function resolveSet(base: Settings, options: SetOptions): { readonly ttlM
   }
 }
 
-/** What a load says of its value. */
+/** Validates the metadata that a load function passes to `cached()`. */
 export function checkLoadMetadata(options: About): About {
   checkNames('cached()', options, ['version', 'ttlMs', 'tags'])
   const { version, ttlMs, tags = [] } = options
@@ -198,7 +210,7 @@ function checkTags(tags: readonly string[]): readonly string[] {
   return tags
 }
 
-/** How long a value is fresh; "there is nothing" has a time of its own. */
+/** Returns how long a value is fresh, in milliseconds. An empty result (null or undefined) is also limited by `negativeTtlMs`. */
 export function ttlOf(value: unknown, settings: Pick<Settings, 'ttlMs' | 'negativeTtlMs'>): number {
   return value === null || value === undefined ? Math.min(settings.negativeTtlMs, settings.ttlMs) : settings.ttlMs
 }
@@ -222,7 +234,7 @@ export function checkKey(kind: 'key' | 'tag', key: unknown): asserts key is stri
     )
 }
 
-/** `String.prototype.isWellFormed`, which the types of this target do not have. */
+/** The negation of `String.prototype.isWellFormed`, which is missing from the type definitions of our compile target. */
 function hasLoneSurrogate(text: string): boolean {
   return /[\ud800-\udfff]/.test(text) && /(?:[\ud800-\udbff](?![\udc00-\udfff]))|(?:(?<![\ud800-\udbff])[\udc00-\udfff])/.test(text)
 }
@@ -238,7 +250,7 @@ export function checkNamespace(name: unknown): asserts name is string {
   }
 }
 
-/** A version: a whole number from 0 to 2^53 - 1. */
+/** Throws 'option-invalid' unless the version is an integer from 0 to 2^53 - 1. */
 export function checkVersion(version: unknown): asserts version is number {
   if (!Number.isSafeInteger(version) || (version as number) < 0) {
     throw new HeadraceError('option-invalid', `A cache version must be a whole number from 0 to 2^53 - 1, not ${String(version)}.`)

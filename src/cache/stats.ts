@@ -1,42 +1,45 @@
-/** What a cache counts of itself. All numbers only grow, but for the gauges at the end. */
+/** The statistics of a cache. All fields are counters that only increase, except for the gauges at the end. */
 export interface CacheStats {
-  /** Gets answered from L1 with a fresh value. */
+  /** The number of gets that found a fresh value in the in-process tier (L1). */
   hits: number
-  /** Gets that had to wait or took a stale value. */
+  /** The number of gets that had to wait for a value, or that returned a stale value. */
   misses: number
-  /** Misses that joined a load under way instead of starting one. */
+  /** The number of misses that joined an in-flight load instead of starting a new load. */
   joined: number
-  /** Values taken from the shared store. */
+  /** The number of values that were served from the shared store. */
   sharedHits: number
-  /** Calls of the user's load, and those that failed. */
+  /** The number of calls to the user's load function. `loadErrors` counts the calls that failed. */
   loads: number
   loadErrors: number
-  /** Loads repeated because what they read was below the floor. */
+  /** The number of loads that were repeated because they read a version below the key's version floor. */
   repeats: number
-  /** Results not stored because an invalidation came while they were loaded. */
+  /** The number of load results that were not stored because an invalidation arrived during the load. */
   refusedFills: number
-  /** Stale values served. */
+  /** The number of stale values that were served. */
   stale: number
-  /** Loads begun early, by chance, before the end of a value. */
+  /** The number of probabilistic early refreshes: loads that started before the cached value expired. */
   early: number
-  /** Floors raised and values dropped. */
+  /** The number of invalidations that raised a version floor. `cuts` counts the invalidations without a version, which drop values. */
   raises: number
   cuts: number
-  /** How often L1 was emptied, because messages may have been missed. */
+  /** The number of times that the in-process tier (L1) was emptied, because invalidation messages may have been missed. */
   flushes: number
-  /** Entries pushed out of L1 to make room. */
+  /** The number of entries that were evicted from the in-process tier (L1) to free space. */
   evictions: number
-  /** Values that L1 or the shared store did not take for their size. */
+  /** The number of values that were too large for the in-process tier (L1) or the shared store. */
   tooLarge: number
-  /** Calls to the shared store that failed or were late, and those not made while it was out. */
+  /**
+   * The number of calls to the shared store that failed or timed out. `storeSkipped` counts the calls that were skipped
+   * while the store was unavailable.
+   */
   storeErrors: number
   storeSkipped: number
-  /** Now: entries and bytes in L1, loads and gets under way. */
+  /** Gauges: the current number of entries and bytes in the in-process tier (L1), of in-flight loads, and of waiting gets. */
   entries: number
   bytes: number
   loading: number
   waiting: number
-  /** The room of L1. */
+  /** The capacity of the in-process tier (L1), in entries and in bytes. */
   entriesMax: number
   bytesMax: number
 }

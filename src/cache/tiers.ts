@@ -1,4 +1,4 @@
-/** The tiers beyond this process: the shared stores behind their breakers, and the bus. */
+/** The parts of a cache that are outside this process: the shared stores, each behind a circuit breaker, and the invalidation bus. */
 import type { CacheBus, CacheStore, Change } from './contract.ts'
 import { publish } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -29,11 +29,11 @@ export class Tiers {
     this.#bus = core.bus
     this.#invalidator = new Invalidator(core, this.#shards, this.#bus, (namespace) => this.#localStates.get(namespace)?.flush())
     this.#joined = this.#join()
-    // Told to those who ask `ready`; the bus goes on trying by itself.
+    // `ready()` reports this error to its callers. The bus keeps trying to connect in the background.
     this.#joined.catch(() => {})
   }
 
-  /** Whether there is a store that processes share. */
+  /** True if the cache has a store that is shared between processes. */
   get shared(): boolean {
     return this.#shards !== null
   }
@@ -50,11 +50,12 @@ export class Tiers {
     return shared
   }
 
-  /** Tells the stores and the other nodes, once `after` is over. */
+  /** Waits for `after` to resolve, then sends the invalidations to the shared stores and the other nodes. */
   async deliver(local: LocalState, changes: readonly Change[], after: Promise<void> | null = null): Promise<void> {
     if (this.#shards === null && this.#bus === null) return
     await this.#invalidator.deliver(local.namespace, changes, after)
-    // A read of the store that was under way may have brought the old value, or mark, in the meantime.
+    // Apply the invalidations locally again. A concurrent read of the shared store may have restored the old value, or the old
+    // state of a tag.
     if (this.#shards !== null) {
       for (const change of changes) {
         if (change.version === null || change.kind === 'tag') local.apply(change)
@@ -65,7 +66,7 @@ export class Tiers {
   async ready(): Promise<void> {
     const { life: lifetime } = this.#core
     await lifetime.untilClosed(this.#joined).catch((error: unknown) => {
-      // The first try has failed, and a later one may have succeeded.
+      // The first attempt to join the bus failed, but a later attempt may have succeeded.
       if (lifetime.isClosed || (this.#bus?.trustedUntil() ?? 0) <= performance.now()) throw error
     })
     for (const shared of this.#shared) {

@@ -1,4 +1,4 @@
-/** Warm-up: loads keys before they are asked for, a few at a time, and says how far it is. */
+/** Cache warm-up: loads keys before they are requested, with limited concurrency, and reports its progress. */
 import { checkNames } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { pause } from '../std/async/backoff.ts'
@@ -10,22 +10,22 @@ import type { CacheCore } from './core.ts'
 export interface WarmProgress {
   readonly done: number
   readonly failed: number
-  /** How many keys there are, when the source tells. */
+  /** The total number of keys, or null if the size of the key source is unknown. */
   readonly total: number | null
   readonly perSecond: number
 }
 
 export interface WarmOptions {
-  /** Loads at once. Default: 8. */
+  /** The maximum number of concurrent loads. Default: 8. */
   readonly concurrency?: number | undefined
-  /** Keys per second at most, to spare the database. Default: no limit. */
+  /** The maximum number of keys per second, to limit the load on the database. Default: no limit. */
   readonly perSecondMax?: number | undefined
   readonly onProgress?: ((progress: WarmProgress) => void) | undefined
   readonly signal?: AbortSignal | undefined
 }
 
 export interface WarmReport extends WarmProgress {
-  /** The first errors, by key. */
+  /** The first errors (at most 10), each with the key that failed to load. */
   readonly errors: readonly { readonly key: string; readonly error: unknown }[]
   readonly ms: number
 }
@@ -34,8 +34,9 @@ const errorsMax = 10
 const concurrencyMax = 1_000
 
 /**
- * Loads all keys of the source. Keys that fail are counted, and do not stop it; an aborted
- * signal and `close()` do. When the source or `onProgress` throws, it stops and rejects with that.
+ * Loads all keys from `keys` into the cache. A key that fails to load is counted, and the warm-up continues. The
+ * warm-up stops if the signal aborts or the cache is closed. If the key source or `onProgress` throws, the warm-up
+ * stops and rejects with that error.
  */
 export async function warm(
   get: (key: string, signal: AbortSignal) => Promise<unknown>,
@@ -98,7 +99,7 @@ export async function warm(
   removeCloseListener()
   if (run.isClosed) {
     const closing = (async () => source.return?.())().catch(fail)
-    // A generator ends only after the read that it is in, and that may hang.
+    // A generator's `return()` waits for its pending `next()`, which may hang. So do not wait for it while a read is pending.
     if (isReading) detach(closing)
     else await closing
   }

@@ -1,18 +1,18 @@
 /**
- * Warns of an invalidation that looks like a pattern. It cannot be refused: a star is
- * a character like any other, and only another process may have that key, or none just now.
+ * Warns about an invalidation whose key or tag looks like a wildcard pattern. Such an invalidation cannot be rejected,
+ * because `*` is a valid character in a key. The key may be cached only in another process, or nowhere at the moment.
  */
 import { escapeForDisplay } from '../std/text/escape.ts'
 import type { Change } from './contract.ts'
 import type { LocalState } from './local-state.ts'
 
-/** Names that one namespace warns of. */
+/** The maximum number of distinct keys and tags that one namespace warns about. */
 const warningsMax = 10
 
 export class WildcardWarnings {
   readonly #warned = new Set<string>()
 
-  /** Before the change is applied. */
+  /** Call this before the invalidation is applied, because it checks whether the key or tag is still cached. */
   check({ kind, name }: Change, local: LocalState): void {
     if (!name.includes('*') || this.#warned.size >= warningsMax || this.#warned.has(name)) return
     if (kind === 'key' ? local.index.has(name) || local.flights.isLoading(name) : local.tags.has(name)) return

@@ -27,7 +27,7 @@ Examples:
 Run headrace <command> --help for the details of a command.
 ${exitCodesHelp}`
 
-/** The commands, in the order of the help. */
+/** The subcommands, in the order in which the help lists them. */
 const commands: Readonly<Record<string, () => Promise<(program: Command) => void>>> = {
   new: async () => (await import('./new/command.ts')).addNew,
   start: async () => (await import('./start/command.ts')).addStart,
@@ -62,13 +62,14 @@ const program = new Command()
   .version(version, '-V, --version', 'print the version')
   .helpOption('-h, --help', 'show this help')
   .option('--json', 'print JSON to stdout and human-readable text to stderr')
-  // Commander wraps no description that has less than 40 columns, and the longest commands leave 38 of 80.
+  // By default, Commander does not wrap descriptions that have fewer than 40 columns available. The longest commands leave only
+  // 38 of 80 columns.
   .configureHelp({ minWidthToWrap: 30 })
   .addHelpText('after', help)
   .exitOverride()
   .configureOutput({ outputError: () => {} })
 
-// Only the command that is called is loaded. The help and the suggestion for a mistyped name need all commands.
+// Load only the requested subcommand. All subcommands are needed only to print the help, or to suggest a correction for a mistyped name.
 const needed = Object.entries(commands).filter(([name]) => name === commandName || !Object.hasOwn(commands, commandName))
 for (const add of await Promise.all(needed.map(([, load]) => load()))) add(program)
 
@@ -78,7 +79,7 @@ try {
   if (!(error instanceof CommanderError)) throw error
   const wasHelpPrinted = ['commander.helpDisplayed', 'commander.version', 'commander.help'].includes(error.code)
   if (error.exitCode === 0) await flushAndExit(exitCodes.ok)
-  // A command group without its command shows the help, which says what is missing.
+  // If a command group is called without a subcommand, Commander has already printed the help, which shows what is missing.
   if (wasHelpPrinted) await flushAndExit(exitCodes.usage)
   const [message = '', ...suggestion] = error.message.replace(/^error: /, '').split('\n')
   const suggestionText = suggestion.join(' ').replace(/^\((.*)\)$/, '$1 ')
@@ -88,7 +89,7 @@ try {
   await flushAndExit(reportError(logs ? withTimes(terminal) : terminal, new CliError(exitCodes.usage, 'usage', message, hint)))
 }
 
-/** The command that was called, as far as it is one: `headrace dlq show`. */
+/** Returns the leading words of the command line that name a valid command, such as `headrace dlq show`. */
 function commandPath(): string {
   let path = 'headrace'
   let command: Command | undefined = program

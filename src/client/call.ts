@@ -1,4 +1,4 @@
-/** One call of an app: a command until its outcome, or a query. */
+/** Performs one client call: sends a command and waits for its outcome, or runs a query. */
 import type { Outcome } from '../app/contract.ts'
 import { pause } from '../std/async/backoff.ts'
 import { ClientError, type ClientErrorOptions } from './error.ts'
@@ -18,16 +18,19 @@ export interface Call extends SendLimits {
 }
 
 const pollMs = 1_000
-/** What the client sets itself. */
+/** The headers that the client sets itself on a command request. They replace the user's headers with the same names. */
 const commandHeaderNames = ['content-type', 'idempotency-key', 'prefer']
-/** One node may refuse what another one has applied: it is of another version, or a token has expired in between. */
+/**
+ * A refusal from one node is not final while another attempt is in flight. Another node may have applied the command,
+ * for example because it runs a different version, or because a token expired between the two attempts.
+ */
 const commandHedge = { kind: 'command', isRefusal: (result: unknown) => result === 'refused' } as const
 const queryHedge = {
   kind: 'query',
   isRefusal: (_: unknown, { status }: Reply) => status === 401 || status === 403 || status === 404,
 } as const
 
-/** `body` is the input as JSON. Throws ClientError. */
+/** Sends a command and waits for its outcome. `body` is the input as JSON text. Throws `ClientError`. */
 export async function sendCommand(retryLoop: RetryLoop, call: Call, id: string, body: string | null): Promise<Outcome> {
   const { name, headers, timeoutMs, signal } = call
   const storedId = unquoted(id)
@@ -46,7 +49,7 @@ export async function sendCommand(retryLoop: RetryLoop, call: Call, id: string, 
     },
     call,
   )
-  // The node has written it down, and tells the outcome when it is asked.
+  // 'pending' means that the node has persisted the command. The client then polls for the outcome.
   const isPersisted = sent.result === 'pending'
   while (sent.result === 'pending') {
     await pause(Math.min(sent.reply.retryAfterMs ?? pollMs, endAt - performance.now()), signal)
@@ -59,10 +62,10 @@ export async function sendCommand(retryLoop: RetryLoop, call: Call, id: string, 
   throw errorOf(call, path, sent, id, isPersisted)
 }
 
-/** A schema has refused the input, or has thrown at it. */
+/** The error codes which mean that the query's schema refused the input or threw an exception. */
 const schemaErrorCodes: ReadonlySet<unknown> = new Set(['input-invalid', 'handler-failed'])
 
-/** Throws ClientError. */
+/** Sends a query and returns its result. Throws `ClientError`. */
 export async function sendQuery(retryLoop: RetryLoop, call: Call, { exact, asText }: QueryParameters): Promise<unknown> {
   const endAt = performance.now() + call.timeoutMs
   const path = `/queries/${call.name}`
@@ -75,7 +78,8 @@ export async function sendQuery(retryLoop: RetryLoop, call: Call, { exact, asTex
     result === 'refused' && schemaErrorCodes.has(problemOf(reply)?.code)
   if (exact.length > urlBytesMax) throw new ClientError('parameter-invalid', `${call.name}: ${tooLongMessage(exact)}`)
   let sent = await send(exact, call)
-  // The schema may be written for text. Or it is strict, on a node of a release, which takes `$json` for a field.
+  // After a schema error, retry with every value as a string. The schema may expect strings. Or the schema is strict and runs on
+  // a node of an earlier release, which treats `$json` as an unknown input field.
   if (asText !== null && isSchemaError(sent) && performance.now() < endAt) {
     const second = await send(asText, { ...call, timeoutMs: endAt - performance.now() })
     if (!isSchemaError(second)) sent = second
@@ -86,23 +90,29 @@ export async function sendQuery(retryLoop: RetryLoop, call: Call, { exact, asTex
   throw isTooLong ? new ClientError(error.code, `${call.name}: ${tooLongMessage(exact)}`, error) : error
 }
 
-/** No node takes a longer address, whatever its `headerBytesMax`. */
+/** No node accepts a longer URL, regardless of its `headerBytesMax`. */
 const urlBytesMax = 1024 ** 2
 
 function tooLongMessage(parameters: string): string {
   return `its input takes ${parameters.length} bytes in the URL, which is too long. Request less at a time, or raise the node's headerBytesMax and the limit of each proxy.`
 }
 
-/** A node reads an id in quotation marks, such as an ETag, as the text between them. */
+/**
+ * Returns the id in the form that a node stores. If an id is in quotation marks, like an ETag, the node uses only the
+ * text between them.
+ */
 function unquoted(id: string): string {
   return /^"((?:[^"\\]|\\.)*)"/.exec(id)?.[1]?.replace(/\\(.)/g, '$1') ?? id
 }
 
-/** 'refused' stands for a final no; why is in the reply. */
+/**
+ * Parses the reply to a command. Returns 'refused' for a final refusal, whose reason is in the reply. Returns undefined
+ * if the reply is not a valid response to the command.
+ */
 function readOutcome(reply: Reply, id: string): Outcome | 'pending' | 'refused' | undefined {
   if (reply.hadOutcome === true) return 'pending'
   const document = documentOf(reply.text)
-  // The error page of a gateway may have a `status`, too.
+  // Trust `status` only if the id matches, because the JSON error page of a gateway may also have a `status` field.
   const status = document?.['id'] === id ? document['status'] : undefined
   if (status === 'committed' || status === 'rejected' || status === 'failed') return document as unknown as Outcome
   return status === 'pending' ? status : readRefusal(reply)
@@ -117,12 +127,18 @@ function readQueryResult(reply: Reply): { readonly value: unknown } | 'refused' 
   }
 }
 
-/** What stands between client and node, such as a gateway, may refuse in words of its own. */
+/**
+ * Treats any 4xx reply as a refusal, because a gateway or proxy may refuse a request in its own format. A 5xx reply is
+ * a refusal only if it has a problem document.
+ */
 function readRefusal(reply: Reply): 'refused' | undefined {
   return reply.status >= 400 && (reply.status < 500 || problemOf(reply) !== null) ? 'refused' : undefined
 }
 
-/** `path` is that of the last request, `id` is that of a command, and `isPersisted` says that a node has it on disk. */
+/**
+ * Builds the error for a failed call. `path` is the path of the last request. For a command, `id` is its id, and
+ * `isPersisted` is true if a node has stored it durably.
+ */
 function errorOf(
   { name, signal, headers }: Call,
   path: string,
@@ -134,7 +150,7 @@ function errorOf(
   const { url, status, error, redirect } = reply
   const options = { id, status, problem: problem ?? undefined, cause: error }
   const hadCredentials = (getHeader(headers, 'authorization') ?? getHeader(headers, 'cookie')) !== undefined
-  // A page where an answer should be, such as that of a login.
+  // True if the server sent an unrelated page with a success status, such as a login page.
   const isPage = problem === null && status < 300
   const isRedirected = redirect !== undefined && (isPage || isCausedByRedirect(redirect, url, status, hadCredentials))
   const reason = isRedirected ? redirectAdvice(redirect, url, path) : describeFailure(reply, problem)
@@ -147,7 +163,7 @@ function errorOf(
   return new ClientError(isRedirected ? 'url-redirected' : (problem?.code ?? codeOf(reply)), `${name}: ${reason}`, options)
 }
 
-/** Of a reply that is no problem document. */
+/** Returns the error code for a reply that has no problem document. */
 function codeOf({ status, unreadable }: Reply): ClientError['code'] {
   if (status === 0 && unreadable !== true) return 'node-unreachable'
   return status >= 400 && status < 500 ? 'refused' : 'answer-unreadable'
@@ -157,7 +173,7 @@ export function waitAbortedError(name: string, signal: AbortSignal, options: Cli
   return new ClientError('wait-aborted', `The wait for ${name} was aborted.`, { ...options, cause: signal.reason })
 }
 
-/** Characters of a strange reply that an error quotes. */
+/** The maximum number of characters of an unexpected reply that an error message quotes. */
 const quotedMax = 60
 
 function describeFailure({ url, status, text, error, unreadable }: Reply, problem: Problem | null): string {

@@ -1,4 +1,4 @@
-/** `createClient`: an app as an object, whose calls go to its nodes over HTTP. */
+/** Defines `createClient`, which returns an object whose methods send an app's commands and queries to its nodes over HTTP. */
 import type { App } from '../app/contract.ts'
 import { findUnknownName, unknownNameMessage } from '../std/options/option-names.ts'
 import { fieldOf } from '../std/errors/thrown.ts'
@@ -14,29 +14,37 @@ import { RetryLoop } from './retry-loop.ts'
 import type { CallOptions, Client, CommandOptions, GivenHeaders, HeadersOption, WithAnyHeaders } from './types.ts'
 
 export interface ClientOptions {
-  /** Where the app is, with the prefix of its routes: one url, or one for each node. In a browser a path such as '/shop' will do. */
+  /**
+   * The app's base URL including the route prefix, or a list with one URL per node. In a browser, a path such as
+   * '/shop' is also allowed.
+   */
   readonly urls: string | readonly string[]
-  /** Header fields of every call, such as `authorization`; or a function that is asked before each call, within the time of that call. */
+  /**
+   * Headers to send with every call, such as `authorization`, or a function that returns them. The function is called
+   * before each call, and its run time counts toward that call's timeout.
+   */
   readonly headers?: HeadersOption | undefined
-  /** Longest time for a call, with all its tries, in milliseconds. Default: 30,000. */
+  /** The timeout for a call including all its retries, in milliseconds. Default: 30,000. */
   readonly timeoutMs?: number | undefined
-  /** How much a client may add to the load of nodes that have no room: requests that are sent again, as a share of all calls. Default: 0.2. */
+  /** Limits the retries of requests that overloaded nodes have refused, as a fraction of all calls. Default: 0.2. */
   readonly retryShare?: number | undefined
-  /** Default: that of the platform. */
+  /** The `fetch` implementation to use. Default: the platform's `fetch`. */
   readonly fetch?: Fetch | undefined
 }
 
 const optionNames = ['urls', 'headers', 'timeoutMs', 'retryShare', 'fetch']
 const queryOptionNames = ['headers', 'signal', 'timeoutMs']
 const commandOptionNames = ['id', ...queryOptionNames]
-/** Longest delay that a timer can hold. */
+/** The longest delay that `setTimeout` supports. */
 const timeoutMsMax = 2 ** 31 - 1
 
 /**
- * A client of an app. With `createClient<typeof app>`, where `app` is imported as a
- * type, its calls know their inputs, results and codes, and no code of the app is loaded.
+ * Creates a client for an app.
  *
- * Throws 'option-invalid' and 'option-unknown'.
+ * For typed inputs, results and rejection codes, import `app` as a type and call `createClient<typeof app>`. The client
+ * loads none of the app's code.
+ *
+ * Throws 'option-invalid' or 'option-unknown'.
  */
 export function createClient<Of extends App = App>(options: ClientOptions): Client<Of> {
   checkNames('A client', options, optionNames)
@@ -64,7 +72,7 @@ export function createClient<Of extends App = App>(options: ClientOptions): Clie
       typeof ownHeaders === 'function' ? await withResolvedHeaders(ownHeaders, call, id) : { ...call, headers: ownHeaders }
     return { ...withOwnHeaders, headers: mergeHeaders(call.headers, withOwnHeaders.headers) }
   }
-  // Input and options are read before the first await: the caller may change them for its next call.
+  // Read the input and the options before the first `await`, because the caller may modify these objects for its next call.
   const command = async (name: string, input: unknown, options: WithAnyHeaders<CommandOptions> = {}): Promise<unknown> => {
     checkNames(name, options, commandOptionNames)
     const id = options.id === undefined ? newId() : checkedId(options.id)
@@ -79,7 +87,10 @@ export function createClient<Of extends App = App>(options: ClientOptions): Clie
   return createCallProxy(command, '', new Map([['query', createCallProxy(query, '')]])) as Client<Of>
 }
 
-/** The call with the fields that `getHeaders` gives, and the time that is left then. Throws 'request-timeout', 'wait-aborted', and what `getHeaders` does. */
+/**
+ * Calls `getHeaders`, and returns the call with these headers and with its remaining timeout. Throws 'request-timeout',
+ * 'wait-aborted', or the error that `getHeaders` throws.
+ */
 async function withResolvedHeaders(
   getHeaders: () => GivenHeaders | Promise<GivenHeaders>,
   call: Omit<Call, 'headers'>,
@@ -108,15 +119,18 @@ function isThenable(fields: GivenHeaders | Promise<GivenHeaders>): fields is Pro
 
 type Send = (name: string, input: unknown, options?: WithAnyHeaders<CallOptions>) => Promise<unknown>
 
-/** A word of a name. Others are asked for by the language and by tools, such as `toJSON`. */
+/**
+ * Matches one dot-separated segment of a command or query name. The proxy ignores other property names, such as
+ * `toJSON`, because the runtime and tools look them up.
+ */
 const nameSegmentPattern = /^[a-z0-9_-]+$/
 
-/** `calls.order.buy(input)` sends 'order.buy'. */
+/** Creates a proxy that turns property paths into names. For example, `calls.order.buy(input)` sends 'order.buy'. */
 function createCallProxy(send: Send, name: string, children = new Map<string, unknown>()): unknown {
   const call = (input: unknown, options?: WithAnyHeaders<CallOptions>): Promise<unknown> => send(name, input, options)
   return new Proxy(call, {
     get(_call, key) {
-      // With a `then` it would pass for a promise.
+      // The proxy must not have a `then` method, or it would be mistaken for a promise.
       if (typeof key !== 'string' || key === 'then' || !nameSegmentPattern.test(key)) return undefined
       const child = children.get(key) ?? createCallProxy(send, name === '' ? key : `${name}.${key}`)
       children.set(key, child)
@@ -129,7 +143,7 @@ function urlsOf(configured: string | readonly string[]): string[] {
   const urls = typeof configured === 'string' ? [configured] : configured
   if (!Array.isArray(urls) || urls.length === 0)
     throw new ClientError('option-invalid', "A client needs urls, such as 'https://api.example.com'.")
-  // Only in a browser is there an address that a path can belong to.
+  // A path without an origin is allowed only in a browser, which resolves it against the URL of the page.
   const isBrowser = 'location' in globalThis
   return urls.map((url) => {
     if (/^https?:\/\/[^/@?#]+(\/[^?#]*)?$/.test(url) || (isBrowser && /^(\/[^?#]*)?$/.test(url))) return url.replace(/\/+$/, '')

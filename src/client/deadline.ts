@@ -1,4 +1,7 @@
-/** The bounds of one wait: a time, and the signal of the caller. (`std/async/timeout.ts` is for Node.js alone.) */
+/**
+ * Limits one wait by a timeout and by the caller's abort signal. The client cannot use `std/async/timeout.ts`, because
+ * that module works only in Node.js.
+ */
 import { ioTimeout } from '../std/async/io-timeout.ts'
 
 export class Deadline {
@@ -8,12 +11,15 @@ export class Deadline {
   readonly #cancelTimer: (() => void) | undefined
   #rejectWait: ((reason: unknown) => void) | undefined
   isExpired = false
-  /** When it is late, the work goes on until `abort`. */
+  /** If true, the work continues after the deadline has expired, until `abort` is called. */
   keepsRunning: boolean
-  /** It was late before its time. */
+  /** True if `expireEarly` ended the wait before the timeout. */
   expiredEarly = false
 
-  /** `limitMs` may be infinite. With `keepsRunning` the time ends only the wait, and the work goes on until `abort`. */
+  /**
+   * `limitMs` may be `Infinity`. If `keepsRunning` is true, the timeout ends only the wait, and the work continues
+   * until `abort` is called.
+   */
   constructor(limitMs: number, callerSignal: AbortSignal | undefined, keepsRunning = false) {
     this.ms = limitMs
     this.keepsRunning = keepsRunning
@@ -28,7 +34,7 @@ export class Deadline {
     })
   }
 
-  /** Ends the wait now, and not the work. */
+  /** Ends the wait immediately, but does not abort the work. */
   expireEarly(): void {
     this.isExpired = true
     this.expiredEarly = true
@@ -40,7 +46,10 @@ export class Deadline {
     return this.#controller.signal
   }
 
-  /** What `work` gives. Rejects when time is over or the signal aborts, also where code of the user does not heed it. */
+  /**
+   * Resolves with the result of `work`. Rejects when the deadline expires or the signal aborts, even if the user's code
+   * ignores the signal.
+   */
   race<T>(work: T | PromiseLike<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       this.#rejectWait = reject

@@ -1,4 +1,4 @@
-/** What a call throws when it has no outcome and no answer to give. */
+/** The error that a client call throws when it cannot return a command's outcome or a query's result. */
 import type { ErrorCode } from '../std/errors/error-table.ts'
 
 export interface ClientErrorOptions {
@@ -9,28 +9,27 @@ export interface ClientErrorOptions {
 }
 
 /**
- * A call that failed. Of a command, three codes say that it may take effect all
- * the same:
+ * The error that a failed call throws. Three codes mean that a command may still take effect:
  *
- * - `outcome-unknown`: it may have been applied or not.
- * - `outcome-pending`: it is safe, and will be applied.
- * - `wait-aborted`: the signal ended the wait, not the command.
+ * - `outcome-unknown`: the command may or may not have been applied.
+ * - `outcome-pending`: the command is stored durably, and will be applied.
+ * - `wait-aborted`: the signal aborted the wait, but did not cancel the command.
  *
- * After every other code, this call wrote nothing. An earlier call with the same id
- * may have been applied, for example if the code is retryable.
+ * Every other code means that this call wrote nothing. An earlier call with the same id may still have been applied,
+ * for example if the code is retryable.
  *
- * To learn the outcome, call it again with the same input and `id`.
+ * To get the outcome, repeat the call with the same input and `id`.
  *
- * (The class is its own: the table of HeadraceError is longer than this client.)
+ * The client does not use `HeadraceError`, because the error table of that class is larger than the whole client.
  */
 export class ClientError extends Error {
-  /** A code of docs/reference/errors.md, or 'refused' where something else than Headrace answered. */
+  /** An error code from docs/reference/errors.md, or 'refused' if a server other than Headrace, such as a proxy, refused the request. */
   readonly code: ErrorCode | 'refused'
   /** The id of the command; undefined for a query. */
   readonly id: string | undefined
-  /** The HTTP status of the last answer; 0 when there was none. */
+  /** The HTTP status of the last response, or 0 if there was no response. */
   readonly status: number
-  /** The problem document of the node, such as with `issues` for 'input-invalid'. */
+  /** The problem document (RFC 9457) that the node returned. For example, the document for 'input-invalid' contains `issues`. */
   readonly problem: Readonly<Record<string, unknown>> | undefined
 
   constructor(code: ErrorCode | 'refused', message: string, { id, status = 0, problem, cause }: ClientErrorOptions = {}) {

@@ -1,4 +1,7 @@
-/** Header fields, whose names are the same however they are spelt: `fetch` would join two spellings to one value. */
+/**
+ * Helper functions for HTTP headers. They compare header names case-insensitively, because `fetch` would join two
+ * spellings of the same name into one header with both values.
+ */
 import { fieldOf } from '../std/errors/thrown.ts'
 import { ClientError } from './error.ts'
 import type { GivenHeaders, HeaderFields } from './types.ts'
@@ -8,8 +11,11 @@ const invalidValue = /[\0\n\r\u0100-\uffff]/
 const noHeaders: HeaderFields = Object.freeze({})
 
 /**
- * A copy with each name once: the last one counts, and one without a value is not given.
- * Throws 'option-invalid' for what `fetch` would refuse, which would look like a broken connection.
+ * Returns a copy of the headers in which each name occurs once. The last value of a name wins, and null or undefined
+ * values are skipped.
+ *
+ * Throws 'option-invalid' for a header that `fetch` would refuse, because the error from `fetch` would look like a
+ * broken connection.
  */
 export function normalizeHeaders(headers: GivenHeaders | undefined): HeaderFields {
   if (headers === undefined || headers === null) return noHeaders
@@ -17,7 +23,7 @@ export function normalizeHeaders(headers: GivenHeaders | undefined): HeaderField
   const spellings = new Map<string, string>()
   for (const [name, value] of pairsOf(headers)) {
     if (value === undefined || value === null) continue
-    // Such as the line end of a token from a file: not every `fetch` drops it.
+    // Trim whitespace, such as the newline after a token that was read from a file. Not every `fetch` implementation does this.
     const text = String(value).replace(/^[\t\n\r ]+|[\t\n\r ]+$/g, '')
     if (typeof name !== 'string' || !validName.test(name)) throw invalidHeadersError(`${JSON.stringify(name)} is not a valid header name`)
     if (invalidValue.test(text)) throw invalidHeadersError(`the value of ${name} has a line break, or a character outside Latin-1`)
@@ -35,7 +41,8 @@ function pairsOf(headers: GivenHeaders): readonly Pair[] {
   if (typeof headers !== 'object' || (Array.isArray(headers) && !headers.every((pair) => Array.isArray(pair) && pair.length === 2)))
     throw invalidHeadersError('pass an object, a Headers, or a list of [name, value]')
   if (Array.isArray(headers)) return headers
-  // Not by its class: each library and each realm has a `Headers` of its own.
+  // Detect a `Headers` object by its `forEach` method instead of `instanceof`, because each library and each JavaScript realm has
+  // its own `Headers` class.
   if (typeof fieldOf(headers, 'forEach') !== 'function') return Object.entries(headers)
   const pairs: Pair[] = []
   ;(headers as ReadonlyMap<string, string>).forEach((value, name) => void pairs.push([name, value]))
@@ -44,13 +51,13 @@ function pairsOf(headers: GivenHeaders): readonly Pair[] {
 
 const invalidHeadersError = (reason: string): ClientError => new ClientError('option-invalid', `The headers cannot be sent: ${reason}.`)
 
-/** `name` is in lower case. */
+/** Looks up a header case-insensitively. `name` must be lowercase. */
 export function getHeader(fields: HeaderFields, name: string): string | undefined {
   for (const each in fields) if (each.toLowerCase() === name) return fields[each]
   return undefined
 }
 
-/** The fields but those with these names, which are in lower case. The same object when it has none of them. */
+/** Returns the headers without those listed in `names`, which must be lowercase. Returns the same object if there is nothing to remove. */
 export function omitHeaders(fields: HeaderFields, names: readonly string[]): HeaderFields {
   for (const name in fields)
     if (names.includes(name.toLowerCase()))
@@ -58,7 +65,7 @@ export function omitHeaders(fields: HeaderFields, names: readonly string[]): Hea
   return fields
 }
 
-/** Both, with `overrides` in the place of fields of the same name. */
+/** Merges two sets of headers. A header in `overrides` replaces a header with the same name in `fields`. */
 export function mergeHeaders(fields: HeaderFields, overrides: HeaderFields): HeaderFields {
   const names = Object.keys(overrides).map((name) => name.toLowerCase())
   return { ...omitHeaders(fields, names), ...overrides }

@@ -1,10 +1,10 @@
 /**
- * The ids of commands. Those that are made here sort as text in the order of their
- * making, so an index over them is written at its end:
+ * Validates and generates command ids. Generated ids sort as strings in the order of their creation, so a database
+ * index on them is only appended to. The format is:
  *
- *   time, 9 characters   count within the millisecond, 3   120 random bits, 24
+ *   time (9 characters)   counter within the millisecond (3)   120 random bits (24)
  *
- * All are digits and small letters, which every usual collation orders as their bytes.
+ * Ids contain only digits and lowercase letters, which all common collations sort in byte order.
  */
 import { ClientError } from './error.ts'
 
@@ -14,14 +14,17 @@ export function checkedId(id: string): string {
 }
 
 const digits = '0123456789abcdefghijklmnopqrstuv'
-/** Ten bits each. */
+/** A lookup table that encodes 10 bits as two base-32 characters. */
 const pairs = Array.from({ length: 1_024 }, (_, bits) => digits.charAt(bits >> 5) + digits.charAt(bits & 31))
 const pairOf = (bits: number): string => pairs[bits & 1_023] as string
 
 const idsPerMsMax = 2 ** 15
 const wordsPerId = 4
 
-/** Makes ids by this clock. While the clock stands or is behind, they go on from the last one. */
+/**
+ * Creates an id generator that reads the time from `now`. If the clock stops or moves backwards, the ids keep
+ * increasing from the last id.
+ */
 export function createIdGenerator(now: () => number): () => string {
   const nextWord = randomWords()
   let [lastMs, time, count] = [-1, '', 0]
@@ -39,9 +42,12 @@ export function createIdGenerator(now: () => number): () => string {
 
 export const newId = createIdGenerator(() => Date.now())
 
-/** 32 random bits at each call. (`randomUUID` is missing on pages that came without TLS.) */
+/**
+ * Creates a function that returns 32 random bits per call. `randomUUID` is not used, because it is missing on web pages
+ * that are served without TLS.
+ */
 function randomWords(): () => number {
-  // Asked for many at a time: a call takes about 15 µs, however few are wanted.
+  // Fetch many random words at once, because a call to `getRandomValues` takes about 15 µs even for a few bytes.
   const words = new Uint32Array(1_024)
   let used = words.length
   return () => {
@@ -54,5 +60,8 @@ function randomWords(): () => number {
   }
 }
 
-/** For React Native. The seed of `Math.random` may be short, so two devices must also agree on both clocks and the count. */
+/**
+ * The fallback for React Native, which has no `crypto`. The seed of `Math.random` may be short, so `performance.now()`
+ * is mixed in. Two devices with the same seed then generate the same id only if both clocks and the counter also match.
+ */
 const wordWithoutCrypto = (): number => (Math.random() * 2 ** 32) ^ (performance.now() * 1_000)

@@ -1,7 +1,8 @@
 /**
- * An average in which what was seen `windowMs` ago weighs 1 / e of what is seen
- * now, whatever the pace. While nothing is seen it falls: a node that was slow
- * once is tried again.
+ * An exponentially weighted moving average over time. A sample from `windowMs` ago has 1/e of the weight of a current
+ * sample, regardless of the sampling rate.
+ *
+ * Without new samples, the average decays toward zero, so that a node that was slow once is eventually used again.
  */
 export class MovingAverage {
   readonly #windowMs: number
@@ -18,12 +19,12 @@ export class MovingAverage {
     this.#observedAt = now
   }
 
-  /** The average at the last observation, without the fall since then. Null until something was seen. */
+  /** The average at the time of the last sample, without the decay since then. Null before the first sample. */
   get last(): number | null {
     return this.#value
   }
 
-  /** Null until something was seen. */
+  /** Returns the average, decayed to the time `now`. Returns null before the first sample. */
   value(now: number): number | null {
     return this.#value === null ? null : this.#value * Math.exp((this.#observedAt - now) / this.#windowMs)
   }

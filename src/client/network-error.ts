@@ -1,7 +1,10 @@
-/** What the errors of `fetch` mean. Browsers tell no more than that it failed; Node.js, Bun and Deno name the reason. */
+/**
+ * Classifies the errors that `fetch` throws. Browsers report only that the request failed, while Node.js, Bun and Deno
+ * also report the reason.
+ */
 import { errorMessage, fieldOf, textFieldOf } from '../std/errors/thrown.ts'
 
-/** Causes that are followed: a `fetch` of the user may throw a ring of them. */
+/** The maximum number of `cause` links to follow. A user's `fetch` may throw an error whose causes form a cycle. */
 const causesMax = 8
 
 function rootCauseOf(error: unknown): unknown {
@@ -10,13 +13,16 @@ function rootCauseOf(error: unknown): unknown {
   return root
 }
 
-/** What decides about another try. Not inner errors: one that was never sent says nothing about the rest. */
+/**
+ * Returns the code or message of the root cause, which decides whether a request is retried. The inner errors of an
+ * aggregate error are ignored, because one unsent attempt does not prove that the other attempts were unsent.
+ */
 function errorCodeOf(error: unknown): string {
   const root = rootCauseOf(error)
   return typeof root === 'string' ? root : textFieldOf(root, 'code') || textFieldOf(root, 'message')
 }
 
-/** The code of the system, or else what the error says. */
+/** Returns a readable reason for a failed `fetch`, from the system error code or otherwise from the error message. */
 export function reasonOf(error: unknown): string {
   const code = errorCodeOf(error)
   return explanations.get(code) ?? errorMessage(code || rootCauseOf(error))
@@ -31,10 +37,13 @@ const explanations: ReadonlyMap<string, string> = new Map([
   ['ERR_SSL_WRONG_VERSION_NUMBER', 'it speaks http, not https (ERR_SSL_WRONG_VERSION_NUMBER)'],
 ])
 
-/** Another try will find the same: there is no such host, nobody can trust it, no browser asks that port, or it redirects in a ring. */
+/**
+ * Errors that a retry cannot fix: an unknown host, a TLS failure such as an untrusted certificate, a port that browsers
+ * block, or a redirect loop.
+ */
 const permanentPattern =
   /ENOTFOUND|bad port|CERT|UNABLE_TO_VERIFY|WRONG_VERSION_NUMBER|redirect count exceeded|maximum redirect|TooManyRedirects/
-/** No connection was made, so no request was sent. */
+/** Errors which mean that no connection was established, so the request was never sent. */
 const notConnectedPattern = /ECONNREFUSED|EAI_AGAIN|CONNECT_TIMEOUT|ConnectionRefused|\(Connect\)/
 
 export function isPermanent(error: unknown): boolean {
@@ -45,7 +54,10 @@ export function wasNeverSent(error: unknown): boolean {
   return isPermanent(error) || notConnectedPattern.test(errorCodeOf(error))
 }
 
-/** The head of a reply that a dispatcher has made an error of, as the RetryAgent of undici does with 429 and 5xx. Status 0 for other errors. */
+/**
+ * Extracts the status and headers of a response that a dispatcher has converted into an error, as undici's RetryAgent
+ * does for 429 and 5xx. Returns status 0 for any other error.
+ */
 export function responseHeadIn(error: unknown): { readonly status: number; readonly field: (name: string) => string | null } {
   const root = rootCauseOf(error)
   const status = fieldOf(root, 'statusCode')

@@ -1,21 +1,21 @@
 /**
- * The nodes of an app, as one client sees them.
+ * Client-side load balancing: tracks the state of an app's nodes, and selects a node for each request.
  *
- *   in use ──a request fails──> resting ──restMs──> on trial: one request goes there
- *      ^                           ^──────fails──────┘ │
- *      └───────────────── a request is answered ───────┘
+ *   available ──a request fails──> cooling down ──cooldown ends──> probing with one request
+ *       ^                               ^───────the probe fails───────┘  │
+ *       └───────────────────── the node responds ────────────────────────┘
  *
- * A request goes to the less loaded of two nodes that chance has picked ("The
- * power of two choices in randomized load balancing", M. Mitzenmacher, 2001).
- * The load is what waits there, times the latency in a moving average.
+ * A request goes to the less loaded of two randomly chosen nodes ("The power of two choices in randomized load
+ * balancing", M. Mitzenmacher, 2001). The load of a node is the number of its waiting requests, multiplied by the
+ * moving average of its latency.
  *
- * A refusal is fast because the node did no work, so a node that refuses everything
- * would look idle and fast. A refusal therefore counts as a request that takes longer
- * than a served request, both in the node's latency and in its waiting requests.
+ * A refusal is fast because the node did no work, so a node that refuses everything would look idle and fast. A refusal
+ * therefore counts as a request that takes longer than a served request, both in the node's latency and in its waiting
+ * requests.
  *
- * While every node rests, requests wait here, and one at a time finds out whether
- * a node is back. A request may be slow by itself, so after `exclusiveProbeMs` without an
- * answer the next one tries, too.
+ * While all nodes are cooling down, requests wait in the client, and one request at a time probes whether a node has
+ * recovered. That request may itself be slow, so the next request also becomes a probe after `exclusiveProbeMs` without
+ * a response.
  */
 import { backoffMs } from '../std/async/backoff.ts'
 import type { Reply } from './single-request.ts'
@@ -28,21 +28,21 @@ const cooldownMsMax = 2_000
 const exclusiveProbeMs = 250
 /** A refusal counts as this many times the average latency of the served requests. */
 const refusalLatencyFactor = 2
-/** How long a refusal counts as waiting until the first request has been served, in milliseconds. */
+/** How long a refusal counts as a waiting request, in milliseconds, as long as no request has been served and so no latency is known. */
 const refusalMsDefault = 1_000
 
 export class Node {
   readonly url: string
   readonly latency = new MovingAverage(latencyWindowMs)
   inFlight = 0
-  /** The refusals that counted as waiting at `refusedAt`. The number decays from then on. */
+  /** The number of recent refusals that counted as waiting requests at the time `refusedAt`. The number decays from then on. */
   refusals = 0
   refusedAt = 0
-  /** Why it rests; null while it is in use. */
+  /** The failed reply that put the node into cooldown. Null while the node is available. */
   failure: Reply | null = null
-  /** Failures since the last answer. */
+  /** The number of failures since the node last responded. */
   failures = 0
-  /** When it gets its next trial. */
+  /** The time at which the next probe request may be sent to the node. */
   cooldownUntil = 0
   isProbing = false
 
@@ -52,9 +52,9 @@ export class Node {
 }
 
 export interface Clock {
-  /** Monotonic, in milliseconds. */
+  /** Returns a monotonic time, in milliseconds. */
   readonly now: () => number
-  /** From 0 up to, but not including, 1. */
+  /** Returns a random number that is at least 0 and less than 1. */
   readonly random: () => number
 }
 
@@ -62,10 +62,10 @@ export class NodeSelector {
   readonly #clock: Clock
   readonly #all: readonly Node[]
   #available: Node[]
-  /** Why the node that failed last did. */
+  /** The reply that describes the most recent failure of any node. */
   lastFailure: Reply | null = null
   readonly #waiters = new Set<() => void>()
-  /** The latency of the served requests of all nodes. */
+  /** The average latency of served requests across all nodes. */
   readonly #servedLatency = new MovingAverage(latencyWindowMs)
 
   constructor(urls: readonly string[], clock: Clock) {
@@ -74,12 +74,18 @@ export class NodeSelector {
     this.#available = [...this.#all]
   }
 
-  /** Whether a request has another choice than a node on trial. */
+  /** True if at least one node is available, so that requests do not depend on probing a failed node. */
   get hasAvailable(): boolean {
     return this.#available.length > 0
   }
 
-  /** A node for one request, which must come to `recordSuccess`, `recordRefusal`, `recordFailure` or `recordAbandoned`. Null when there was none until `endAt`, or none will be. It is none of the `excluded`, which are not all. */
+  /**
+   * Selects a node for one request, and waits for a node if necessary. Returns null if no node is usable by `endAt`, if
+   * the signal aborts, or if all nodes have failed permanently.
+   *
+   * The nodes in `excluded` are never selected, and the list must not contain all nodes. The caller must report the
+   * result with `recordSuccess`, `recordRefusal`, `recordFailure` or `recordAbandoned`.
+   */
   async acquire(endAt: number, signal: AbortSignal | undefined, excluded: readonly Node[] = none): Promise<Node | null> {
     for (let now = this.#clock.now(); ; ) {
       const node = this.#choose(now, excluded)
@@ -91,7 +97,8 @@ export class NodeSelector {
       if (now >= endAt || signal?.aborted === true || all.every(({ failure }) => isPermanent(failure?.error))) return null
       await this.#waitForChange(Math.min(...all.map(({ cooldownUntil }) => cooldownUntil), endAt) - now, signal)
       now = this.#clock.now()
-      // A request that nobody waits for would only leave its command in doubt.
+      // Do not send a request after the caller has stopped waiting. The request would only make it uncertain whether the command
+      // was applied.
       if (now >= endAt || signal?.aborted) return null
     }
   }
@@ -103,7 +110,10 @@ export class NodeSelector {
     this.#recordResponse(node)
   }
 
-  /** The node has responded after `ms`, but has not served the request. It stays in use, because the request may be at fault. */
+  /**
+   * Records that the node responded after `ms` milliseconds but did not serve the request. The node stays available,
+   * because the request itself may be at fault.
+   */
   recordRefusal(node: Node, ms: number): void {
     const now = this.#clock.now()
     if (this.#servedLatency.last !== null) node.latency.observe(Math.max(ms, this.#refusalMs), now)
@@ -124,7 +134,7 @@ export class NodeSelector {
 
   recordFailure(node: Node, reply: Reply): void {
     node.inFlight -= 1
-    // Of many requests that fail together, one counts.
+    // If many concurrent requests to a node fail, only the first failure counts.
     if (node.failure !== null && !node.isProbing) return
     node.failure = reply
     this.lastFailure = reply
@@ -135,7 +145,10 @@ export class NodeSelector {
     this.#wake()
   }
 
-  /** The request was given up after `ms` without a reply, which proves nothing but that the node is no faster. */
+  /**
+   * Records that a request was abandoned after `ms` milliseconds without a reply. This proves only that the node's
+   * latency is at least `ms`, so it does not count as a failure.
+   */
   recordAbandoned(node: Node, ms: number): void {
     node.inFlight -= 1
     if (ms > (node.latency.value(this.#clock.now()) ?? 0)) node.latency.observe(ms, this.#clock.now())
@@ -148,7 +161,8 @@ export class NodeSelector {
   #choose(now: number, excluded: readonly Node[]): Node | null {
     const available = without(this.#available, excluded)
     const hasChoice = available.length > 0
-    // A request that has waited for a silent node tries no other that may be one.
+    // A request that has already waited for an unresponsive node is not used to probe a failed node, which may be unresponsive
+    // too, unless no other node is available.
     if (this.#available.length < this.#all.length && (excluded.length === 0 || !hasChoice)) {
       const isDue = ({ failure, isProbing, cooldownUntil }: Node): boolean =>
         failure !== null && cooldownUntil <= now && !(isProbing && hasChoice)
@@ -168,7 +182,7 @@ export class NodeSelector {
 
   #lessLoaded(one: Node, other: Node, now: number): Node {
     const [oneLatency, otherLatency] = [one.latency.value(now), other.latency.value(now)]
-    // A node that nobody has seen yet is as fast as the other.
+    // If a node has no latency samples yet, assume that both nodes are equally fast.
     const ratio = oneLatency === null || otherLatency === null ? 1 : oneLatency / otherLatency
     return (one.inFlight + this.#refusalsOf(one, now) + 1) * ratio <= other.inFlight + this.#refusalsOf(other, now) + 1 ? one : other
   }
@@ -179,12 +193,15 @@ export class NodeSelector {
     return last === null ? refusalMsDefault : Math.max(1, refusalLatencyFactor * last)
   }
 
-  /** With exponential decay, each refusal counts for `#refusalMs` on average, and needs no timer. */
+  /**
+   * Returns the number of a node's recent refusals that still count as waiting requests. The number decays
+   * exponentially, so each refusal counts for `#refusalMs` on average and no timer is needed.
+   */
   #refusalsOf({ refusals, refusedAt }: Node, now: number): number {
     return refusals === 0 ? 0 : refusals * Math.exp((refusedAt - now) / this.#refusalMs)
   }
 
-  /** Resolves when a node has failed or is back, after `ms`, or when the signal aborts. */
+  /** Resolves when a node fails or recovers, when `ms` milliseconds have passed, or when the signal aborts. */
   #waitForChange(ms: number, signal: AbortSignal | undefined): Promise<void> {
     return new Promise((resolve) => {
       const done = (): void => {

@@ -1,21 +1,25 @@
 /**
- * The `fetch` of the platform, and in Node.js a short way past it.
+ * Wraps the platform's `fetch`, and adds a fast path for Node.js.
  *
- * There `fetch` costs a caller several times what the node spends on the command, most of
- * it for streams and objects that a small JSON document does not need. So plain requests
- * go straight to the dispatcher that `fetch` itself would use: its connections, proxy and
- * certificates hold, and tracing sees them. All else is left to `fetch`: another platform,
- * a `fetch` that somebody has replaced, header fields that it would change, and a server
- * that redirects or compresses.
+ * In Node.js, `fetch` costs the client several times as much as the command costs the server. Most of that cost is for
+ * streams and objects that a small JSON document does not need. Simple requests therefore go directly to the undici
+ * dispatcher that `fetch` itself would use. The dispatcher's connections, proxy and certificates still apply, and
+ * tracing still sees the requests.
  *
- * `npm run bench -- balance` measures it beside `fetch`. When it no longer pays, it goes.
+ * The real `fetch` is used on other platforms, if the global `fetch` has been replaced, if `fetch` would change the
+ * request's headers, and for servers that redirect or compress.
+ *
+ * `npm run bench -- balance` compares the fast path with `fetch`. Remove the fast path if it stops being faster.
  */
 import { fieldOf, textFieldOf } from '../std/errors/thrown.ts'
 import { type Dispatcher, dispatch } from './undici-dispatch.ts'
 import type { Fetch, FetchInit } from './single-request.ts'
 import { replyBytesMax } from './response-body.ts'
 
-/** Where `fetch` finds its dispatcher, by the version of undici in Node.js. With another version nothing is passed by. */
+/**
+ * The global symbol under which `fetch` finds its dispatcher, for each major version of the undici that Node.js
+ * bundles. The fast path is disabled for any other version.
+ */
 const dispatcherKeys: Readonly<Record<number, symbol>> = {
   6: Symbol.for('undici.globalDispatcher.1'),
   7: Symbol.for('undici.globalDispatcher.1'),
@@ -23,11 +27,11 @@ const dispatcherKeys: Readonly<Record<number, symbol>> = {
 }
 
 const plainValue = /^[\x21-\x7e]+(?: +[\x21-\x7e]+)*$/
-/** What `fetch` sets by itself, drops or refuses. */
+/** The headers that `fetch` sets itself, drops or refuses. */
 const fetchManagedHeaders = /^(?:accept-encoding|connection|content-length|expect|host|keep-alive|range|transfer-encoding|upgrade|sec-.*)$/
 
 export function platformFetch(): Fetch {
-  /** Servers that have redirected or compressed. */
+  /** The origins that have sent a redirect or a compressed response. Later requests to these origins use the real `fetch`. */
   const fetchOnlyOrigins = new Set<string>()
   return async (url, init) => {
     const dispatcher = dispatcherOfFetch()
@@ -37,20 +41,25 @@ export function platformFetch(): Fetch {
     if (fetchOnlyOrigins.has(origin)) return globalThis.fetch(url, init)
     const request = { origin, path: pathname + search, method: init.method, headers, body: init.body }
     const reply = await dispatch(dispatcher, request, init.signal, replyBytesMax).catch((cause: unknown) => {
-      // As `fetch` rejects.
+      // Reject with the same errors as `fetch` does.
       throw init.signal?.aborted === true ? cause : new TypeError('fetch failed', { cause })
     })
     const redirects = reply.status >= 300 && reply.status <= 308
     if (!redirects && reply.headers.get('content-encoding') === null) return reply
     fetchOnlyOrigins.add(origin)
-    // A command that was answered has had its effect. Its next try is the caller's, who then knows that.
+    // Repeat a redirected request or a GET with the real `fetch`. Do not repeat a command whose response is compressed, because
+    // the command has already taken effect. The retry is left to the caller, which then knows that the command may have been
+    // applied.
     return redirects || init.method === 'GET' ? globalThis.fetch(url, init) : reply
   }
 }
 
 let cached: { readonly fetch: unknown; readonly key: symbol | undefined } | undefined
 
-/** Undefined unless `fetch` is Node's own, which names where it is made. It has a dispatcher from its first call on. */
+/**
+ * Returns the dispatcher of the built-in `fetch` of Node.js, which is recognized by the module path in its source text.
+ * Returns undefined for any other `fetch`, and before the first call to `fetch` has created the dispatcher.
+ */
 function dispatcherOfFetch(): Dispatcher | undefined {
   const { fetch } = globalThis
   if (cached === undefined || cached.fetch !== fetch) {
@@ -61,7 +70,7 @@ function dispatcherOfFetch(): Dispatcher | undefined {
   return cached.key === undefined ? undefined : (Reflect.get(globalThis, cached.key) as Dispatcher | undefined)
 }
 
-/** The fields to send; null when `fetch` would not send the given ones as they are. */
+/** Returns the headers to send on the fast path, or null if `fetch` would not send the given headers unchanged. */
 function plainHeaders({ method, headers }: FetchInit): Record<string, string> | null {
   const names = new Set<string>()
   for (const [originalName, value] of Object.entries(headers)) {
@@ -70,7 +79,8 @@ function plainHeaders({ method, headers }: FetchInit): Record<string, string> | 
     names.add(name)
   }
   const fields = { ...headers }
-  // Gateways refuse requests without these two, and compress the long answers of queries for who asks.
+  // Some gateways refuse requests that lack `accept` or `user-agent`. Gateways also compress long query results if the request
+  // allows it, so a GET accepts gzip.
   if (!names.has('accept')) fields['accept'] = '*/*'
   if (!names.has('user-agent')) fields['user-agent'] = 'node'
   fields['accept-encoding'] = method === 'GET' ? 'gzip' : 'identity'

@@ -1,17 +1,17 @@
-/** The problem documents of a node (RFC 9457), as `edge/routes/problem-document.ts` makes them. */
+/** Reads the problem documents (RFC 9457) that a node creates in `edge/routes/problem-document.ts`. */
 import type { ErrorCode } from '../std/errors/error-table.ts'
 import type { Reply } from './single-request.ts'
 import { wasNeverSent } from './network-error.ts'
 
 export type Problem = Readonly<Record<string, unknown>> & { readonly code: ErrorCode }
 
-/** Null when the reply is another document, or none. */
+/** Returns the problem document in the reply, or null if the body is not a problem document. */
 export function problemOf({ text }: Reply): Problem | null {
   const document = documentOf(text)
   return typeof document?.['code'] === 'string' ? (document as Problem) : null
 }
 
-/** An object in JSON; null for everything else. */
+/** Parses `text` as a JSON object. Returns null if the text is not valid JSON or is a primitive value. */
 export function documentOf(text: string): Readonly<Record<string, unknown>> | null {
   try {
     const value: unknown = JSON.parse(text)
@@ -21,21 +21,24 @@ export function documentOf(text: string): Readonly<Record<string, unknown>> | nu
   }
 }
 
-/** Whether a final reply serves its request. The outcome of a rejected or failed command does, although its status is an error. */
+/**
+ * Returns true if a final reply means that the node served the request. The outcome of a rejected or failed command
+ * counts as served, even if its HTTP status is an error.
+ */
 export function isServed({ status, text }: Reply): boolean {
   if (status < 400) return true
   const outcome = documentOf(text)?.['status']
   return outcome === 'rejected' || outcome === 'failed'
 }
 
-/** Codes with a status from 500 that promise that this request wrote nothing. */
+/** The error codes with a 5xx status which guarantee that the request wrote nothing. */
 const notWrittenCodes: ReadonlySet<unknown> = new Set(['queue-full', 'queue-slow', 'key-blocked', 'identify-failed', 'not-ready'])
 
-/** Whether a request that brought this reply, and no outcome, may have had its effect all the same. */
+/** Returns true if a request may have taken effect although its reply contains no outcome. */
 export function mayHaveApplied(reply: Reply): boolean {
   const { status, error } = reply
   if (reply.repeated === true || reply.unreadable === true) return true
-  // 303 alone points to the result of a request that was carried out.
+  // 303 is the only redirect status which means that the server has processed the request.
   if (reply.redirect?.followed === false) return status === 303
   if (status === 0) return !wasNeverSent(error)
   return status < 400 || (status >= 500 && !notWrittenCodes.has(problemOf(reply)?.code))

@@ -1,23 +1,28 @@
 /**
- * The input of a query as the parameters of its address; `edge/routes/query-input.ts` reads them.
+ * Encodes the input of a query as URL parameters. `edge/routes/query-input.ts` decodes them.
  *
- * Each field is a parameter, and a list is a parameter for each member. All of that is
- * text, so two more parameters name the fields that are something else: `$json` and `$list`.
- * A node of a release knows neither, and still finds the parameters that it always got.
- * What cannot be parameters is `$input`, as JSON: an input without fields, and fields with odd names.
+ * Each field becomes a parameter, and a list becomes one parameter per element. Parameters are strings, so two extra
+ * parameters, `$json` and `$list`, name the fields that have other types. Nodes of earlier releases know neither of the
+ * two, but still receive the ordinary parameters that they expect.
+ *
+ * Data that cannot be encoded as ordinary parameters is sent as JSON in `$input`. This applies to an input that is not
+ * an object, and to fields with unusual names.
  */
 import { isBareText, isValidParameterName, isWellFormedText } from '../std/net/query-parameter-text.ts'
 import { errorMessage, isInstance } from '../std/errors/thrown.ts'
 import { ClientError } from './error.ts'
 
 export interface QueryParameters {
-  /** Gives the schema what `app.query` would. */
+  /** The query string that preserves all types, so that the schema receives the same input as from `app.query`. */
   readonly exact: string
-  /** Everything as text, and null left out, for a schema that parses text. Null when that is no other input, or would lose a part. */
+  /**
+   * The query string with every value as a string and null fields omitted, for a schema that parses strings. Null if
+   * this form would be the same as `exact`, or would lose part of the input.
+   */
   readonly asText: string | null
 }
 
-/** Throws 'parameter-invalid'. */
+/** Encodes a query's input as query strings. Throws 'parameter-invalid' if the input cannot be sent. */
 export function parametersOf(input: unknown): QueryParameters {
   const value = jsonValueOf(input)
   if (!isObject(value) || Array.isArray(value)) return { exact: asInput(value), asText: null }
@@ -39,7 +44,8 @@ export function parametersOf(input: unknown): QueryParameters {
     const key = escaped(name)
     if (isJson) json.push(key)
     if (isList) list.push(key)
-    // A filter whose empty list is left out would let everything through.
+    // The string-only form cannot represent empty lists, objects, or null in a list. Omitting an empty list is unsafe, because a
+    // filter without its list would match everything.
     if (members.length === 0 || members.some(isObject) || (Array.isArray(field) && members.includes(null))) fitsText = false
     for (const member of field === null ? [] : members) {
       const parameter = `${key}=${escaped(isJson && !isBareText(member) ? JSON.stringify(member) : (member as string))}`
@@ -57,19 +63,19 @@ const asInput = (value: unknown): string => `$input=${escaped(JSON.stringify(val
 
 const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null
 
-/** As `URLSearchParams` writes it, which React Native has only in part. */
+/** Escapes text like `URLSearchParams` does. That class is not used, because React Native implements it only partially. */
 function escaped(text: string): string {
   return encodeURIComponent(text).replace(/%20|[!'()]/g, (found) => (found === '%20' ? '+' : `%${found.charCodeAt(0).toString(16)}`))
 }
 
-/** What is left of the input in JSON. What JSON would drop or change without a word is refused. */
+/** Returns the input after a round trip through JSON. Throws 'parameter-invalid' for values that JSON would silently drop or change. */
 function jsonValueOf(input: unknown): unknown {
   if (input === undefined) throw new ClientError('parameter-invalid', 'A query needs an input: pass {} if it has no fields.')
   const paths = new Map<unknown, string>()
   function replacer(this: unknown, name: string, value: unknown): unknown {
     const parentPath = paths.get(this)
     const path = parentPath === undefined ? 'input' : `${parentPath}.${name}`
-    // The schema can coerce their text.
+    // Send bigints and non-finite numbers as strings, which the schema can coerce back.
     if (typeof value === 'bigint' || (typeof value === 'number' && !Number.isFinite(value))) return String(value)
     if (typeof value !== 'function' && typeof value !== 'symbol' && !isObject(value)) return value
     const kind = Object.prototype.toString.call(value).slice('[object '.length, -1)

@@ -1,11 +1,14 @@
 /**
- * Redirects. `fetch` follows them, which serves many calls, and is all that some platforms
- * can do. It also turns a POST into a GET after 301, 302 and 303, and drops the credentials
- * on the way to another origin. So a call that fails is looked at afterwards.
- * (Without `URL`, which React Native has only in part.)
+ * Detects HTTP redirects, and explains the failures that they cause.
+ *
+ * The client lets `fetch` follow redirects, because that works for many calls and some platforms offer no alternative.
+ * However, `fetch` turns a POST into a GET after 301, 302 and 303, and drops the credentials when it is redirected to
+ * another origin. So after a call has failed, the client checks whether a redirect was the cause.
+ *
+ * This file does not use `URL`, because React Native implements it only partially.
  */
 
-/** What a reply of `fetch` tells of the way that it came. */
+/** The properties of a `fetch` response that show whether the request was redirected. */
 export interface Redirectable {
   readonly status: number
   readonly headers: { get(name: string): string | null }
@@ -15,15 +18,15 @@ export interface Redirectable {
 }
 
 export interface Redirect {
-  /** The address without its parameters; empty where the platform hides it. */
+  /** The target URL of the redirect, without its query string. Empty if the platform hides the target. */
   readonly to: string
-  /** The reply is that of `to`. */
+  /** True if `fetch` followed the redirect, so that the reply came from the target URL. */
   readonly followed: boolean
 }
 
 const redirectStatuses: ReadonlySet<number> = new Set([301, 302, 303, 307, 308])
 
-/** `requestUrl` is the address of the request. */
+/** Returns the redirect that a reply shows, or undefined if the request to `requestUrl` was not redirected. */
 export function redirectOf(reply: Redirectable, requestUrl: string): Redirect | undefined {
   const { status, redirected, url = '' } = reply
   if (reply.type === 'opaqueredirect') return { to: '', followed: false }
@@ -31,18 +34,21 @@ export function redirectOf(reply: Redirectable, requestUrl: string): Redirect | 
     const to = stripQuery(reply.headers.get('location') ?? '')
     return { to: /^\/(?!\/)/.test(to) ? originOf(requestUrl) + to : to, followed: false }
   }
-  // React Native tells only where the reply came from.
+  // React Native does not set `redirected`, so compare the URL of the response with the URL of the request.
   const followed = redirected ?? (url !== '' && originOf(requestUrl) !== '' && normalizeUrl(url) !== normalizeUrl(requestUrl))
   return followed ? { to: stripQuery(url), followed } : undefined
 }
 
-/** Whether an answer of a node with this status comes from the redirect, and not from the request. */
+/** Returns true if the redirect, and not the request itself, is the reason why the response has this status. */
 export function isCausedByRedirect({ to, followed }: Redirect, url: string, status: number, hadCredentials: boolean): boolean {
   if (!followed || status === 405) return true
   return (status === 401 || status === 403) && hadCredentials && originOf(normalizeUrl(to)) !== originOf(normalizeUrl(url))
 }
 
-/** Names the address that would be right. `url` is that of the app, and `path` that of the route. */
+/**
+ * Returns an error message that names the URL that the client should use. `url` is the app's base URL, and `path` is
+ * the path of the route.
+ */
 export function redirectAdvice({ to }: Redirect, url: string, path: string): string {
   if (to === '') return `${url} redirects, and the platform does not expose the target. Use the URL that it redirects to.`
   const route = stripQuery(path)

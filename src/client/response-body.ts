@@ -1,9 +1,12 @@
-/** The text of a reply within a limit of length, from whatever body a `fetch` gives: a web stream, a stream of Node.js, or none. */
+/**
+ * Reads the body of a response as text, up to a size limit. Depending on the `fetch` implementation, the body is a web
+ * stream, a Node.js stream, or available only through `text()`.
+ */
 import { fieldOf } from '../std/errors/thrown.ts'
 
 export interface ReplyBody {
   readonly headers: { get(name: string): string | null }
-  /** Read piece by piece where it is a web stream or an async iterable. Otherwise `text` is asked. */
+  /** The body is read in chunks if it is a web stream or an async iterable. Otherwise the client calls `text()`. */
   readonly body?: WebStream | object | null | undefined
   text(): Promise<string>
 }
@@ -17,14 +20,14 @@ interface ReadResult {
   readonly value?: Uint8Array | string | undefined
 }
 
-/** Longest reply that is taken, in bytes. */
+/** The maximum size of a response body that the client accepts, in bytes. */
 export const replyBytesMax = 64 * 1024 ** 2
 
-/** Piece by piece where that is possible, since a reply may have no end. Null when it is too long. */
+/** Returns the body as text, or null if it exceeds `replyBytesMax`. Reads in chunks if possible, because a response may be endless. */
 export async function readBodyText(reply: ReplyBody): Promise<string | null> {
   const reader = typeof TextDecoder === 'function' ? readerOf(reply.body) : null
   if (reader === null) {
-    // Null is the body of a reply whose length is limited already.
+    // A null `body` means that the size of the response has already been limited.
     if (reply.body === null) return reply.text()
     if (Number(reply.headers.get('content-length')) > replyBytesMax) return null
     const text = await reply.text()

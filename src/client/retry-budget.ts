@@ -1,15 +1,15 @@
 /**
- * How many refused requests a client may send again. While a node is overloaded,
- * every request that comes again takes the place of a new one, and too many of
- * them keep it overloaded. So each call pays a share of a retry into a reserve,
- * and each retry takes a whole one out; the reserve also fills slowly by itself,
- * for clients that call rarely. (As in Finagle's RetryBudget, and gRPC's retry
- * throttling, proposal A6.)
+ * Limits how many refused requests a client may retry. On an overloaded node, every retry displaces a new request, and
+ * too many retries keep the node overloaded.
+ *
+ * Each call deposits a fraction of a retry into a reserve, and each retry withdraws a whole one. The reserve also
+ * refills slowly over time, for clients that make few calls. Finagle's RetryBudget and gRPC's retry throttling
+ * (proposal A6) work the same way.
  */
 
-/** Most retries that are saved up. */
+/** The maximum number of retries that the reserve can hold. */
 export const reserveMax = 100
-/** Retries that are paid in by time alone. */
+/** The number of retries that are added to the reserve per second, regardless of the number of calls. */
 export const refillPerSecond = 10
 
 export class RetryBudget {
@@ -17,18 +17,18 @@ export class RetryBudget {
   #reserve = reserveMax
   #refilledAt: number
 
-  /** `share` of each call is paid in, such as 0.2. Infinity refuses no retry. */
+  /** `share` is the fraction of a retry that each call deposits, such as 0.2. `Infinity` allows every retry. */
   constructor(share: number, now: number) {
     this.#share = share
     this.#refilledAt = now
   }
 
-  /** A call begins. */
+  /** Adds one call's share to the retry reserve. Called at the start of each call. */
   deposit(): void {
     this.#reserve = Math.min(reserveMax, this.#reserve + this.#share)
   }
 
-  /** Whether a request may be sent again. */
+  /** Withdraws one retry from the reserve. Returns false if the reserve is too low, in which case the request must not be retried. */
   tryWithdraw(now: number): boolean {
     this.#reserve = Math.min(reserveMax, this.#reserve + ((now - this.#refilledAt) / 1_000) * refillPerSecond)
     this.#refilledAt = now

@@ -1,17 +1,17 @@
 /**
- * Sends a request until it is answered: to one node after the other, with pauses
- * between, while time and budget last. What is sent twice must count once.
+ * Retries a request until it gets a final response, or until the timeout or the retry budget is used up. The attempts
+ * go to one node after another, with backoff between them. Requests must be idempotent.
  *
- * - **answered**: another try would change nothing.
- * - **refused**: the node works, and has no room. The request comes again after
- *   Retry-After, if the budget allows.
- * - **late**: the node is slow, or hangs. The request is sent again, to a node
- *   that looks faster. The first late try of a query goes on beside the others,
- *   since each of them begins its work anew. So does the try of any call
- *   whose node has fallen silent (`unresponsive-nodes.ts`).
- * - **broken**: the node cannot work, or cannot be reached. It rests, and the
- *   request goes to another one. That takes nothing from the budget, since a
- *   resting node gets one request at a time.
+ * An attempt ends in one of four ways:
+ *
+ * - **final response**: a retry would not change the result.
+ * - **refused**: the node works but has no capacity. The request is retried after Retry-After, if the budget allows.
+ * - **timed out**: the node is slow or hangs. The request is retried on a node that appears faster. The first timed-out
+ *   attempt of a query keeps running concurrently with the later attempts, because each attempt starts the query from
+ *   the beginning. An attempt of any call also keeps running if its node has become unresponsive (see
+ *   `unresponsive-nodes.ts`). Sending such concurrent attempts is called hedging.
+ * - **failed**: the node cannot work or is unreachable. The node enters a cooldown, and the request is retried on
+ *   another node. This retry does not use the budget, because a failed node receives only one probe request at a time.
  */
 import { backoffMs, pause } from '../std/async/backoff.ts'
 import { sendRequest, type Fetch, type InFlightRequest, type Reply } from './single-request.ts'
@@ -26,67 +26,91 @@ export interface Request<Result> {
   readonly path: string
   readonly headers: Record<string, string>
   readonly body: string | null
-  /** What a reply says; undefined when it is none to this request, such as the page of another server. */
+  /**
+   * Parses a reply into a result. Returns undefined if the reply is not a valid response to this request, such as a
+   * page from another server.
+   */
   readonly read: (reply: Reply) => Result | undefined
-  /** Asks the node to answer 202 in time, so that a long wait and a node that hangs are told apart. */
+  /**
+   * If true, sends `Prefer: wait` so that the node responds with 202 before the attempt times out. The client can then
+   * distinguish a slow command from a node that hangs.
+   */
   readonly prefersWait?: boolean
-  /** Longest wait for one reply, in milliseconds; Infinity where `fetch` has limits of its own. Default: half of the time that is left, so that there is some for another node. */
+  /**
+   * The timeout for one attempt, in milliseconds. Use `Infinity` if `fetch` enforces its own timeouts. Default: half of
+   * the remaining time, so that time is left to try another node.
+   */
   readonly replyMsMax?: number
-  /** The first try that is late is still heard. Only for requests that change nothing. */
+  /** If true, the first attempt that times out keeps running, and its reply is still accepted. Only for read-only requests. */
   readonly keepsRunning?: boolean
-  /** It is tried at another node, too, when its own falls silent. `isRefusal`: an answer that only says no to the try that gets it. */
+  /**
+   * If set, the request is also sent to another node when its node becomes unresponsive. `isRefusal` returns true for a
+   * response that refuses only one attempt, so that a concurrent attempt may still succeed.
+   */
   readonly hedge?: { readonly kind: 'command' | 'query'; readonly isRefusal: (result: Result, reply: Reply) => boolean } | undefined
-  /** Hears of each reply after which the request is sent again. */
+  /** Called with each reply that causes a retry. */
   readonly onRetry?: (reply: Reply) => void
 }
 
 export interface SendLimits {
-  /** Longest time for all tries, in milliseconds. */
+  /** The timeout for all attempts together, in milliseconds. */
   readonly timeoutMs: number
   readonly signal?: AbortSignal | undefined
-  /** The signal ends the tries, and a request that is on its way is awaited. */
+  /** If true, the signal only prevents further attempts. A request that is already in flight is awaited instead of aborted. */
   readonly awaitsInFlight?: boolean
 }
 
 export interface SendResult<Value> {
-  /** Undefined when time, budget or hope ended before there was one. */
+  /**
+   * The parsed result. Undefined if the client gave up first, for example because of the timeout, the retry budget or a
+   * permanent error.
+   */
   readonly result: Value | undefined
-  /** The last reply. */
+  /** The reply to the last attempt. */
   readonly reply: Reply
-  /** Whether a try that was not answered may have had its effect. */
+  /** True if an attempt that returned no result may still have taken effect. */
   readonly inDoubt: boolean
 }
 
-/** A try that is late, and still heard. */
+/** An attempt that has timed out but keeps running, and whose reply is still accepted. */
 interface SlowAttempt {
   readonly reply: Reply
-  /** The silent nodes at which the request waits. */
+  /** The unresponsive nodes on which attempts of this request are still in flight. */
   readonly unresponsiveNodes: readonly Node[]
 }
 
 export interface RetryLoopOptions {
   readonly urls: readonly string[]
   readonly fetch: Fetch
-  /** Retries of refused requests, as a share of all; see `RetryBudget`. */
+  /** The allowed retries of refused requests, as a fraction of all calls. See `RetryBudget`. */
   readonly retryShare: number
   readonly clock?: Clock
 }
 
-/** Longest wait for one reply, in milliseconds, where the request does not say. */
+/** The maximum timeout for one attempt, in milliseconds, if the request does not set `replyMsMax`. */
 const replyMsMaxDefault = 20_000
-/** The same for a node on trial while others work, so that one that hangs delays nobody for long. */
+/**
+ * The maximum timeout for an attempt that probes a failed node while other nodes are available. It is short, so that a
+ * node that hangs does not delay a call for long.
+ */
 const probeMsMax = 3_000
-/** Nodes at which one request waits because they are silent, and the one that it tries then. */
+/**
+ * The maximum number of nodes that one request waits on at the same time. This counts the unresponsive nodes and the
+ * node of the newest attempt.
+ */
 const concurrentAttemptsMax = 3
 const pauseMsMin = 20
 const pauseMsMax = 1_000
-/** Replies that are no answers, or cannot be read, until the url or the `fetch` must be wrong. */
+/**
+ * After this many unexpected or unreadable replies, the client assumes that the URL or the `fetch` implementation is
+ * wrong, and stops retrying.
+ */
 const unexpectedRepliesMax = 3
 
-/** After these the same request may be answered otherwise. */
+/** The HTTP statuses after which a retry of the same request may get a different response. */
 const retryableStatuses: ReadonlySet<number> = new Set([408, 425, 429, 502, 503, 504])
 export const isRetryableStatus = (status: number): boolean => retryableStatuses.has(status)
-/** Codes of a node that works. */
+/** The error codes which mean that the node works but has hit a limit. They count as refusals, not as node failures. */
 const limitErrorCodes: ReadonlySet<unknown> = new Set([
   'overloaded',
   'queue-full',
@@ -101,7 +125,7 @@ export class RetryLoop {
   readonly #clock: Clock
   readonly #nodes: NodeSelector
   readonly #budget: RetryBudget
-  /** Null where there is no other node. */
+  /** The detectors of unresponsive nodes, one per kind of request. Null if the client has only one node. */
   readonly #detectors: Readonly<Record<'command' | 'query', UnresponsiveNodeDetector>> | null
 
   constructor(options: RetryLoopOptions) {
@@ -149,7 +173,7 @@ export class RetryLoop {
         return { result, reply, inDoubt }
       }
 
-      // A node that has no room is as good as one that answers when it has.
+      // For node selection, an overloaded node counts as a node whose latency is at least its Retry-After delay.
       let retryAfterMs = retryAfterRefusal(reply)
       if (retryAfterMs !== null) this.#nodes.recordRefusal(node, Math.max(retryAfterMs, now() - sentAt))
       else if (signal?.aborted === true || (reply.timedOut === true && !node.isProbing && watch?.othersResponsive !== true))
@@ -172,7 +196,7 @@ export class RetryLoop {
       if (status === 0 ? reply.unreadable === true || reply.redirect !== undefined : !isRetryableStatus(status)) unexpectedReplies += 1
       const pauseMs = (retryAfterMs ?? 0) + (attempt === 0 && !refused ? 0 : this.#backoffMs(attempt))
       const canRetry = unexpectedReplies < unexpectedRepliesMax && now() + pauseMs < endAt && signal?.aborted !== true
-      // While it is not known whether the command was applied, giving up helps nobody.
+      // If the command may have been applied, retry regardless of the budget. Giving up would leave the caller without the outcome.
       const mayBeApplied = inDoubt || (slow !== null && request.method === 'POST')
       if (!canRetry || (refused && !mayBeApplied && !this.#budget.tryWithdraw(now()))) return { result: undefined, reply, inDoubt }
       request.onRetry?.(reply)
@@ -183,8 +207,11 @@ export class RetryLoop {
   }
 
   /**
-   * Further tries beside one that is late. The first answer counts, and ends the rest; a refusal counts only when both
-   * have ended. `shouldRetry`: a node that was silent has failed the try, and may well be the one that answers the next.
+   * Makes further attempts while a timed-out attempt keeps running. The first final response wins, and the other
+   * attempts are aborted. A refusal is returned only after both the slow attempt and the further attempts have ended.
+   *
+   * `shouldRetry` is true if the slow attempt failed on a node that had been unresponsive. That node may well serve the
+   * next attempt.
    */
   async #hedge<Result>(
     inFlight: InFlightRequest,
@@ -250,7 +277,7 @@ export class RetryLoop {
   }
 }
 
-/** The pause that a node without room asks for, in milliseconds; null for any other reply. */
+/** Returns the retry delay that an overloaded node requests, in milliseconds. Returns null if the reply is not such a refusal. */
 function retryAfterRefusal(reply: Reply): number | null {
   const problem = problemOf(reply)
   if (reply.status !== 429 && !limitErrorCodes.has(problem?.code)) return null
@@ -261,12 +288,15 @@ function readResult<Result>(request: Request<Result>, reply: Reply): Result | un
   return reply.status === 0 || isRetryableStatus(reply.status) ? undefined : request.read(reply)
 }
 
-/** Half of the time for the outcome; the rest is for the node to keep the command, and to say so. */
+/**
+ * Builds the `Prefer` header. The node may wait half of the attempt's timeout for the outcome. It needs the other half
+ * to persist the command and respond with 202.
+ */
 function preferOf(limitMs: number): string {
   return `wait=${Math.max(1, Math.floor(limitMs / 2_000))}`
 }
 
-/** The time was over before there was a node to ask. */
+/** The placeholder reply for a request whose timeout expired before a node was available. */
 const unsentReply: Reply = {
   url: '',
   status: 0,
@@ -275,7 +305,11 @@ const unsentReply: Reply = {
   error: new Error('the timeout expired before the request was sent'),
 }
 
-/** The failure of another request tells why there was no node. A doubt about its command is not one about this request. */
+/**
+ * Returns the reply for a request that was never sent because no node was available. It reuses the failure of another
+ * request as the reason. An 'outcome-unknown' failure is not reused, because it applies only to the other request's
+ * command.
+ */
 function unsentReplyAfter(failure: Reply | null): Reply {
   if (failure === null) return unsentReply
   if (problemOf(failure)?.code !== 'outcome-unknown') return failure

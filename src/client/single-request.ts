@@ -1,57 +1,63 @@
-/** One request, and one whole reply within limits of time and length. Never rejects: what went wrong is in the reply. */
+/**
+ * Sends one HTTP request and reads the complete reply, within a timeout and a size limit. `sendRequest` never rejects.
+ * It reports failures in the returned `Reply`.
+ */
 import { fieldOf } from '../std/errors/thrown.ts'
 import type { Deadline } from './deadline.ts'
 import { responseHeadIn } from './network-error.ts'
 import { type Redirect, type Redirectable, redirectOf } from './redirect.ts'
 import { type ReplyBody, replyBytesMax, readBodyText } from './response-body.ts'
 
-/** As much of `fetch` as the client needs, so that another one may take its place. */
+/** The subset of `fetch` that the client needs. Any implementation with this signature can be used. */
 export type Fetch = (url: string, init: FetchInit) => Promise<FetchReply>
 
 export interface FetchInit {
   readonly method: 'GET' | 'POST'
   readonly headers: Record<string, string>
   readonly body: string | null
-  /** Null when the reply has no other limits than those of this fetch. */
+  /** Aborts the request. Null if only the timeouts of the `fetch` implementation apply. */
   readonly signal: AbortSignal | null
 }
 
 export interface FetchReply extends Redirectable, ReplyBody {
-  /** The request went out more than once. */
+  /** True if the request was sent more than once. */
   readonly repeated?: boolean | undefined
 }
 
 export interface Reply {
-  /** The node that was asked. */
+  /** The base URL of the node to which the request was sent. */
   readonly url: string
-  /** The HTTP status; 0 when no whole reply came. */
+  /** The HTTP status, or 0 if no complete reply arrived. */
   readonly status: number
   readonly text: string
-  /** How long to wait before another try; null when the reply does not say. */
+  /** The delay from the Retry-After header, in milliseconds. Null if the reply specifies no delay. */
   readonly retryAfterMs: number | null
-  /** Why there is no whole reply. */
+  /** The error that prevented a complete reply. */
   readonly error?: unknown
-  /** None came in time: the node may be slow, or hang. */
+  /** True if no reply arrived before the deadline. The node may be slow, or may hang. */
   readonly timedOut?: boolean
-  /** It is late, and still on its way. Whoever gets this must abort it in the end. */
+  /** Set if the request has timed out but is still in flight. The code that receives this reply must eventually call `inFlight.abort`. */
   readonly inFlight?: InFlightRequest
-  /** A dispatcher has sent the request more than once, and this is the reply to the last. */
+  /** True if an undici dispatcher sent the request more than once. The reply then belongs to the last attempt. */
   readonly repeated?: boolean
-  /** It had the outcome of a command, and a dispatcher has dropped its text. */
+  /** True if the response contained a command's outcome, but an undici dispatcher discarded the body. */
   readonly hadOutcome?: boolean
-  /** A reply has come, and reading it has failed with no sign of a broken connection: the `fetch` may have a defect. */
+  /**
+   * True if a response arrived, but reading it failed with an error that does not indicate a broken connection. The
+   * `fetch` implementation may have a bug.
+   */
   readonly unreadable?: boolean
-  /** `url` has sent the request elsewhere. */
+  /** Set if the server at `url` redirected the request. */
   readonly redirect?: Redirect | undefined
 }
 
 export interface InFlightRequest {
-  /** May reject, and may never end. */
+  /** The eventual reply. The promise may reject, or may never settle. */
   readonly reply: Promise<Reply>
   readonly abort: () => void
 }
 
-/** Ends `deadline`. Without one the reply has no other limits than those of `fetch`. */
+/** Sends one request, and calls `deadline.end()` before it returns. If `deadline` is null, only the timeouts of `fetch` apply. */
 export async function sendRequest(
   fetch: Fetch,
   url: string,
@@ -102,7 +108,7 @@ async function readReply(fetched: Promise<FetchReply>, url: string, path: string
   }
 }
 
-/** Retry-After in seconds; the form with a date is taken as well (RFC 9110, section 10.2.3). */
+/** Converts a Retry-After header to milliseconds. Accepts both a number of seconds and a date (RFC 9110, section 10.2.3). */
 function retryAfterOf(value: string | null): number | null {
   if (value === null) return null
   const ms = /^\d+(\.\d+)?$/.test(value) ? Number(value) * 1_000 : Date.parse(value) - Date.now()

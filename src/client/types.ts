@@ -1,35 +1,47 @@
-/** The type of a client, from the type of an app: `order.buy` of the app is `client.order.buy`. */
+/**
+ * Derives the type of a client from the type of an app. For example, the app's command `order.buy` becomes the method
+ * `client.order.buy`.
+ */
 import type { App, Outcome } from '../app/contract.ts'
 
 export type HeaderFields = Readonly<Record<string, string>>
 
-/** Header fields as `fetch` takes them: an object, a `Headers`, or a list of names and values. */
+/** Headers in any form that `fetch` accepts: an object, a `Headers` instance, or a list of name-value pairs. */
 export type GivenHeaders =
   | Readonly<Record<string, string | undefined>>
   | readonly (readonly string[])[]
   | { forEach(each: (value: string, name: string) => void): void }
 
-/** The fields, or a function that is asked for them before each call, within the time of that call. */
+/**
+ * Headers, or a function that returns them. The function is called before each call, and its run time counts toward
+ * that call's timeout.
+ */
 export type HeadersOption = GivenHeaders | (() => GivenHeaders | Promise<GivenHeaders>)
 
 export interface CallOptions {
-  /** Header fields of this call alone. They replace those of the client that have the same name. */
+  /** Headers for this call only. They replace the client's headers with the same names. */
   readonly headers?: HeaderFields | undefined
-  /** Ends the wait for the answer. A command that was sent may take effect all the same. */
+  /** Aborts the wait for the response. A command that was already sent may still take effect. */
   readonly signal?: AbortSignal | undefined
-  /** Instead of the `timeoutMs` of the client. */
+  /** Overrides the client's `timeoutMs` for this call. */
   readonly timeoutMs?: number | undefined
 }
 
 export interface CommandOptions extends CallOptions {
-  /** Names the command: whatever comes again under the same id is applied once. 1 to 128 visible ASCII characters. Default: a new one. */
+  /**
+   * The command's idempotency key. A command that is resent with the same id is applied only once. 1 to 128 visible
+   * ASCII characters. Default: a newly generated id.
+   */
   readonly id?: string | undefined
 }
 
-/** What a call takes: these options, with `headers` in any form. In `CallOptions` itself, programs read them as an object. */
+/**
+ * The given call options, but with `headers` in any supported form. `CallOptions` itself declares `headers` as a plain
+ * object, because programs read it as one.
+ */
 export type WithAnyHeaders<Options> = Omit<Options, 'headers'> & { readonly headers?: HeadersOption | undefined }
 
-/** What is left of a value that went through JSON: a Date is a text, and functions are gone. */
+/** The type of a value after a round trip through JSON. A `Date` becomes a string, and functions are dropped. */
 export type Received<Value> = unknown extends Value
   ? Value
   : Value extends { toJSON(): infer Text }
@@ -40,7 +52,7 @@ export type Received<Value> = unknown extends Value
         ? never
         : { readonly [Key in keyof Value]: Received<Value[Key]> }
 
-/** The types that a command or query carries. */
+/** The name and the type information of a command or a query. */
 interface TypedCall {
   readonly name: string
   readonly types?: { readonly input: unknown; readonly result: unknown; readonly code?: string | undefined } | undefined
@@ -58,13 +70,13 @@ type QueryCall<Call extends TypedCall> = (
 ) => Promise<Received<TypesOf<Call>['result']>>
 
 type FirstWord<Name> = Name extends `${infer First}.${string}` ? First : Name
-/** Calls by their names with dots, as objects within objects. A name may be a call and have others under it. */
+/** Converts calls with dotted names into nested objects. A name can be callable and also contain further calls. */
 type Tree<Calls> = {
   readonly [First in FirstWord<keyof Calls> & string]: (First extends keyof Calls ? Calls[First] : unknown) &
     Tree<{ [Name in keyof Calls as Name extends `${First}.${infer Rest}` ? Rest : never]: Calls[Name] }>
 }
 
-/** `client.order.buy(input)` for commands, `client.query.stock.left(input)` for queries. */
+/** The client of an app. Send a command as `client.order.buy(input)`, and run a query as `client.query.stock.left(input)`. */
 export type Client<Of extends App> =
   Of extends App<infer Commands, infer Queries>
     ? string extends Commands[number]['name']

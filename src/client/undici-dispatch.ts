@@ -1,4 +1,7 @@
-/** A request on a dispatcher of undici, and its whole reply: no streams, and no objects of `fetch`. */
+/**
+ * Sends a request directly through an undici dispatcher and buffers the complete reply, without creating the streams
+ * and objects that `fetch` creates.
+ */
 import type { FetchInit, FetchReply } from './single-request.ts'
 import { wasNeverSent } from './network-error.ts'
 
@@ -17,7 +20,7 @@ interface Abortable {
   abort(reason: Error): void
 }
 
-/** Of a reply that is longer than `bytesMax`, little more than that is read. */
+/** Sends the request and buffers the reply. Stops reading as soon as the body exceeds `bytesMax`. */
 export function dispatch(
   dispatcher: Dispatcher,
   request: DispatchRequest,
@@ -30,7 +33,10 @@ export function dispatch(
   })
 }
 
-/** A plain object, as that of `fetch`: an interceptor may copy it. */
+/**
+ * Creates the undici handler for one request. Like the handler of `fetch`, it is a plain object, because an interceptor
+ * may copy its properties.
+ */
 function createHandler(
   resolve: (reply: FetchReply) => void,
   reject: (error: unknown) => void,
@@ -41,7 +47,7 @@ function createHandler(
   const reply = new BufferedReply()
   let bytes = 0
   let request: Abortable | undefined
-  // The signal is that of this request alone, and goes with it.
+  // The listener does not have to be removed, because the signal belongs only to this request and is garbage-collected with it.
   signal?.addEventListener('abort', () => {
     reject(signal.reason)
     request?.abort(signal.reason)
@@ -64,7 +70,8 @@ function createHandler(
     return false
   }
   const end = (): void => resolve(reply)
-  // A dispatcher that tries again tells of its last try alone, and an earlier one may have had its effect.
+  // A dispatcher that retries reports only the error of its last attempt, although an earlier attempt may have taken effect.
+  // Replace that error, so that the command does not appear to be unsent.
   const fail = (error: unknown): void => {
     const hidesAttempt = method === 'POST' && request !== undefined && (reply.repeated || wasNeverSent(error))
     reject(hidesAttempt ? new Error('the dispatcher sent the request, and its retries failed') : error)
@@ -75,7 +82,7 @@ function createHandler(
     onResponseData: (_request: unknown, chunk: Uint8Array) => data(chunk),
     onResponseEnd: end,
     onResponseError: (_request: unknown, error: Error) => fail(error),
-    // The same under the names that undici had before version 7, as in Node.js 20 and 22.
+    // The same callbacks under the names that undici uses before version 7, as in Node.js 20 and 22.
     onConnect: (abort: (reason?: Error) => void) => start({ abort }),
     onHeaders: (status: number, namesAndValues: readonly unknown[]) => head(status, fieldsOf(namesAndValues)),
     onData: data,
@@ -90,7 +97,7 @@ function fieldsOf(namesAndValues: readonly unknown[]): Fields {
   return fields
 }
 
-/** Made at its first use: not every platform that loads the client has one. */
+/** Created on first use, because some platforms that load the client have no `TextDecoder`. */
 let decoder: InstanceType<typeof TextDecoder> | undefined
 
 class BufferedReply implements FetchReply {
@@ -111,7 +118,10 @@ class BufferedReply implements FetchReply {
     return text
   }
 
-  /** Gives it a body: whoever reads one holds it to its limit. */
+  /**
+   * Exposes the buffered chunks as a stream in `body`. `readBodyText` enforces its size limit on streams, so it then
+   * reports the reply as too long.
+   */
   markTooLong(): this {
     const chunks = this.chunks.values()
     this.body = { getReader: () => ({ read: async () => ({ done: false, value: chunks.next().value }), cancel: async () => {} }) }

@@ -1,49 +1,68 @@
 /**
- * Finds nodes that have fallen silent: frozen, gone without a word, or cut off from
- * the owner. To one request that looks like a slow command. So a node counts as silent
- * when it has served none of those that wait there for a while, and then:
+ * Detects nodes that have stopped responding, because they are frozen, have disappeared without closing their
+ * connections, or cannot reach the owner.
  *
- * - while another node serves, all of them are tried elsewhere, too;
- * - while none does, the app may be slow or its database away, and more requests
- *   would only harm. The oldest go ahead, to find out: they have the least time left.
+ * A single request cannot distinguish such a node from a slow command. So a node counts as unresponsive when it has
+ * served none of its pending requests for `silentMsMax`. Its requests are then hedged, which means that they are also
+ * sent to another node:
+ *
+ * - If another node is serving requests, all pending requests are hedged.
+ * - If no node is serving requests, the app may be slow or its database may be unavailable, and more requests would
+ *   only add load. Only the oldest requests are hedged, as probes, because they have the least time left.
  */
 import { HeartbeatAge } from '../std/async/heartbeat-age.ts'
 import type { Deadline } from './deadline.ts'
 import type { Node } from './node-selection.ts'
 
 const silentMsMax = 1_000
-/** Nodes that waited for the same thing come back within this time of each other, in milliseconds. */
+/** Nodes that were blocked by the same cause are expected to recover within this many milliseconds of each other. */
 const recoverySpreadMs = 100
 const pollMs = 50
-/** Of the requests at a node, those that go ahead while no node serves; at least one for each `silentMsMax`. */
+/**
+ * The fraction of an unresponsive node's requests that are also sent to another node as probes, while no node is
+ * serving requests. At least one probe is sent per `silentMsMax`.
+ */
 const probeShare = 0.2
-/** So many requests leave a node at each look, the oldest first: all at once would hold up the oldest, and a node that is back keeps the rest. */
+/**
+ * Limits how many requests of an unresponsive node are also sent to another node per poll, oldest first. Resending all
+ * of them at once would delay the oldest requests. And if the node recovers, the remaining requests need no second
+ * attempt.
+ */
 const hedgedPerPollMin = 24
 const hedgedPerPollShare = 0.1
-/** How much of the time between two looks counts, in milliseconds: this process may have stood still. */
+/**
+ * The maximum time between two polls that counts toward a node's unresponsive time, in milliseconds. A longer gap may
+ * mean that this process was paused.
+ */
 const pollGapMsMax = 200
 
-/** Over one request. */
+/** A pending request that the detector monitors. */
 export interface WatchedRequest {
   readonly node: Node
-  /** Lapses when the node is silent. */
+  /** The request's deadline. The detector expires it early if the node becomes unresponsive. */
   deadline: Deadline | null
-  /** It has lapsed while another node served. */
+  /** True if another node was serving requests when the detector expired this request's deadline. */
   othersResponsive: boolean
 }
 
 class NodeWaits {
-  /** The oldest first. */
+  /** The node's pending requests, oldest first. */
   readonly requests = new Set<WatchedRequest>()
   readonly progressAge = new HeartbeatAge<number>()
-  /** Changes when the node serves, and when a wait begins. */
+  /** A counter that increases when the node serves a request, and when a request is sent to the node while no other request is pending. */
   progress = 0
-  /** How far the silence had come when another node served; null when none has, lately. */
+  /**
+   * How long this node had been unresponsive when another node served a request, in milliseconds. Null if no other node
+   * has served a request recently.
+   */
   otherServedAtMs: number | null = null
   probes = 0
 }
 
-/** For one kind of request: a node that is cut off from the owner still answers queries. */
+/**
+ * Detects unresponsive nodes for one kind of request. Commands and queries need separate detectors, because a node that
+ * cannot reach the owner still responds to queries.
+ */
 export class UnresponsiveNodeDetector {
   readonly #now: () => number
   readonly #waits = new Map<Node, NodeWaits>()
@@ -55,7 +74,10 @@ export class UnresponsiveNodeDetector {
     this.#now = now
   }
 
-  /** Until `unwatch`, or its lapse. */
+  /**
+   * Starts to monitor a request to `node`. The monitoring ends when `unwatch` is called, or when the detector expires
+   * the request's deadline.
+   */
   watch(node: Node): WatchedRequest {
     const request: WatchedRequest = { node, deadline: null, othersResponsive: false }
     let waits = this.#waits.get(node)
@@ -76,7 +98,7 @@ export class UnresponsiveNodeDetector {
     this.#timer = undefined
   }
 
-  /** A node has answered a request, and not by refusing it. */
+  /** Records that a node has served a request. A refusal does not count as served. */
   recordServed(node: Node): void {
     const waits = this.#waits.get(node)
     if (waits !== undefined) waits.progress += 1
@@ -91,7 +113,8 @@ export class UnresponsiveNodeDetector {
     for (const waits of this.#waits.values()) {
       const silentMs = waits.progressAge.observe(waits.progress, now, pollGapMsMax)
       if (silentMs === 0) Object.assign(waits, { otherServedAtMs: null, probes: 0 })
-      // What was on its way when all nodes fell silent tells nothing.
+      // Ignore other nodes' responses during the first half of `silentMsMax`. They may have been in transit when all nodes
+      // stopped responding, so they do not prove that another node works.
       else if (hasServed && silentMs >= silentMsMax / 2) waits.otherServedAtMs ??= silentMs
       if (silentMs >= silentMsMax) this.#hedgeRequests(waits, silentMs)
     }

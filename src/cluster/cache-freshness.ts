@@ -1,31 +1,36 @@
 /**
- * Keeps the cached answers of a node no older than home: before one is given,
- * home is asked what later batches made old. One question serves all queries that
- * came before it was sent.
+ * Keeps the cached query results of a node up to date with home. Before the node returns a cached result, it reads from
+ * home which results later batches have invalidated. One read serves all queries that arrived before the read was sent.
  *
- * The owner knows that itself, since it drops what its own batches make old, and
- * has asked once after it took home. That holds as long as it is sure to be the
- * owner: others take its place only when it gave no sign for longer than `ownershipCertainMs`.
- * While the machine sleeps the monotonic clock stands still, and the other one goes on:
- * the owner is sure only as long as both say so. When another server has taken the place
- * of the one that home was on, it asks once more: what it has cached may be of neither.
+ * The owner reads the invalidations only once, after it takes over. From then on it drops the results that its own
+ * batches invalidate. This is safe as long as the node is certain that it is still the owner. Other nodes take over
+ * only after the owner has sent no heartbeat for longer than `ownershipCertainMs`.
+ *
+ * While a machine sleeps, its monotonic clock stops and its wall clock keeps running. So ownership is certain only
+ * while the last heartbeat is recent on both clocks.
+ *
+ * After a failover of home's database server, the owner reads the invalidations once more, because its cached results
+ * may match neither the old server nor the new one.
  */
 import type { ObservedBatch, SharedHome } from '../home/cluster-contract.ts'
 import type { Queries } from '../owner/queries/queries.ts'
 import { type Moment, msSince } from './response-age.ts'
 import { Coalescer } from '../std/async/coalescer.ts'
 
-/** How long after a sign of life an owner is sure, in milliseconds: less than anybody waits before taking its place. */
+/**
+ * For this long after a heartbeat, a node is certain that it is still the owner, in milliseconds. Every other node
+ * waits longer than this before it takes over.
+ */
 const ownershipCertainMs = 500
 
 export class CacheFreshness {
-  /** The last batch that the cache knows of. */
+  /** The last batch whose invalidations have been applied to the cache. */
   #knownBatch: ObservedBatch | null = null
   /** The last batch that was seen in home while this node owned it. */
   #lastOwnedBatch: ObservedBatch | null = null
   readonly #home: Pick<SharedHome, 'invalidatedSince'>
   #refreshes: Coalescer | null = null
-  /** When this node was last known to be the owner; null when it is none. */
+  /** The time at which this node was last confirmed as the owner. Null if this node is not the owner. */
   #ownedAt: Moment | null = null
 
   constructor(home: Pick<SharedHome, 'invalidatedSince'>) {
@@ -36,29 +41,35 @@ export class CacheFreshness {
     return this.#knownBatch?.batch ?? 0
   }
 
-  /** This node was the owner at this time, and home had this batch. */
+  /** Records that this node was the owner at the time `at`, and that `seen` was then the last batch in home. */
   confirmOwnership(at: Moment, seen: ObservedBatch): void {
     this.#lastOwnedBatch = seen
     this.#ownedAt = at
   }
 
-  /** It is the owner no more. */
+  /** Records that this node is no longer the owner. */
   markNotOwner(): void {
     this.#ownedAt = null
   }
 
-  /** The owner has ended in order: its cache has dropped what its batches made old. After a loss nobody knows that of the last one. */
+  /**
+   * Records that this node has handed over ownership cleanly, so the cache has dropped every result that the node's own
+   * batches invalidated. If ownership is lost instead, that is not certain for the last batch.
+   */
   markHandedOver(): void {
     this.#knownBatch = this.#lastOwnedBatch ?? this.#knownBatch
     this.#lastOwnedBatch = null
   }
 
-  /** Whether nobody can have taken the place of this owner. */
+  /** True if this node was confirmed as the owner so recently that no other node can have taken over. */
   get isOwnershipCertain(): boolean {
     return this.#ownedAt !== null && msSince(this.#ownedAt) < ownershipCertainMs
   }
 
-  /** Resolves when the cache has dropped what is old now; null when it has nothing old. */
+  /**
+   * Returns a promise that resolves when the cache has dropped all results that are stale now. Returns null if the
+   * cache is known to have no stale results.
+   */
   refresh(queries: Queries): Promise<void> | null {
     const isSameServer = this.#knownBatch?.server === this.#lastOwnedBatch?.server
     this.#refreshes ??= new Coalescer(() => this.#invalidateStale(queries))

@@ -1,20 +1,26 @@
 /**
- * Who owns home next. These rules may be wrong about who lives: then home changes
- * its owner without need. They can do no harm, since whoever opens home shuts out
- * every owner before it.
+ * The rules that decide which node becomes the next owner of home. The rules can mistake a live node for dead, which
+ * causes an unnecessary takeover. Such a takeover is safe, because a node that opens home fences off all previous
+ * owners.
  */
 import type { ClusterState, NodeRow } from '../home/cluster-contract.ts'
 import type { FailureDetector } from './failure-detector.ts'
 
-/** An owner that gave no sign for so long is gone, in milliseconds. */
+/** An owner that has sent no heartbeat for this long is considered dead, in milliseconds. */
 const heartbeatTimeoutMs = 2_000
-/** The same when its session has ended. Its own node has this time to start its process anew: it knows what the process died of. */
+/**
+ * The shorter heartbeat timeout for an owner whose database session has ended, in milliseconds. The owner's node gets
+ * this time to restart the process, because only that node knows why the process died.
+ */
 const sessionEndedTimeoutMs = 1_500
-/** The same for a node that has just started, by the clock of the server, since it has timed nothing yet. */
+/**
+ * Like `sessionEndedTimeoutMs`, but used by a node that has just started. Such a node has not timed any heartbeats yet,
+ * so this timeout is measured on the database server's clock.
+ */
 const sessionEndedAtStartTimeoutMs = 750
-/** How long a node that was named has to take home, in milliseconds. */
+/** The time that a node has to take over after it was named as the owner's successor, in milliseconds. */
 const successorTimeoutMs = 1_000
-/** A node without a sign for so long is not handed home. */
+/** A node that has sent no heartbeat for this long is not chosen as the owner's successor, in milliseconds. */
 const successorSilentMsMax = 1_000
 
 export interface ElectionState {
@@ -22,16 +28,17 @@ export interface ElectionState {
   readonly self: string
   readonly clusterState: ClusterState
   readonly failureDetector: FailureDetector
-  /** This node has not stood by yet. */
+  /** True if this node is still starting and has not yet been a standby. */
   readonly isStarting: boolean
-  /** How long home has been left by its last owner, in milliseconds. */
+  /** The time since the last owner released home, in milliseconds. */
   readonly vacantMs: number
 }
 
-/** Whether this node is to open home now. */
+/** Returns true if this node should open home and become the owner now. */
 export function shouldTakeOver({ self, clusterState, failureDetector, isStarting, vacantMs }: ElectionState): boolean {
   const { ownership, nodes } = clusterState
-  // Its own process before this one has ended: this one knows what of, and the others hear this one. When it drains, it hands home over next.
+  // The previous process of this node was the owner and has exited. This node takes over again, because it knows why the process
+  // exited, and the other nodes still see its heartbeats. If this node is draining, it hands over ownership afterwards.
   if (ownership?.node === self && !ownership.closed) return true
   const isDraining = nodes.find(({ name }) => name === self)?.draining === true
   if (isDraining && successorOf({ self, clusterState, failureDetector }) !== null) return false
@@ -43,7 +50,7 @@ export function shouldTakeOver({ self, clusterState, failureDetector, isStarting
   return ownership.ended && (silentMs >= sessionEndedTimeoutMs || (isStarting && ownership.silentMs >= sessionEndedAtStartTimeoutMs))
 }
 
-/** Whether the owner has been silent for so long that home may soon be free. */
+/** Returns true if the owner's heartbeat is so late that a takeover may soon be allowed. */
 export function isOwnerLate({
   clusterState: { ownership },
   failureDetector,
@@ -51,7 +58,10 @@ export function isOwnerLate({
   return ownership !== null && failureDetector.silentMs(ownership.node) >= sessionEndedTimeoutMs
 }
 
-/** The node that an owner hands home to: the newest that can serve it, since it may have the newest version of the app. Null when there is none. */
+/**
+ * Returns the node to which the owner should hand over, or null if no node qualifies. The eligible node that joined
+ * last is chosen, because it may run the newest version of the app.
+ */
 export function successorOf({
   self,
   clusterState,
@@ -63,7 +73,10 @@ export function successorOf({
   return candidates.sort((a, b) => b.joined - a.joined)[0]?.name ?? null
 }
 
-/** Whether this node should own home since it has commands that the owner does not know: it came later, so its app is the newer one. */
+/**
+ * Returns true if this node joined later than the owner and defines commands that the owner does not define. This node
+ * then runs the newer version of the app, and should become the owner.
+ */
 export function hasNewerCommands({ self, clusterState }: Pick<ElectionState, 'self' | 'clusterState'>): boolean {
   const find = (nodeName: string | undefined): NodeRow | undefined => clusterState.nodes.find(({ name }) => name === nodeName)
   const [ownNode, owner] = [find(self), find(clusterState.ownership?.node)]

@@ -1,11 +1,12 @@
 /**
- * Whether this node can serve home, as far as it knows. The others read it in its
- * row, and leave out a node that cannot while there is another one.
+ * Tracks whether this node is eligible, which means that it can act as the owner of home as far as it knows. Other
+ * nodes read this state from the node's row in home. They do not choose an ineligible node while another node is
+ * available.
  *
- *   fit ──could not serve home──> unfit ──has what it needs──> fit
+ *   eligible ──failed as the owner──> ineligible ──prerequisites are met──> eligible
  *
- * Nobody writes while a node tries with home itself. So it first tries all that
- * serving home needs beside it: before it asks for home, and once it is unfit.
+ * No node can write while a node attempts to take over. So a node first checks the prerequisites of ownership without
+ * opening home. It runs this check before it requests ownership, and while it is ineligible.
  */
 import type { Definition } from '../app/definition.ts'
 import type { SharedHome } from '../home/cluster-contract.ts'
@@ -15,9 +16,9 @@ import { backoffMs } from '../std/async/backoff.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { Lifetime } from '../std/async/lifetime.ts'
 
-/** Between two tries, in milliseconds. */
+/** The delay between two attempts to check the prerequisites or to take over, in milliseconds. */
 const retryDelayMs = 1_000
-/** The same where nothing was missing, and the node could not serve home all the same. */
+/** The base and maximum backoff after this node has failed as the owner although its prerequisites were met, in milliseconds. */
 const unexplainedBackoffBaseMs = 2_000
 const unexplainedBackoffMaxMs = 600_000
 
@@ -37,25 +38,28 @@ export class Eligibility {
     return this.#isEligible
   }
 
-  /** Whether this node may take home when nobody else can. */
+  /** True if enough time has passed since the last failure for this node to take over when no other node can. */
   get hasCooledDown(): boolean {
     return performance.now() >= this.#failedAt + retryDelayMs
   }
 
-  /** This node serves home. */
+  /** Records that this node has become the owner of home. */
   recordSuccess(): void {
     this.#isEligible = true
     this.#failures = 0
   }
 
-  /** It had home, or was to have it, and could not serve it. */
+  /** Records that this node failed as the owner, or failed to take over. */
   recordFailure(): void {
     this.#isEligible = false
     this.#failedAt = performance.now()
     this.#nextAttemptAt = this.#failedAt + backoffMs(this.#failures++, unexplainedBackoffBaseMs, unexplainedBackoffMaxMs)
   }
 
-  /** Whether this node has all that it needs now. Throws what is missing; resolves with false while it is too early to try again. */
+  /**
+   * Checks the prerequisites of ownership, and resolves with true if they are met. Throws an error that describes a
+   * missing prerequisite. Resolves with false if it is too early to check again.
+   */
   async check(): Promise<boolean> {
     if (this.#isChecking || performance.now() < this.#nextAttemptAt) return false
     this.#isChecking = true
@@ -65,7 +69,7 @@ export class Eligibility {
       return true
     } catch (error) {
       this.#isEligible = false
-      // What is missing is known, and home is not needed to see when it is back.
+      // Reset the backoff. The cause of the failure is known, and the node can detect recovery without taking over.
       this.#failures = 0
       this.#nextAttemptAt = performance.now() + retryDelayMs
       throw error
@@ -75,24 +79,27 @@ export class Eligibility {
   }
 }
 
-/** Looks for all that serving home needs, and changes nothing. Throws what is missing. Events wait in home for their queue. */
+/**
+ * Checks that everything an owner needs is available, and changes nothing. Throws if a prerequisite is missing. The
+ * queue for events is not checked, because events can wait in home until that queue is available.
+ */
 export async function checkPrerequisites(
   home: Pick<SharedHome, 'probe'>,
   { name, queue }: Pick<Definition, 'name' | 'queue'>,
   lifetime: Lifetime,
 ): Promise<void> {
   await lifetime.untilClosed(home.probe())
-  // An engine that was closed would connect again.
+  // Do not probe after the node has stopped, because a closed queue engine would reconnect.
   lifetime.throwIfClosed()
   if (queue !== null) await probeQueue(queue, commandTopic(name))
 }
 
-/** Throws when the engine does not answer. */
+/** Throws if the queue engine does not respond. */
 export async function probeQueue(engine: QueueEngine, topic: string): Promise<void> {
   try {
     await (engine.find?.(topic, []) ?? engine.open(topic))
   } catch (error) {
-    // Whoever serves home makes it.
+    // A missing topic is not an error, because the node that becomes the owner creates the topic.
     if (!HeadraceError.is(error) || error.code !== 'topic-unknown') throw error
   }
 }

@@ -1,17 +1,20 @@
 /**
- * Signs of life of the nodes on one home, timed on the clock of this process: no
- * two clocks are compared. While home does not answer, or this process stands
- * still, the others may be as mute, so that time does not count.
+ * Tracks the heartbeats of the nodes that share a home. Heartbeats are timed on the clock of this process, so no two
+ * clocks are compared. Time in which home does not respond, or in which this process is paused, is not counted, because
+ * the other nodes may also have been unable to send heartbeats.
  */
 import type { ClusterState } from '../home/cluster-contract.ts'
 import { HeartbeatAge } from '../std/async/heartbeat-age.ts'
 
-/** How much of the time between two looks counts, in milliseconds: what there is while home is busy, and less than makes a node gone. */
+/**
+ * At most this much of the time between two polls is added to the age of a heartbeat, in milliseconds. The value covers
+ * the delays of a busy home, and is less than the timeout after which a node is considered dead.
+ */
 const pollGapMsMax = 1_500
 
 interface NodeObservation {
   readonly heartbeatAge: HeartbeatAge<number>
-  /** Since when the node says that it cannot serve home; null when it can. */
+  /** The time since which the node has reported that it cannot be the owner. Null if the node is eligible. */
   readonly ineligibleSince: number | null
 }
 
@@ -37,17 +40,17 @@ export class FailureDetector {
     this.#hasMissedPoll = false
   }
 
-  /** Home did not answer. */
+  /** Records that home did not respond to a poll. */
   recordMissedPoll(): void {
     this.#hasMissedPoll = true
   }
 
-  /** Since the last sign of a node, in milliseconds; for ever when home does not know it. */
+  /** Returns the time since the node's last heartbeat, in milliseconds. Returns infinity if home does not list the node. */
   silentMs(name: string): number {
     return this.#observations.get(name)?.heartbeatAge.msAt(this.#now()) ?? Number.POSITIVE_INFINITY
   }
 
-  /** For how long a node has said that it cannot serve home, in milliseconds. */
+  /** Returns how long the node has been reporting that it cannot be the owner, in milliseconds. */
   ineligibleMs(name: string): number {
     const ineligibleSince = this.#observations.get(name)?.ineligibleSince ?? null
     return ineligibleSince === null ? 0 : this.#now() - ineligibleSince

@@ -1,4 +1,4 @@
-/** What a node on a shared home tells of its health, and of the other nodes (`link/health-contract.ts`). */
+/** The health metrics that a node on a shared home reports about itself and about the other nodes (see `link/health-contract.ts`). */
 import type { SharedHome } from '../home/cluster-contract.ts'
 import type { LinkClient } from '../link/client.ts'
 import type { HealthMetrics } from '../link/health-contract.ts'
@@ -7,7 +7,7 @@ import { Coalescer } from '../std/async/coalescer.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import type { OwnershipController } from './ownership.ts'
 
-/** Longest wait for home to count its connections, in milliseconds: a scrape has a second. */
+/** The maximum time to wait for home to count its free connections, in milliseconds. A whole scrape must finish within one second. */
 const connectionCountMsMax = 400
 
 export class NodeHealthMetrics {
@@ -26,12 +26,14 @@ export class NodeHealthMetrics {
     const connectionsLeft = await withTimeout(this.#connectionCounts.run(), connectionCountMsMax, () => null).catch(() => null)
     const { role, owner, link, heartbeats } = this.#ownership
     const ownerMetrics = role === 'owner' ? owner?.healthMetrics : undefined
-    // Whether home is away, its silence for all nodes tells: this one may be cut off.
+    // A failed heartbeat is not reported as "home is unavailable", because only this node may be disconnected. Home counts as
+    // unavailable only if it responds to no node.
     const heartbeatFault = storageFaultOf(heartbeats.lastError)
     return {
       hasOwner: ownerMetrics?.hasOwner ?? (link as LinkClient | null)?.state === 'owned',
       troubles: [...(ownerMetrics?.troubles ?? []), ...(heartbeatFault === 'full' || heartbeatFault === 'crowded' ? [heartbeatFault] : [])],
-      // The status of the same scrape was then that of a standby, which counts no dead letters.
+      // If this node became the owner during the scrape, omit the owner's metrics. The rest of the scrape used the status of a
+      // standby, which counts no dead letters.
       owner: wasOwner ? (ownerMetrics?.owner ?? null) : null,
       shared: {
         name: this.#name,

@@ -1,4 +1,7 @@
-/** Gives this node's signs of life, and hears those of the others: now and then, and at once when the owner is looked for. */
+/**
+ * Writes this node's heartbeats to home and reads the heartbeats of the other nodes. The loop runs at a fixed interval,
+ * and runs faster while this node is searching for the owner.
+ */
 import type { ClusterState, NodeInfo, SharedHome } from '../home/cluster-contract.ts'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { detach, reportDefect } from '../std/async/detach.ts'
@@ -9,7 +12,7 @@ import { MissingNodes } from './missing-nodes.ts'
 import type { PeerChallenge } from './peer-challenge.ts'
 import { FailureDetector } from './failure-detector.ts'
 
-/** Between two signs of life, and while the owner is looked for, in milliseconds. */
+/** The normal interval between two heartbeats, and the interval while this node is searching for the owner, in milliseconds. */
 const intervalMs = 200
 const urgentIntervalMs = 25
 
@@ -17,9 +20,9 @@ export interface HeartbeatLoopDependencies {
   readonly home: SharedHome
   readonly peerChallenge: PeerChallenge
   readonly nodeInfo: () => NodeInfo
-  /** This node was as home says at some time since `sentAt`. */
+  /** Called after each successful heartbeat. The cluster state was true at some time after `sentAt`. */
   readonly onClusterState: (clusterState: ClusterState, sentAt: Moment) => void
-  /** Whether there is a reason not to wait. */
+  /** Returns true if the next heartbeat should be sent after the short interval, `urgentIntervalMs`. */
   readonly isUrgent: () => boolean
 }
 
@@ -30,14 +33,14 @@ export class HeartbeatLoop {
   readonly #lifetime = new Lifetime()
   readonly #wakeup = new Wakeup()
   #clusterState: ClusterState
-  /** Who waits for the next look. */
+  /** Resolves with the result of the next heartbeat, for the callers of `probeHome`. */
   #nextResult: Deferred<boolean> | null = null
-  /** Why home did not answer; null when it did. */
+  /** The error of the last heartbeat. Null if that heartbeat succeeded. */
   lastError: unknown = null
-  /** When home answered last, on the monotonic clock. */
+  /** The time of home's last response to a heartbeat, on the monotonic clock. */
   lastSuccessAt = 0
 
-  /** This node has joined. */
+  /** Sends the first heartbeat and creates the loop. This node must already have joined the cluster. */
   static async create(dependencies: HeartbeatLoopDependencies): Promise<HeartbeatLoop> {
     return new HeartbeatLoop(dependencies, await dependencies.home.heartbeat(dependencies.nodeInfo()))
   }
@@ -60,12 +63,15 @@ export class HeartbeatLoop {
     detach(this.#run())
   }
 
-  /** Looks as soon as the look under way has ended. */
+  /** Sends the next heartbeat as soon as the heartbeat in flight, if any, has finished. */
   trigger(): void {
     this.#wakeup.wake()
   }
 
-  /** Looks, and tells whether home has answered a look that began after this call. Never resolves after `stop`. */
+  /**
+   * Triggers a heartbeat. Resolves with true if home responds to a heartbeat that started after this call, and with
+   * false if that heartbeat fails. Never resolves after `stop`.
+   */
   probeHome(): Promise<boolean> {
     this.trigger()
     this.#nextResult ??= deferred()
@@ -83,7 +89,7 @@ export class HeartbeatLoop {
       if (signal.aborted) return
       const nextResult = this.#nextResult
       this.#nextResult = null
-      // A node without signs of life is taken for gone.
+      // Keep the loop running after an unexpected error, because a node that sends no heartbeats is considered dead.
       await this.#sendHeartbeat().catch(reportDefect)
       nextResult?.resolve(this.lastError === null)
     }

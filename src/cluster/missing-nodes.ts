@@ -1,36 +1,45 @@
 /**
- * The nodes that this one misses: it has seen them live, and they fell silent
- * without leaving. Home forgets such a node after a minute, and Prometheus cannot
- * tell it from one that was stopped, so the living remember it.
+ * Tracks missing nodes. A node is missing if this node has seen it alive, and its heartbeats have stopped without a
+ * clean shutdown. The row of such a node is deleted from home after a minute, and Prometheus cannot distinguish it from
+ * a node that was stopped on purpose. So the live nodes remember it.
  *
- *   up ──silent──> missed ──gives a sign, or another takes its place──> over
- *    └──leaves in order──> over
+ *   up ──no heartbeat──> missing ──sends a heartbeat, or is replaced──> no longer missing
+ *    └──shuts down cleanly──> not reported
  *
- * A node that is started anew may have another name. So each node that comes takes
- * one place: its own, else that of a node that has just left, else that of a dead one.
+ * A restarted node may have a new name. So each node that appears replaces one entry: the entry with its own name,
+ * otherwise that of a node that has just shut down, otherwise that of a dead node.
  */
 import type { ClusterState } from '../home/cluster-contract.ts'
 import type { ClusterHealthMetrics } from '../link/health-contract.ts'
 import type { FailureDetector } from './failure-detector.ts'
 
-/** A node is missed after so long without a sign, in milliseconds. */
+/** A node counts as missing after this long without a heartbeat, in milliseconds. */
 const silentMsMin = 3_000
-/** The place of a node whose last sign is older can be taken, in milliseconds: its replacement may be there before it is missed. */
+/**
+ * A new node can replace a node whose last heartbeat is older than this, in milliseconds. A replacement may start
+ * before the old node counts as missing.
+ */
 const aliveSilentMsMax = 1_000
-/** A node whose row goes so soon after it was missed has left by itself, after a long stop, in milliseconds. */
+/**
+ * If the row of a missing node disappears from home within this time, the node was only paused and has then shut down
+ * cleanly. In milliseconds.
+ */
 const leavingMsMax = 30_000
-/** A node that has left in order may be restarting for so long, in milliseconds. */
+/** A node that has shut down cleanly is assumed to be restarting for up to this long, in milliseconds. */
 const restartMsMax = 120_000
-/** A node is missed for so long at most, in milliseconds: its replacement may have come before it died. */
+/**
+ * The maximum time for which a node is reported as missing, in milliseconds. The limit is needed because the node's
+ * replacement may have started before the node died.
+ */
 const missingMsMax = 3_600_000
 
 export class MissingNodes {
   readonly #now: () => number
-  /** The last sign of each node that home lists. */
+  /** The last heartbeat of each node that home lists. */
   #lastHeartbeats = new Map<string, number>()
-  /** Nodes whose sign was seen to change, and that are not silent. */
+  /** The live nodes: their heartbeat has been seen to change, and is recent. */
   readonly #up = new Set<string>()
-  /** Each with the time since which it is, the oldest first. */
+  /** The missing nodes, each with the time at which it went missing, oldest first. */
   readonly #missingSince = new Map<string, number>()
   readonly #leftAt = new Map<string, number>()
 
@@ -66,7 +75,7 @@ export class MissingNodes {
     for (const name of arrived) this.#up.add(name)
   }
 
-  /** False when the node had no place. */
+  /** Removes the entry of a node. Returns false if the node had no entry. */
   #vacate(name: string): boolean {
     return this.#leftAt.delete(name) || this.#missingSince.delete(name) || this.#up.delete(name)
   }

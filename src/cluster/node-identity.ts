@@ -1,9 +1,9 @@
-/** What a node is called. Apart from the rest, so that an edge does not load the owner. */
+/** Generates the identity of a node. This is a separate module so that an edge can import it without loading the owner's code. */
 import { randomUUID } from 'node:crypto'
 import { hostname } from 'node:os'
 import type { NodeIdentity } from '../home/cluster-contract.ts'
 
-/** The name of a node that was given none: its machine, and what tells it from others there. */
+/** Creates an identity with the default node name: the host name, plus a random suffix that distinguishes nodes on the same host. */
 export function newNodeIdentity(): NodeIdentity {
   return { name: `${hostname()}-${randomUUID().slice(0, 4)}`, life: randomUUID() }
 }

@@ -1,10 +1,9 @@
 /**
- * A node among those that share a home, as its edges see it: it takes every
- * request. Commands go to the node that owns home (`ownership.ts`), which may be this
- * one; queries are answered here.
+ * The link that edges use when several nodes share a home. It accepts every request. Commands go to the node that owns
+ * home (see `ownership.ts`), which may be this node. Queries run on this node.
  *
- * What has no answer when the owner changes is sent to the next one, in its order:
- * callers only wait a little longer. An id applies once, so nothing is doubled.
+ * When the owner changes, commands without a response are resent to the next owner in their original order, so callers
+ * only wait a little longer. An id is applied only once, so resending causes no duplicates.
  */
 import { isIPv6 } from 'node:net'
 import { identityRule } from '../app/identify.ts'
@@ -51,18 +50,24 @@ import { hasNewerCommands, successorOf } from './election.ts'
 import { OwnershipController, type OwnershipDependencies } from './ownership.ts'
 import { NodeHealthMetrics } from './health-metrics.ts'
 
-/** Pause before a command is sent again to an owner that has refused it, and may not the next time, in milliseconds. */
+/** The delay before a command is resent to an owner that has refused it but may accept it next time, in milliseconds. */
 const resendDelayMs = 100
-/** A node that gave no sign for so long may be cut off, with commands that it sends later, in milliseconds. */
+/**
+ * A node that has sent no heartbeat for this long may be disconnected, and may still hold commands that it will send
+ * later. In milliseconds.
+ */
 const partitionedAfterMs = 1_000
-/** A command that only newer nodes know is refused once none of them could serve home for so long: others of its key wait behind it, in milliseconds. */
+/**
+ * A command that only newer nodes define is refused once none of those nodes has been able to become the owner for this
+ * long, in milliseconds. Until then, it blocks later commands with the same key.
+ */
 const ineligibleMsMax = 5_000
-/** A node is shown as gone after so long without a sign, in milliseconds. */
+/** A node is listed as 'gone' after this long without a heartbeat, in milliseconds. */
 const silentMsMax = 2_000
-/** Between two looks while the list of nodes waits for a proof, in milliseconds. */
+/** The poll interval while a request for the list of nodes waits for a node to prove that it uses this database, in milliseconds. */
 const challengePollMs = 25
 
-/** Errors by which an owner says that it is none any more. */
+/** The error codes that mean that the responding node is no longer the owner. */
 const ownerLostCodes: ReadonlySet<string> = new Set(['owner-changed', 'stopping', 'fenced', 'storage-failed'])
 
 export class NodeLink implements Link, CommandHolder {
@@ -73,13 +78,13 @@ export class NodeLink implements Link, CommandHolder {
   readonly #pending = new PendingCommands()
   readonly #lifetime = new Lifetime()
   readonly #remoteNames: RemoteNames
-  /** Woken when a node that stops has no command without an answer. */
+  /** Signaled when this node is stopping and its last in-flight command has received a response. */
   readonly #idle = new Wakeup()
   #resendTimer: NodeJS.Timeout | undefined
   #sequence = 0
   #inFlight = 0
 
-  /** Joins the nodes on a home. Throws what home refuses with. */
+  /** Joins the cluster of nodes that share a home. Throws home's error if joining or opening home fails. */
   static async open(dependencies: OwnershipDependencies): Promise<NodeLink> {
     const link = new NodeLink(dependencies)
     try {
@@ -129,16 +134,17 @@ export class NodeLink implements Link, CommandHolder {
 
   #addPending(command: PendingCommand): void {
     this.#pending.add(command)
-    // While home changes its owner, the end of that releases what is held.
+    // No timer is needed while the owner is changing, because the pending commands are resent when the change completes.
     if (this.#ownership.link !== null) this.#resendTimer ??= setTimeout(() => this.#resendPending(), resendDelayMs)
   }
 
   hold(command: PendingCommand, error: HeadraceError): boolean {
     const { role } = this.#ownership
-    // Nobody else takes it. (Another owner that is none any more has given it back: then this one does.)
+    // If this node has ended, or is stopping while it is the owner, no other owner will receive the command. The exception is a
+    // command that a former owner returned with 'owner-changed', which this node still applies.
     const isLast = role === 'ended' || (role === 'owner' && this.#lifetime.isClosed && error.code !== 'owner-changed')
     if (isLast || this.#pending.size >= waitingMax) return false
-    // It was in home when that was left.
+    // The command was already stored in home when the owner released home, so the next owner can report its outcome.
     const mayContinue = role === 'changing' && error.code === 'outcome-unknown'
     if (!this.#willNextOwnerAccept(command.name, error) && !ownerLostCodes.has(error.code) && !mayContinue) return false
     this.#addPending(command)
@@ -153,21 +159,27 @@ export class NodeLink implements Link, CommandHolder {
     return this.#dependencies.definition.commands.has(command)
   }
 
-  /** Whether a command that the owner did not know is sent again. */
+  /** Returns true if the owner refused the command as unknown, but the next owner defines it. The command is then resent. */
   #willNextOwnerAccept(command: string, error: unknown): boolean {
     return HeadraceError.is(error) && error.code === 'command-unknown' && this.#nextOwnerDefines(command)
   }
 
-  /** Throws the refusal for the caller, unless the owner did not know a command and the next one will. */
+  /**
+   * Throws the error that the caller should receive. Returns without throwing only if the owner refused the command as
+   * unknown and the next owner defines it.
+   */
   async #throwUnlessNextOwnerDefines(command: string, error: unknown): Promise<void> {
     if (!HeadraceError.is(error) || error.code !== 'command-unknown') throw error
     if (this.#nextOwnerDefines(command)) return
     const refusal = await this.unknownCommandError(command, error)
-    // This node may have heard of the next owner only now.
+    // Check again, because this node may have learned of the next owner during the wait above.
     if (!this.#nextOwnerDefines(command)) throw refusal
   }
 
-  /** Whether the owner does not know a command, and the next one will: until then it is held, and so is what comes behind it of its key. */
+  /**
+   * Returns true if the current owner does not define the command, but the next owner does. Such a command stays
+   * pending until the owner changes, together with the later commands of its key.
+   */
   #needsNextOwner(command: string): boolean {
     const { role, heartbeats } = this.#ownership
     if (role === 'owner') return !this.#definesCommand(command) && this.#nextOwnerDefines(command)
@@ -176,7 +188,7 @@ export class NodeLink implements Link, CommandHolder {
     return owner !== undefined && !owner.about.commands.includes(command) && this.#nextOwnerDefines(command)
   }
 
-  /** Whether home goes to a node that knows a command, or has just gone there. */
+  /** Returns true if ownership is about to move, or has just moved, to a node that defines the command. */
   #nextOwnerDefines(command: string): boolean {
     const { role, heartbeats } = this.#ownership
     if ((role === 'owner' || role === 'changing') && this.#definesCommand(command)) return role === 'changing'
@@ -185,7 +197,7 @@ export class NodeLink implements Link, CommandHolder {
     return definingNodes.some(({ name }) => name === clusterState.ownership?.node || hasNewerCommands({ self: name, clusterState }))
   }
 
-  /** Whether one of the nodes that know a command can serve home, or could until lately. */
+  /** Returns true if a node that defines the command can become the owner, or could until recently. */
   #hasEligibleNodeFor(command: string): boolean {
     const { clusterState, failureDetector } = this.#ownership.heartbeats
     return clusterState.nodes.some(
@@ -194,7 +206,7 @@ export class NodeLink implements Link, CommandHolder {
     )
   }
 
-  /** Sends what was held, in the order in which it came. */
+  /** Resends the pending commands in their order of arrival. */
   #resendPending(): void {
     clearTimeout(this.#resendTimer)
     this.#resendTimer = undefined
@@ -211,7 +223,10 @@ export class NodeLink implements Link, CommandHolder {
     }
   }
 
-  /** Schemas and keys of the app run then, and may never return. */
+  /**
+   * Calls `run` and reports it to the process monitor as a validation. `run` executes the app's schemas and key
+   * functions, which may never return.
+   */
   #trackValidation<T>(command: string, sent: Caller['sent'], run: () => T): T {
     if (sent === undefined) return run()
     const { watch } = this.#dependencies.links
@@ -228,7 +243,7 @@ export class NodeLink implements Link, CommandHolder {
       if (!(checked instanceof Promise)) return checked.key
       checked.catch(() => undefined)
     } catch {
-      // The owner says what is wrong.
+      // Ignore the error here. The owner validates the command again and reports the error to the caller.
     }
     return null
   }
@@ -255,7 +270,7 @@ export class NodeLink implements Link, CommandHolder {
   }
 
   async outcome(address: CommandAddress): Promise<OutcomeState> {
-    // No owner may know of it.
+    // The command is still pending on this node, so the owner may not know about it.
     if (this.#pending.has(address)) return { state: 'pending' }
     const mayBeUndelivered = this.#mayHaveUndeliveredCommands
     try {
@@ -267,7 +282,7 @@ export class NodeLink implements Link, CommandHolder {
     }
   }
 
-  /** Whether a node may have commands that the owner has not heard of. */
+  /** True if any node may hold commands that the owner has not received yet. */
   get #mayHaveUndeliveredCommands(): boolean {
     const { clusterState, failureDetector } = this.#ownership.heartbeats
     if (this.#pending.size > 0) return true
@@ -292,7 +307,7 @@ export class NodeLink implements Link, CommandHolder {
     }
   }
 
-  /** Asks whoever owns home, and the next one when the owner changes meanwhile. */
+  /** Calls the current owner of home. If the owner changes during the call, repeats the call on the next owner. */
   async #callOwner<Result>(call: (owner: Link) => Promise<Result>, signal?: AbortSignal): Promise<Result> {
     for (;;) {
       while (this.#ownership.role === 'changing')
@@ -323,7 +338,7 @@ export class NodeLink implements Link, CommandHolder {
     const { role, owner } = this.#ownership
     if (role === 'owner' && owner !== null) {
       const status = await owner.status()
-      // An owner that was lost meanwhile says that it has failed, and this node goes on.
+      // Ignore the status if ownership was lost during the call. The old owner reports 'failed', but this node keeps running.
       if (this.#ownership.owner === owner) return { ...status, ...this.#readiness }
     }
     return {
@@ -335,12 +350,15 @@ export class NodeLink implements Link, CommandHolder {
     }
   }
 
-  /** Sends what was answered to other nodes. */
+  /** Sends the buffered responses to other nodes. */
   flush(): void {
     this.#ownership.flush()
   }
 
-  /** A node that has just started is not taken for gone, and does not take the others for gone. */
+  /**
+   * Lists the nodes, after waiting briefly for them to prove that they use this database. Without the wait, a node that
+   * has just started would be listed as 'gone', and would list the other nodes as 'gone'.
+   */
   async #nodes(): Promise<NodeStatus[]> {
     const { heartbeats } = this.#ownership
     const until = performance.now() + proofMsMax
@@ -376,7 +394,7 @@ export class NodeLink implements Link, CommandHolder {
         this.#ownership.heartbeats.trigger()
       },
       reached: async (url, operationsUrl, ownServer) => {
-        // A server that listens everywhere is reached where other nodes reach this one.
+        // If the server listens on all interfaces, publish the address at which other nodes reach this node.
         const toPublicUrl = (listenUrl: string): string => listenUrl.replace('//0.0.0.0:', `//${isIPv6(host) ? `[${host}]` : host}:`)
         this.#ownership.urls = {
           url: toPublicUrl(url),
@@ -388,7 +406,7 @@ export class NodeLink implements Link, CommandHolder {
     }
   }
 
-  /** Hands home over, waits until the next owner has answered what is in flight, and leaves. */
+  /** Hands over ownership, waits until the next owner has responded to the in-flight commands, and leaves the cluster. */
   stop(): Promise<void> {
     return this.#lifetime.close(() => this.#stop())
   }
@@ -404,12 +422,19 @@ export class NodeLink implements Link, CommandHolder {
   }
 }
 
-/** For what an owner refuses that has ended in the middle: it may have been done, and the next one is not asked. */
+/**
+ * Rethrows the error of an operation that is not safe to repeat. If the owner failed during the operation, the
+ * operation may have taken effect. The error is then replaced with one that says so, and the operation is not retried
+ * on the next owner.
+ */
 function rethrowAsUncertain(error: unknown): never {
   throw HeadraceError.is(error) && (error.code === 'fenced' || error.code === 'storage-failed') ? ownerExitedError() : error
 }
 
-/** While home does not answer, what is known of the others is old. */
+/**
+ * Returns the current problems of the cluster. While home is unreachable, only that problem is reported, because the
+ * information about the other nodes is stale.
+ */
 function detectClusterProblems(heartbeats: HeartbeatLoop): DetectedProblem[] {
   if (heartbeats.lastError === null)
     return nodeFindings(nodeStatusesOf(heartbeats)).flatMap((found) =>
@@ -420,7 +445,10 @@ function detectClusterProblems(heartbeats: HeartbeatLoop): DetectedProblem[] {
   return [{ check: 'database', hides: ['owner', 'nodes'], explain: () => [finding('database', 'error', found, remedy)] }]
 }
 
-/** Balancers and load runs go to the urls, so a node that may be one of another database has none. */
+/**
+ * Returns the status of each node. A node that has not proved that it uses this database is listed without URLs,
+ * because balancers and load tests send requests to the listed URLs.
+ */
 function nodeStatusesOf({ clusterState: { ownership, batch, nodes }, failureDetector, peerChallenge }: HeartbeatLoop): NodeStatus[] {
   return nodes.map((node) => {
     const { name, draining, about } = node

@@ -1,6 +1,6 @@
 /**
- * Opens an app for this process: as the one owner of a home in files, or as a
- * node among those that share a home on a server.
+ * Opens an app in this process. If home is a local file, the process is the only owner. If home is on a database
+ * server, the process joins the nodes that share that home.
  */
 import type { Definition } from '../app/definition.ts'
 import { limitTable } from '../app/options.ts'
@@ -23,31 +23,34 @@ import { NodeLink } from './node-link.ts'
 export interface OpenAppOptions
   extends Pick<OpenOwnerOptions, 'definition' | 'dataDir' | 'leaveQueue' | 'stopping' | 'previousOwner' | 'watch' | 'now'> {
   readonly identify: Link['identify']
-  /** Called when home is open, so that the files of the app are there. */
+  /** Called after home has been opened, so that the app's database files exist. */
   readonly openLoader: () => Promise<QueryLoader>
   readonly services: Pick<OpenOwnerOptions['services'], 'metrics' | 'openapi'>
-  /** What becomes of a home in files once it is open. */
+  /** Wraps the function that opens a file-based home, for example to retry while the file is in use, or to observe commits in tests. */
   readonly wrapOpenHome?: ((open: OpenHome) => OpenHome) | undefined
   readonly nodeIdentity: NodeIdentity
-  /** Where the process of the owner may be started anew. */
+  /** Stores the last known batch across restarts. Set if the owner process can be restarted. */
   readonly memory?: LastBatchStore
-  /** Of Headrace. */
+  /** The version of Headrace. */
   readonly version: string
-  /** For the links of other nodes. */
+  /** Options for the server that accepts links from other nodes. */
   readonly links?: Pick<LinkServerOptions, 'watch' | 'past'>
 }
 
 export interface RunningApp extends Link {
   status(): Promise<OwnerStatus>
   stop(): Promise<void>
-  /** Sends what was answered to other nodes. */
+  /** Sends the buffered responses to other nodes. */
   flush?(): void
 }
 
-/** An `outcomesMax` from here on is always heeded. It was a default, which homes have noted for apps that had set nothing. */
+/**
+ * An `outcomesMax` of at least this value is always honored. This value was the default of an earlier release, so homes
+ * have recorded it for apps that did not set the option.
+ */
 const alwaysHonoredOutcomesMin = 50_000_000
 
-/** Throws what home refuses with. */
+/** Opens the app. Throws home's error if home cannot be opened. */
 export async function openApp(options: OpenAppOptions): Promise<RunningApp> {
   const { definition } = options
   const { outcomesMax } = definition.options
@@ -68,7 +71,11 @@ export async function openApp(options: OpenAppOptions): Promise<RunningApp> {
   return app
 }
 
-/** In the first release `outcomesMax` made room for new commands, and today it refuses them. An app that still has its value of then must not stop for it. */
+/**
+ * Replaces `outcomesMax` with its default and logs a warning. In the first release, reaching `outcomesMax` deleted the
+ * oldest outcomes, whereas this release refuses new commands. An app that still has its value from the first release
+ * must not stop accepting commands because of it.
+ */
 function withDefaultOutcomesMax({ name: app, options }: Definition): Definition['options'] {
   const outcomesMax = limitTable.outcomesMax.default
   const message = `outcomesMax is ${options.outcomesMax}, a value from the release that deleted the oldest ids at this limit. Ids are no longer deleted early, so ${outcomesMax} applies instead. Remove the option, or set a different value. At that value, new commands are refused.`
@@ -129,7 +136,10 @@ async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
   })
 }
 
-/** Throws 'table-invalid' at the start of a node. An owner that is restarted goes on, so that only the commands of such a table fail. */
+/**
+ * Checks the declared tables when a node starts, and throws 'table-invalid' on a mismatch. A restarted owner skips the
+ * check, so that only the commands that use an invalid table fail.
+ */
 async function checkTables({ definition, dataDir, previousOwner }: OpenAppOptions): Promise<void> {
   if (previousOwner !== null || declaredTables(definition).length === 0) return
   const readers = await openReaders({ dataDir, databases: definition.databases, statementTimeoutMs: definition.options.statementTimeoutMs })
@@ -140,7 +150,7 @@ async function checkTables({ definition, dataDir, previousOwner }: OpenAppOption
   }
 }
 
-/** What a node answers about nodes when it can only be one. */
+/** Implements the node operations for a file-based home, which always has exactly one node. */
 function singleNodeOperations(name: string, version: string): Pick<Operations, 'nodes' | 'drain' | 'reached'> {
   let urls: Pick<NodeStatus, 'url' | 'operationsUrl' | 'ownServer'> = { url: null }
   const self = (): NodeStatus => ({ name, ...urls, state: 'ready', owner: true, epoch: null, lag: 0, version, silentMs: 0 })

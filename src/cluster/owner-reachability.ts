@@ -1,15 +1,21 @@
 /**
- * Tells a way to the owner that is broken from an owner that is busy: this one gives
- * signs of life in home, and none over the link. They are counted, not timed, so no
- * pause of either process, or of home, looks like a broken way.
+ * Distinguishes a broken connection to the owner from a busy owner. If the connection is broken, the owner still writes
+ * heartbeats to home, but sends nothing over the link. The heartbeats are counted instead of timed, so a pause of
+ * either process or of home is not mistaken for a broken connection.
  *
- *   reached ──signs, and no answer──> connects again ──signs, and no connection──> cut off
+ *   reachable ──heartbeats, but no reply──> reconnecting ──heartbeats, but no connection──> unreachable
  */
 
-/** Signs in home, five a second, that may come while the link has no answer, and then while it has no connection. */
+/**
+ * The number of owner heartbeats in home (five per second) to tolerate while the link receives no reply, and then while
+ * the link cannot connect.
+ */
 const heartbeatsWithoutReplyMax = 4
 const heartbeatsWithoutConnectionMax = 6
-/** A node that looks for the owner gives signs faster: those count as one, in milliseconds. */
+/**
+ * Heartbeats that are closer together than this count as one, in milliseconds. A node sends heartbeats faster than
+ * usual while it is searching for the owner.
+ */
 const heartbeatGapMsMin = 150
 
 export class OwnerReachability {
@@ -17,12 +23,18 @@ export class OwnerReachability {
   #lastHeartbeatAt = Number.NEGATIVE_INFINITY
   #heartbeatCount = 0
 
-  /** The process of the owner has answered, or taken a connection; or nobody waits for that. */
+  /**
+   * Resets the heartbeat count. Called when the owner process has replied or accepted a connection, or when the link is
+   * not waiting for the owner.
+   */
   markReachable(): void {
     this.#heartbeatCount = 0
   }
 
-  /** Notes the owner's last sign in home, while the link waits for it. Returns whether that has lasted too long. */
+  /**
+   * Records the owner's latest heartbeat in home while the link is waiting for the owner. Returns true if too many
+   * heartbeats have passed without a reply or a connection.
+   */
   isBroken(heartbeat: string, isConnected: boolean, now: number): boolean {
     if (heartbeat === this.#lastHeartbeat || now - this.#lastHeartbeatAt < heartbeatGapMsMin) return false
     this.#lastHeartbeat = heartbeat

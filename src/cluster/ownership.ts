@@ -1,12 +1,12 @@
 /**
- * Whether this node owns home, and who does otherwise.
+ * Tracks whether this node or another node owns home, and performs takeovers and handovers.
  *
  *   standby ──home is free──> changing ──opened──> owner
  *      ▲                                             │
  *      └──────── changing <──handed over, or replaced┘
  *
- * `link` is where commands go: the owner in this process, or the way to the node
- * that owns home (`standby-link.ts`). While home changes its owner there is none.
+ * Commands are sent to `link`, which is either the owner in this process or the connection to the node that owns home
+ * (see `standby-link.ts`). `link` is null while the owner is changing.
  */
 import type { OpenHome } from '../home/contract.ts'
 import type { ClusterState, NodeInfo, SharedHome } from '../home/cluster-contract.ts'
@@ -37,14 +37,17 @@ import { NodeReadiness } from './readiness.ts'
 import { type PendingQueue, StandbyLink } from './standby-link.ts'
 import { hasNewerCommands, isOwnerLate, shouldTakeOver, successorOf } from './election.ts'
 
-/** A node that gives no sign for so long is forgotten, in milliseconds. */
+/** A node that has sent no heartbeat for this long is removed from home's list of nodes, in milliseconds. */
 const nodeExpiryMs = 60_000
-/** Longest wait of a node that stands by for a database that is away, once home is free, in milliseconds: another one may reach it. */
+/**
+ * The maximum time that a standby waits for an unavailable database during a takeover, in milliseconds. The wait is
+ * short because another node may be able to reach that database.
+ */
 const openMsMax = 1_000
-/** Longest wait for queues to close that have nothing to finish, in milliseconds: one may be silent. */
+/** The maximum time to wait for idle queue engines to close, in milliseconds. An engine may be unresponsive. */
 const closeMsMax = 500
 
-/** Errors by which a node hears that another one has taken home before it could serve it. */
+/** The error codes that mean that another node took over before this node had finished its own takeover. */
 const overtakenCodes: ReadonlySet<string> = new Set(['home-taken', 'fenced'])
 
 export interface OwnershipDependencies
@@ -53,10 +56,10 @@ export interface OwnershipDependencies
   readonly home: SharedHome
   readonly queries: Queries
   readonly freshness: CacheFreshness
-  /** Where this node listens for the others. */
+  /** The address on which this node listens for other nodes. */
   readonly host: string
   readonly port: number
-  /** Of Headrace. */
+  /** The version of Headrace. */
   readonly version: string
   readonly links: Pick<LinkServerOptions, 'watch' | 'past'>
 }
@@ -64,7 +67,7 @@ export interface OwnershipDependencies
 export class OwnershipController {
   role: 'standby' | 'changing' | 'owner' | 'ended' = 'changing'
   owner: Owner | null = null
-  /** Where clients and operators reach this node. */
+  /** The URLs at which clients and operators reach this node. */
   urls: Pick<NodeInfo, 'url' | 'operationsUrl' | 'ownServer'> = { url: null }
   readonly #dependencies: OwnershipDependencies
   readonly #pending: PendingQueue
@@ -76,15 +79,15 @@ export class OwnershipController {
     repeatUntilFresh(async (sentAt) => this.#onClusterState(await this.#sendHeartbeat(), sentAt)),
   )
   #ownsSince = 0
-  /** The last change that was begun. Never rejects. */
+  /** The promise of the most recently started role transition. Never rejects. */
   #transition: Promise<void> = Promise.resolve()
-  /** Keeps the owners that were lost, until they apply nothing any more. */
+  /** Also tracks the `Owner` instances that have lost ownership, until they have stopped applying commands. */
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping'))
-  /** Ends when this node has had its time to stop. */
+  /** Closes `stopTimeoutMs` after this node began to stop. */
   readonly #stopGracePeriod = new Lifetime()
   readonly #eligibility: Eligibility
   readonly #readiness: NodeReadiness
-  /** Of the owner that has left home; its sign is null while home is not left. */
+  /** Measures how long ago the last owner released home. The observed value is that owner's id, or null if home has not been released. */
   readonly #vacancyAge = new HeartbeatAge<string | null>()
 
   constructor(dependencies: OwnershipDependencies, pending: PendingQueue) {
@@ -100,14 +103,14 @@ export class OwnershipController {
     })
   }
 
-  /** Joins, and opens home when nobody owns it. Throws what home refuses with. */
+  /** Joins the cluster, and takes over if home has no owner. Throws home's error if joining or opening home fails. */
   async start(): Promise<void> {
     const { definition, dataDir, home, host, port, links } = this.#dependencies
     const describe = async (): Promise<AppDescription> => describeOwnedApp(definition, dataDir, { waiting: 0, redone: 0 })
     const peers = await listenForPeers(
       { ...forward(() => this.owner ?? throwOwnerChanged()), describe, identity: null },
       { host, port },
-      // Others may come before this node has joined. Nobody gets in without a key.
+      // Other nodes may connect before this node has joined the cluster. A connection without a valid key is always rejected.
       {
         ...links,
         isOpen: () => this.role === 'owner' && !this.#lifetime.isClosed,
@@ -127,10 +130,11 @@ export class OwnershipController {
         (this.#standby.client?.state !== 'owned' || (this.heartbeats.lastError === null && isOwnerLate(this.heartbeats))),
     })
     const { queue } = definition
-    // A queue may be silent for long: this node gives no signs meanwhile, so that others take home.
+    // Probe the queue before starting the heartbeats. If the queue does not respond for a long time, this node sends no
+    // heartbeats, so another node can take over.
     if (queue !== null && this.#shouldTakeOver(true))
       await withAbort(probeQueue(queue, commandTopic(definition.name)), this.#dependencies.stopping, throwStoppedEarly)
-    // Home may take long to open, and who gives no sign for long is followed by another one.
+    // Start the heartbeats first. Opening home can be slow, and an owner without heartbeats is replaced.
     this.#heartbeats.start()
     this.#readiness.start(this.#lifetime)
     if (this.#shouldTakeOver(true)) await this.#takeOver(true)
@@ -142,7 +146,7 @@ export class OwnershipController {
     return this.role === 'standby' ? this.#standby.client : null
   }
 
-  /** Resolves when no change is under way: one may follow another at once. */
+  /** Resolves when no role transition is in progress. The loop is needed because one transition may immediately follow another. */
   async waitForTransition(): Promise<void> {
     for (let transition: Promise<void> | null = null; transition !== this.#transition; await transition) transition = this.#transition
   }
@@ -186,7 +190,7 @@ export class OwnershipController {
       else if (!isEligible || this.#shouldRequestOwnership) detach(this.#prepareForOwnership())
       return
     }
-    // Home may have been asked before this node owned it, and have answered late.
+    // Ignore a late response to a heartbeat that was sent before this node became the owner.
     if (this.role !== 'owner' || sentAt.at < this.#ownsSince) return
     if (lost !== undefined || ownership?.node !== name) {
       this.owner?.loseOwnership(lost ?? new HeadraceError('fenced', `The node '${ownership?.node}' owns home now.`))
@@ -196,20 +200,20 @@ export class OwnershipController {
     for (const node of nodes)
       if (this.heartbeats.failureDetector.silentMs(node.name) > nodeExpiryMs) detach(home.removeNode(node).catch(ignoreError))
     const isDraining = nodes.some((node) => node.name === name && node.draining)
-    // This node may have asked for home, and its request arrived when it had home already.
+    // Home can name this node as its own successor, if the node's request for ownership arrived after it had already taken over.
     const namedSuccessor = ownership.successor === name ? null : ownership.successor
     const next = namedSuccessor ?? (isDraining ? this.successor : null)
     if (next !== null) this.#startTransition(() => this.#handOver(next))
   }
 
-  /** Whether this node should own home, and nobody knows yet. */
+  /** True if this node should become the owner because it has newer commands, and is not yet recorded as the successor. */
   get #shouldRequestOwnership(): boolean {
     const { name } = this.#dependencies
     const { clusterState } = this.heartbeats
     return clusterState.ownership?.successor !== name && hasNewerCommands({ self: name, clusterState })
   }
 
-  /** Finds out whether this node can serve home, and then asks for it if it should have it. */
+  /** Checks whether this node is able to be the owner. If it is able, and should be the owner, requests ownership. */
   async #prepareForOwnership(): Promise<void> {
     const { name, home } = this.#dependencies
     const { isEligible } = this.#eligibility
@@ -226,18 +230,18 @@ export class OwnershipController {
     publish('headrace:notice', () => ({ app: this.#dependencies.definition.name, level: 'warn', message }))
   }
 
-  /** Ends the owner of this node if another one has taken home, and this one has not heard of it yet. */
+  /** Stops this node's owner if another node has taken over without this node having noticed yet. */
   async #checkForNewOwner(): Promise<void> {
     if (!this.#dependencies.freshness.isOwnershipCertain) await this.#ownershipChecks.run()
   }
 
-  /** A sign of life between those that come by themselves. */
+  /** Sends one extra heartbeat, in addition to the periodic ones. */
   async #sendHeartbeat(): Promise<ClusterState> {
     if (this.#peers === null) throw new HeadraceError('not-ready')
     return this.#dependencies.home.heartbeat(this.#nodeInfo(this.#peers.port))
   }
 
-  /** Who would own home next. */
+  /** The node that would become the next owner, or null if no node qualifies. */
   get successor(): string | null {
     const { clusterState, failureDetector } = this.heartbeats
     return successorOf({ self: this.#dependencies.name, clusterState, failureDetector })
@@ -256,7 +260,7 @@ export class OwnershipController {
     })
   }
 
-  /** One change at a time, and none once this node ends. */
+  /** Starts a role transition, unless this node is shutting down. Only one transition runs at a time. */
   #startTransition(transition: () => Promise<void>): void {
     if (this.#lifetime.isClosed) return
     this.role = 'changing'
@@ -271,12 +275,12 @@ export class OwnershipController {
   async #takeOver(isStarting: boolean): Promise<void> {
     const { home, queries, freshness, links: _, ...dependencies } = this.#dependencies
     const { clusterState } = this.heartbeats
-    // Only the node whose process ended knows how.
+    // Only the node whose owner process exited knows how that process exited.
     const previousOwner =
       clusterState.ownership?.node === dependencies.name && !clusterState.ownership.closed ? dependencies.previousOwner : null
     const openHome: OpenHome = (options) =>
       home.open(isStarting ? options : { ...options, databaseWaitMs: openMsMax, stopping: this.#stopGracePeriod.signal }, clusterState)
-    // From now on this node alone writes; its cache has to know of those who wrote before.
+    // From now on, only this node writes. Its cache must first apply the invalidations of the previous owners.
     const openQueries = async (): Promise<Queries> => {
       await freshness.refresh(queries)
       return queries
@@ -288,7 +292,8 @@ export class OwnershipController {
       if (!overtakenCodes.has(error.code)) this.#readiness.recordOwnerFailure(error)
       if (owner !== null && this.owner === owner) this.#onOwnershipLost(owner)
     }
-    // Others take home at once from a node that says that it cannot serve it.
+    // If home lists this node as ineligible, update that first with a heartbeat. Other nodes immediately take over from an
+    // ineligible owner.
     if (clusterState.nodes.some(({ name, about }) => name === dependencies.name && !about.fit)) await this.#sendHeartbeat()
     try {
       const hasOtherNodes = clusterState.nodes.some(({ name }) => name !== dependencies.name)
@@ -305,7 +310,7 @@ export class OwnershipController {
     } catch (error) {
       if (owner !== null) this.#stopInBackground(owner)
       if (!HeadraceError.is(error) || (!overtakenCodes.has(error.code) && error !== lost)) throw error
-      // It was this node's turn, and it took too long.
+      // This node was the named successor, but was too slow to take over.
       if (clusterState.ownership?.closed === true && clusterState.ownership.successor === dependencies.name)
         this.#eligibility.recordFailure()
       this.#standBy()
@@ -319,13 +324,13 @@ export class OwnershipController {
     this.#pending.resend()
   }
 
-  /** Leaves home to another node. What was not applied is sent there. */
+  /** Hands over ownership to another node. Commands that have not been applied are then sent to that node. */
   async #handOver(successor: string): Promise<void> {
     this.#dependencies.freshness.markNotOwner()
     this.#peers?.pause()
     const { owner } = this
     await owner?.stop(successor)
-    // It was lost meanwhile, and there may be another one by now.
+    // Ownership was lost during the handover, and this node may already have a new `Owner` instance.
     if (this.owner !== owner) return
     this.#dependencies.freshness.markHandedOver()
     this.#peers?.drop()
@@ -333,9 +338,12 @@ export class OwnershipController {
     this.#standBy()
   }
 
-  /** Another node has become the owner, or nobody knows how home is now. The callers of the owner hear of it next, and are held. */
+  /**
+   * Called when another node has become the owner, or when the state of home is unknown. The old owner refuses its
+   * waiting commands right after this call, and this node keeps them pending for the next owner.
+   */
   #onOwnershipLost(owner: Owner): void {
-    // A node that ends takes home no more, and sends nothing elsewhere.
+    // A node that is shutting down does not take over again, and does not forward commands to another node.
     this.role = this.#lifetime.isClosed ? 'ended' : 'changing'
     this.#dependencies.freshness.markNotOwner()
     this.#peers?.drop()
@@ -355,17 +363,17 @@ export class OwnershipController {
     this.#pending.resend()
   }
 
-  /** Why a write would not go through; null when it would, perhaps after a change of the owner. */
+  /** The reason why a write to this node would fail. Null if a write would succeed, possibly after a change of owner. */
   get unreadyReason(): string | null {
     return this.#readiness.reason ?? this.#standby.unreachableReason
   }
 
-  /** Sends what was answered to other nodes. */
+  /** Sends the buffered responses to other nodes. */
   flush(): void {
     this.#peers?.flush()
   }
 
-  /** Hands home over when there is another node, so that it can answer what is in flight here. */
+  /** Hands over ownership if another node is available, so that the new owner can respond to this node's in-flight commands. */
   async resign(): Promise<void> {
     this.#stopGracePeriod.after(this.#dependencies.definition.options.stopTimeoutMs, 'idle', () => this.#stopGracePeriod.end())
     await this.waitForTransition()
@@ -379,7 +387,7 @@ export class OwnershipController {
   }
 
   async #end(): Promise<void> {
-    // It may have begun to take home since it resigned.
+    // This node may have started a takeover since `resign` was called.
     await this.waitForTransition()
     this.#stopGracePeriod.end()
     this.#peers?.pause()

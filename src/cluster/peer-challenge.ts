@@ -1,34 +1,39 @@
 /**
- * Which of the nodes that home lists use this very database. A copy of a database
- * has the rows of the original's nodes, and the key of their links.
+ * Verifies that the nodes listed in home use this same database. A copy of a database contains the node rows of the
+ * original, and the key for their links.
  *
- * Each process makes up a challenge, which no older copy can have, and writes it
- * into its row. In the same row it repeats the challenges that it reads in the
- * others. A node that repeats ours has read this database, and written to it. The
- * key of a link is made of both challenges, so whoever listens at the address of
- * that node later does not have it.
+ * Each process generates a random challenge, which no older copy can contain, and writes it into its row. In the same
+ * row, the process echoes the challenges that it reads in the other rows. A node that echoes our challenge has both
+ * read and written this database, and is called proven. The key of a link is derived from the challenges of both nodes,
+ * so a process that later listens at the same address does not have the key.
  *
- * Nodes of 0.2.0 repeat nothing, and their key is that of home as it is. They are
- * proven by signs of life that go on, unless a subscription may have brought those.
+ * Nodes of version 0.2.0 echo no challenges, and use home's key directly. Such a node is proven when its heartbeats
+ * keep advancing, unless a logical replication subscription could have copied those heartbeats.
  */
 import { createHmac, randomBytes } from 'node:crypto'
 import type { ClusterState, NodeInfo, NodeRow } from '../home/cluster-contract.ts'
 import type { PeerCredentials } from './peers.ts'
 
-/** A challenge is no secret: it must only differ from all others. */
+/** The length of a challenge. A challenge is not secret. It only has to be unique. */
 const challengeBytes = 6
-/** Signs that prove a node of 0.2.0. One could come with a newer copy that is restored over this one. */
+/**
+ * The number of heartbeats that prove that a 0.2.0 node uses this database. One heartbeat is not enough, because it
+ * could come from restoring a newer copy over this database.
+ */
 const legacyHeartbeatsMin = 2
-/** A node that lives is proven within this time, in milliseconds: three signs of life, and less than a balancer waits for the list. */
+/**
+ * A live node proves within this time that it uses this database, in milliseconds. The value covers three heartbeats,
+ * and is less than the time that a balancer waits for the list of nodes.
+ */
 export const proofMsMax = 750
-/** What a node of 0.2.0 calls itself when it connects. */
+/** The identity that a node of version 0.2.0 presents when it connects. */
 const legacyIdentity = 'headrace'
 
-/** Of one process of a node. */
+/** The observed state of one process of a node. */
 interface PeerObservation {
   readonly since: number
   readonly lastHeartbeat: number
-  /** Those that no subscription can have brought. */
+  /** The number of observed heartbeats that cannot have come from a logical replication subscription. */
   readonly heartbeatCount: number
 }
 
@@ -40,12 +45,15 @@ export class PeerChallenge {
   #observations = new Map<string, PeerObservation>()
   #echoedChallenges: readonly string[] = []
 
-  /** For the row of this node. */
+  /** The challenge fields that this node writes into its row in home. */
   get nodeInfoFields(): Pick<NodeInfo, 'challenge' | 'repeats'> {
     return { challenge: this.#challenge, repeats: this.#echoedChallenges }
   }
 
-  /** True when there is a new challenge: its node waits until this one repeats it. */
+  /**
+   * Records the current node rows. Returns true if another node has a new challenge, which this node should echo
+   * promptly because that node is waiting.
+   */
   observe(clusterState: Pick<ClusterState, 'nodes' | 'secret' | 'isSubscriber'>): boolean {
     const observations = new Map<string, PeerObservation>()
     for (const node of clusterState.nodes) {
@@ -73,7 +81,7 @@ export class PeerChallenge {
     return observation !== undefined && observation.heartbeatCount >= legacyHeartbeatsMin
   }
 
-  /** Whether a node is not proven yet, and has not had its time. */
+  /** True if some node has not yet proved that it uses this database, and was first seen less than `proofMsMax` ago. */
   get hasPendingProof(): boolean {
     const since = performance.now() - proofMsMax
     return this.#clusterState.nodes.some(
@@ -81,7 +89,7 @@ export class PeerChallenge {
     )
   }
 
-  /** What opens the link to this owner; null while it is not proven. */
+  /** Returns the credentials for a link to the given owner. Returns null until that owner has proved that it uses this database. */
   credentialsFor(owner: NodeRow): PeerCredentials | null {
     if (!this.isProven(owner)) return null
     const { challenge } = owner.about
@@ -89,10 +97,10 @@ export class PeerChallenge {
     return { identity: this.#challenge, psk: this.#deriveKey(challenge, this.#challenge) }
   }
 
-  /** The key that a node must have which connects to this one; null when this database has no such node. */
+  /** Returns the key that a connecting node with this identity must have. Returns null if this database lists no such node. */
   keyFor(identity: string): Buffer | null {
     const { nodes, secret } = this.#clusterState
-    // Nobody has owned home yet.
+    // The secret is empty until home has had its first owner.
     if (secret === '') return null
     if (identity !== legacyIdentity) return this.#echoedChallenges.includes(identity) ? this.#deriveKey(this.#challenge, identity) : null
     return nodes.some((node) => node.about.challenge === undefined && this.isProven(node)) ? this.#homeKey : null

@@ -1,6 +1,6 @@
 /**
- * The links between nodes: TCP with TLS, opened by a key that is made of what home
- * keeps (`peer-challenge.ts`). Who cannot read home can neither listen in nor send anything.
+ * The links between nodes. They use TLS over TCP, with a pre-shared key that is derived from a secret in home (see
+ * `peer-challenge.ts`). A party that cannot read home can neither read nor send data on a link.
  */
 import type { Socket } from 'node:net'
 import { connect, createServer } from 'node:tls'
@@ -9,12 +9,15 @@ import { LinkServer, type LinkServerOptions } from '../link/server.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 
-/** Both ends have the key, and nobody has a certificate. */
+/** Both ends authenticate with the pre-shared key. No certificates are used. */
 const ciphers = 'TLS_AES_128_GCM_SHA256:PSK'
 const minVersion = 'TLSv1.3'
-/** Longest time for a node to show that it has the key, in milliseconds. */
+/** The maximum time for a connecting node to prove that it has the key, in milliseconds. */
 const handshakeTimeoutMs = 5_000
-/** After so long without a byte, TCP asks whether the other node is there, in milliseconds: one whose machine has vanished ends no connection. */
+/**
+ * The idle time after which TCP sends keepalive probes, in milliseconds. If the other node's machine disappears,
+ * nothing else closes the connection.
+ */
 const keepAliveDelayMs = 30_000
 const serverOptions = {
   ciphers,
@@ -29,13 +32,16 @@ export interface Address {
   readonly port: number
 }
 
-/** Who connects, and with which key. */
+/** The identity of a connecting node, and its pre-shared key. */
 export interface PeerCredentials {
   readonly identity: string
   readonly psk: Buffer
 }
 
-/** Listens for other nodes. `link` is null while they are to look elsewhere. Throws 'listen-failed'. */
+/**
+ * Listens for connections from other nodes. While `isOpen` returns false, new connections are closed, so that those
+ * nodes search for the owner elsewhere. Throws 'listen-failed'.
+ */
 export async function listenForPeers(
   link: Link,
   { host, port }: Address,
@@ -55,12 +61,13 @@ export async function listenForPeers(
           socket.setNoDelay(true)
           if (isOpen()) accept(socket)
           else socket.destroy()
-          // Node.js only tells of a handshake that is late.
+          // Node.js reports a handshake timeout, but does not close the socket.
         }).on('tlsClientError', (_error, socket) => socket.destroy()),
     })
   try {
     return await listen({ host, port }).catch((error: NodeJS.ErrnoException) => {
-      // The address of another machine, such as the host of this container, which forwards what comes there.
+      // The address belongs to another machine that forwards its traffic here, such as the host of this container. Listen on all
+      // interfaces instead.
       if (error.code === 'EADDRNOTAVAIL') return listen({ port })
       throw error
     })
@@ -80,9 +87,9 @@ export function connectToPeer({ host, port }: Address, credentials: PeerCredenti
     ciphers,
     minVersion,
     pskCallback: () => credentials,
-    // Whatever NODE_TLS_REJECT_UNAUTHORIZED says.
+    // Set explicitly, so that NODE_TLS_REJECT_UNAUTHORIZED cannot disable the check.
     rejectUnauthorized: true,
-    // Asked only when the other side has shown a certificate in place of the key.
+    // Node.js calls this function only if the server presented a certificate instead of using the pre-shared key.
     checkServerIdentity: () => new HeadraceError('link-broken', `The server at ${host}:${port} does not have home's key.`),
   })
   socket.setNoDelay(true)

@@ -1,4 +1,7 @@
-/** A command on its way to whoever owns home. When the owner changes before it has its answer, it is sent to the next one. */
+/**
+ * A command that this node is forwarding to the owner of home. If the owner changes before the command has a response,
+ * the command is resent to the next owner.
+ */
 import {
   unavailableMsMax,
   type Caller,
@@ -11,30 +14,42 @@ import {
 import { detach } from '../std/async/detach.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 
-/** What waits at a node for an answer of the owner. The owner lets fewer wait, by the limits of the app: this is for the time without one. */
+/**
+ * The maximum number of commands that can wait on a node for the owner's response. The owner enforces the app's lower
+ * limits, so this limit matters only while there is no owner.
+ */
 export const waitingMax = 1_000_000
-/** UTF-16 units of the inputs of those commands. */
+/** The maximum total size of the inputs of the waiting commands, in UTF-16 code units. */
 export const waitingUnitsMax = 1024 ** 3
 
-/** Owners that may fail with a command, before its caller waits no longer than for an owner: home may refuse each of them alike. */
+/**
+ * After this many owners have failed while handling a command, the command is resent only until `unavailableMsMax` has
+ * passed since its arrival. Home may be refusing the writes of every owner in the same way.
+ */
 const failedOwnersMax = 3
 
-/** Refusals of who has not looked whether the command was applied before. */
+/** The codes of refusals that are issued without checking whether the command was already applied. */
 const notAdmittedCodes: ReadonlySet<string> = new Set(['stopping', 'not-ready'])
 
-/** Who sends commands on, and keeps them while nobody can take them. */
+/** Forwards commands to the owner, and keeps them pending while no owner can accept them. */
 export interface CommandHolder {
-  /** Keeps a command that an owner gave back. False when the error is for its caller. */
+  /**
+   * Keeps a command that an owner has refused, in order to resend it. Returns false if the error should go to the
+   * command's caller instead.
+   */
   hold(command: PendingCommand, error: HeadraceError): boolean
-  /** What a caller is told of a command that the owner does not know. Never rejects. */
+  /** Returns the error to report to the caller of a command that the owner does not define. Never rejects. */
   unknownCommandError(command: string, unknownError: HeadraceError): Promise<HeadraceError>
   onCommandFinished(): void
-  /** The key of a command, as the owner finds it; null when that takes time, or the owner refuses it. */
+  /**
+   * Computes the key of a command in the same way as the owner. Returns null if the validation is asynchronous, or if
+   * the command is invalid.
+   */
   keyOf(message: CommandMessage, sent: Caller['sent']): string | null
 }
 
 export class PendingCommand implements Caller, Taken {
-  /** Its place among the commands that came to this node. */
+  /** The command's position in the order of arrival at this node. */
   readonly sequence: number
   readonly #holder: CommandHolder
   readonly #caller: Caller
@@ -42,7 +57,7 @@ export class PendingCommand implements Caller, Taken {
   readonly #receivedAt = performance.now()
   #handle: Taken | null = null
   #wantsPersist = false
-  /** An owner had it before the one that has it now, or had it last. */
+  /** True if the command had already been sent to an owner before the most recent send. */
   #wasSent = false
   #failedOwners = 0
   #orderingKey: string | null = null
@@ -66,7 +81,7 @@ export class PendingCommand implements Caller, Taken {
     return this.#message.input.length
   }
 
-  /** What orders it: its key, or its name while only the owner can find the key. */
+  /** The value by which the command is ordered. This is the command's key, or its name if only the owner can compute the key. */
   get orderingKey(): string {
     if (this.#orderingKey !== null) return this.#orderingKey
     const key = this.#holder.keyOf(this.#message, this.sent)
@@ -82,7 +97,7 @@ export class PendingCommand implements Caller, Taken {
   send(link: Pick<Link, 'take'>): void {
     const message = this.#message
     this.#wasSent = message.again
-    // Whoever had it may have applied it.
+    // Mark all later sends as resends, because any owner that has received the command may have applied it.
     if (!message.again) this.#message = { ...message, again: true }
     this.#handle = link.take(message, this)
     if (this.#wantsPersist) this.#handle.keep()
@@ -93,12 +108,12 @@ export class PendingCommand implements Caller, Taken {
     this.#handle?.keep()
   }
 
-  /** Whether its caller has waited for as long as callers wait for an owner. */
+  /** True if the caller has waited longer than `unavailableMsMax`, the maximum time to wait for an owner. */
   get hasTimedOut(): boolean {
     return performance.now() - this.#receivedAt > unavailableMsMax
   }
 
-  /** `reason`: for a command that nobody can have applied. */
+  /** Refuses the command. The caller receives `reason` if no owner can have applied the command, and 'outcome-unknown' otherwise. */
   abandon(reason: HeadraceError): void {
     this.refused(this.#message.again ? new HeadraceError('outcome-unknown') : reason)
   }
@@ -128,11 +143,14 @@ export class PendingCommand implements Caller, Taken {
   }
 }
 
-/** Commands that nobody can take now. Later ones of their keys wait behind them. */
+/** The commands that no owner can accept at the moment. Later commands with the same keys wait behind them. */
 export class PendingCommands {
   #all: PendingCommand[] = []
   readonly #orderingKeys = new Set<string>()
-  /** How many have their line in the set: to find a key costs as much as to accept a command, and mostly nobody has to know. */
+  /**
+   * The number of commands whose keys have been added to `#orderingKeys`. Keys are computed lazily, because computing a
+   * key costs as much as accepting a command, and the key is rarely needed.
+   */
   #indexedCount = 0
   #units = 0
 
@@ -140,7 +158,7 @@ export class PendingCommands {
     return this.#all.length
   }
 
-  /** Whether a new command finds no room. */
+  /** True if there is no capacity for another pending command. */
   get isFull(): boolean {
     return this.#all.length >= waitingMax || this.#units >= waitingUnitsMax
   }
@@ -150,7 +168,7 @@ export class PendingCommands {
     this.#all.push(command)
   }
 
-  /** Whether a command has to wait behind one of these. */
+  /** Returns true if the command must wait because a pending command has the same ordering key. */
   blocks(command: PendingCommand): boolean {
     if (this.#all.length === 0) return false
     for (const { orderingKey } of this.#all.slice(this.#indexedCount)) this.#orderingKeys.add(orderingKey)
@@ -162,7 +180,7 @@ export class PendingCommands {
     return this.#all.some((command) => command.matches(address))
   }
 
-  /** Takes all of them out, in the order in which they came. */
+  /** Removes all pending commands and returns them in their order of arrival. */
   takeAll(): PendingCommand[] {
     const all = this.#all.sort((a, b) => a.sequence - b.sequence)
     this.#all = []

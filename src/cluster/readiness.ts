@@ -1,13 +1,13 @@
 /**
- * Why a write sent to this node would not go through, as far as home is the cause.
+ * Determines whether a write sent to this node would fail because of home. There are three cases:
  *
- *   home is gone, silent    The signs of life of this node are writes, five in a
- *   or read-only            second: none has gone through for long.
- *   home refuses batches    The owner ends of that, and the next one opens home. It lasts
- *                           while owners go on ending, or the node lacks what they need.
- *   the owner has trouble   It says so with its signs of life, and the others repeat it.
+ * - Home is unreachable, unresponsive or read-only. This node's heartbeats are writes, five per second, and none has
+ *   succeeded for some time.
+ * - Home refuses batches. The owner then stops, and the next owner opens home. This state lasts while owners keep
+ *   failing, or while this node lacks a prerequisite of ownership.
+ * - The owner has a problem. The owner reports the problem in its heartbeats, and the other nodes report it too.
  *
- * A change of the owner is none of these: callers only wait for it.
+ * A change of owner is none of these cases, because callers only have to wait for it.
  */
 import type { ClusterState } from '../home/cluster-contract.ts'
 import { pollMs, SustainedFailure } from '../std/async/health-probe.ts'
@@ -15,28 +15,34 @@ import { detach } from '../std/async/detach.ts'
 import type { Lifetime } from '../std/async/lifetime.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 
-/** After an owner has failed, the next one has so many milliseconds to fail, too. */
+/**
+ * After an owner has failed, the failure stays recorded for at least this long, to see whether the next owner also
+ * fails. In milliseconds.
+ */
 const stabilizationMs = 2_000
-/** Between two looks for what an owner lacks, in milliseconds. */
+/** The delay between two checks of an owner's missing prerequisites, in milliseconds. */
 const retryDelayMs = 750
-/** Longest reason that goes with a sign of life, in characters. */
+/** The maximum length of the problem description in a heartbeat, in characters. */
 const reasonCharactersMax = 1_000
 
 export interface ReadinessDependencies {
   /** The name of this node. */
   readonly self: string
-  /** Why the last sign of life failed; null when it did not. */
+  /** Returns the error of the last heartbeat, or null if that heartbeat succeeded. */
   readonly heartbeatError: () => unknown
-  /** Why the owner in this process cannot write; null when it can, or there is none. */
+  /**
+   * Returns the reason why the owner in this process cannot write. Returns null if the owner can write, or if this
+   * process has no owner.
+   */
   readonly ownerProblem: () => string | null
-  /** Throws what an owner would lack. */
+  /** Throws if something that an owner needs is unavailable. */
   readonly checkPrerequisites: () => Promise<void>
 }
 
-/** An owner has failed, or was found to lack something. */
+/** Describes a failure of an owner, or a failed check of an owner's prerequisites. */
 interface Failure {
   readonly nextAttemptAt: number
-  /** The last one of home then. */
+  /** The last batch in home at the time of the failure. */
   readonly batch: number
 }
 
@@ -45,7 +51,7 @@ export class NodeReadiness {
   readonly #heartbeatFailure = new SustainedFailure()
   readonly #ownerFailure = new SustainedFailure()
   #clusterState: Pick<ClusterState, 'ownership' | 'nodes' | 'batch'> = { ownership: null, nodes: [], batch: 0 }
-  /** Null once nothing is missing. */
+  /** The most recent failure. Reset to null once all prerequisites of ownership are met. */
   #failure: Failure | null = null
   #isChecking = false
 
@@ -53,23 +59,23 @@ export class NodeReadiness {
     this.#dependencies = dependencies
   }
 
-  /** This node gives signs of life from now on. */
+  /** Starts monitoring. Called when this node begins to send heartbeats. */
   start(lifetime: Lifetime): void {
     lifetime.every(pollMs, 'idle', () => this.#poll())
   }
 
-  /** A sign of life went through. */
+  /** Records a successful heartbeat and the cluster state that it returned. */
   observe(clusterState: Pick<ClusterState, 'ownership' | 'nodes' | 'batch'>): void {
     this.#clusterState = clusterState
     this.#heartbeatFailure.reset()
   }
 
-  /** An owner in this process has ended, or did not begin, and not because another node took home. */
+  /** Records that an owner in this process stopped or failed to start, for a reason other than a takeover by another node. */
   recordOwnerFailure(error: unknown): void {
     this.#recordFailure(error, stabilizationMs)
   }
 
-  /** What this node tells the others: it counts while home names this node. */
+  /** The problem that this node reports in its heartbeats. The problem affects readiness only while home lists this node as the owner. */
   get localProblem(): string | undefined {
     return (this.#dependencies.ownerProblem() ?? this.#ownerFailure.reason)?.slice(0, reasonCharactersMax)
   }
@@ -82,7 +88,7 @@ export class NodeReadiness {
     return problem === undefined ? null : `The node '${ownership?.node}', which owns home, cannot write. ${problem}`
   }
 
-  /** Whether home names another node. */
+  /** True if home lists another node as the owner. */
   get #isOwnedElsewhere(): boolean {
     const { ownership } = this.#clusterState
     return ownership !== null && ownership.node !== this.#dependencies.self
@@ -105,7 +111,7 @@ export class NodeReadiness {
   async #checkPrerequisites(failure: Failure): Promise<void> {
     this.#isChecking = true
     try {
-      // A commit since then says more than any look.
+      // Skip the check if a batch has committed since the failure. A commit is better evidence of recovery than any probe.
       if (!this.#isOwnedElsewhere && this.#clusterState.batch <= failure.batch) await this.#dependencies.checkPrerequisites()
       if (this.#failure !== failure) return
       this.#failure = null

@@ -1,11 +1,11 @@
 /**
- * Commands that the owner does not have, and queries that this node does not have.
- * While versions change, another node may have them, and a 404 is final for its caller.
- * So a name is denied only when no living node has it, by signs of life that were read
- * after it came. A lone node must look too: only home tells that it is still alone.
+ * Handles commands that the owner does not define, and queries that this node does not define. During an upgrade,
+ * another node may define them, and a 404 response is final for the caller. So a name is reported as unknown only if no
+ * live node defines it, according to heartbeats that were read after the request arrived. A single node must also
+ * check, because only home can confirm that no other node has joined.
  *
- * Callers choose these names. However many come, they share the looks at home, and
- * none of them is held with the commands that wait for an owner.
+ * Callers choose these names, so there can be any number of them. All such requests share the reads from home, and none
+ * is queued with the commands that wait for an owner.
  */
 import { isName } from '../app/command.ts'
 import type { NodeRow } from '../home/cluster-contract.ts'
@@ -15,20 +15,20 @@ import { Coalescer } from '../std/async/coalescer.ts'
 import { withAbort, withTimeout } from '../std/async/timeout.ts'
 import type { HeartbeatLoop } from './heartbeat-loop.ts'
 
-/** Callers that wait for a look. Past it, the last look answers. */
+/** The maximum number of callers that wait for a fresh read of the node list. Further callers get a result based on the previous read. */
 const waitingMax = 1_000
-/** From the start of one look to the next, in milliseconds: each writes a sign of life. */
+/** The minimum time between the starts of two reads of the node list, in milliseconds. Each read also writes a heartbeat. */
 const refreshGapMs = 25
-/** Longest wait for home, in milliseconds. Past it, the last look answers. */
+/** The maximum time to wait for home to return the node list, in milliseconds. After that time, the previous list is used. */
 const refreshMsMax = 1_000
-/** The names of a node count until it has given no sign for so long, in milliseconds. */
+/** The command and query names of a node are ignored once the node has sent no heartbeat for this long, in milliseconds. */
 const silentMsMax = 5_000
 
 export interface RemoteNamesDependencies {
   /** The name of this node. */
   readonly self: string
   readonly heartbeats: () => Pick<HeartbeatLoop, 'clusterState' | 'failureDetector' | 'probeHome'>
-  /** Whether the app of this node has a command. */
+  /** Returns true if the app on this node defines the command. */
   readonly definesCommand: (command: string) => boolean
   /** Aborts when this node stops. */
   readonly signal: AbortSignal
@@ -48,7 +48,10 @@ export class RemoteNames {
     )
   }
 
-  /** The 404 of the owner when no node has the command, else 'not-ready': such a node may own home later, or have applied the id. */
+  /**
+   * Returns the owner's 404 error if no node defines the command. Otherwise returns a 'not-ready' error, because a node
+   * that defines the command may become the owner later, or may already have applied this id.
+   */
   async unknownCommandError(command: string, unknownError: HeadraceError): Promise<HeadraceError> {
     const isKnown = (): boolean =>
       this.#dependencies.definesCommand(command) || this.#otherNodes.some(({ about }) => about.commands.includes(command))
@@ -56,7 +59,10 @@ export class RemoteNames {
     return isKnown() ? definedElsewhereError('command', command) : unknownError
   }
 
-  /** The answer of the owner to a query; null when no node has the query. Throws 'not-ready' when only a standby has it. */
+  /**
+   * Forwards a query to the owner and returns the result. Returns null if no node defines the query. Throws 'not-ready'
+   * if only a standby defines it.
+   */
   async forwardQuery(query: string, queryOwner: () => Promise<string>): Promise<string | null> {
     const definesQuery = ({ about }: NodeRow): boolean => about.queries?.includes(query) === true
     if (!this.#otherNodes.some(definesQuery)) await this.#refreshFor(query)

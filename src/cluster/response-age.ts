@@ -1,22 +1,31 @@
-/** How old an answer of home is, whatever the process or its machine went through since it asked. */
+/** Measures the age of a response from home, even if the process was paused or the machine slept after the request was sent. */
 
-/** An answer of home that took longer says nothing of now, in milliseconds: less than others wait before they take the place of an owner. */
+/**
+ * A response from home that takes longer than this is considered stale, in milliseconds. A fresh response is younger
+ * than the heartbeat timeout after which other nodes take over from the owner.
+ */
 const responseAgeMsMax = 2_000
 
-/** A time on both clocks: while the machine sleeps the monotonic one stands still, and the other one goes on. */
+/**
+ * A point in time on both the monotonic clock and the wall clock. While the machine sleeps, the monotonic clock stops
+ * and the wall clock keeps running.
+ */
 export interface Moment {
-  /** As `performance.now()`. */
+  /** The value of `performance.now()`. */
   readonly at: number
-  /** As `Date.now()`. */
+  /** The value of `Date.now()`. */
   readonly date: number
 }
 
 export const now = (): Moment => ({ at: performance.now(), date: Date.now() })
 
-/** How long ago a moment was, by the clock that says more, in milliseconds. */
+/** Returns the time since a moment, in milliseconds. Uses the larger of the values from the monotonic clock and the wall clock. */
 export const msSince = ({ at, date }: Moment): number => Math.max(performance.now() - at, Date.now() - date)
 
-/** Asks home again until its answer is one of now: a process that stood still reads what was true before that. */
+/**
+ * Repeats a request to home until the response is fresh. A process that was paused may otherwise read a response that
+ * was true only before the pause.
+ */
 export async function repeatUntilFresh(request: (sentAt: Moment) => Promise<void>): Promise<void> {
   for (;;) {
     const sentAt = now()

@@ -1,4 +1,7 @@
-/** The link of a standby to the node that owns home. It follows the owner that home names, once that is proven to use this database. */
+/**
+ * The link from a standby to the node that owns home. The link connects to the node that home lists as the owner, once
+ * that node has proved that it uses this database.
+ */
 import type { NodeRow } from '../home/cluster-contract.ts'
 import { LinkClient } from '../link/client.ts'
 import { unavailableMsMax } from '../link/contract.ts'
@@ -9,15 +12,18 @@ import { waitingMax, waitingUnitsMax } from './pending-command.ts'
 import { connectToPeer } from './peers.ts'
 import { OwnerReachability } from './owner-reachability.ts'
 
-/** A node that has not reached the owner for so long wants no new requests, in milliseconds: by then there would be another owner. */
+/**
+ * A node that cannot reach the owner for this long reports that it is not ready, in milliseconds. A dead owner would
+ * have been replaced by then.
+ */
 const unreachableMsMax = 5_000
 
-/** Commands of this node that it sends to no owner now. */
+/** The commands that this node holds back and is not currently sending to any owner. */
 export interface PendingQueue {
   readonly size: number
-  /** Whether a command has to wait here, perhaps behind others. */
+  /** Returns true if a command with this name must wait on this node, possibly behind other pending commands. */
   holds(command: string): boolean
-  /** There is somebody new to send them to. */
+  /** Resends the pending commands. Called when a new owner is available. */
   resend(): void
 }
 
@@ -27,11 +33,11 @@ export class StandbyLink {
   readonly #heartbeats: () => HeartbeatLoop
   readonly #reachability = new OwnerReachability()
   #client: LinkClient | null = null
-  /** The opening of home whose owner the link leads to. */
+  /** The id of the owner that the link is connected to. The id changes each time that a node opens home. */
   #linkedOwner: string | null = null
-  /** The opening of home whose owner was sent what waits in the link. */
+  /** The id of the owner to which the link's unanswered commands were sent. */
   #sentTo: string | null = null
-  /** When the owner was reached last, or had not to be. */
+  /** The last time at which the owner was reachable, or at which this node needed no connection to the owner. */
   #reachedAt = performance.now()
 
   /** `self` is the name of this node. */
@@ -41,7 +47,7 @@ export class StandbyLink {
     this.#heartbeats = heartbeats
   }
 
-  /** Null unless it is open. */
+  /** The link client. Null while the link is closed. */
   get client(): LinkClient | null {
     return this.#client
   }
@@ -70,13 +76,16 @@ export class StandbyLink {
     })
   }
 
-  /** Refuses what waits in the link. It can be opened again. */
+  /** Closes the link and refuses the commands that wait in it. The link can be opened again. */
   close(reason?: HeadraceError): void {
     this.#client?.close(reason)
     this.#client = null
   }
 
-  /** Another owner may not know a command that the last one has not answered: then later ones must not pass it. */
+  /**
+   * Switches to a new owner. The new owner may not define a command that the previous owner left unanswered. Such a
+   * command returns to the pending queue, so that later commands cannot overtake it.
+   */
   #switchOwner(owner: string): void {
     this.#sentTo = owner
     this.#reachability.markReachable()
@@ -84,7 +93,7 @@ export class StandbyLink {
     this.#pending.resend()
   }
 
-  /** Notes whether the owner is reached now. */
+  /** Checks whether the owner is reachable, and reconnects or refuses the waiting requests if the connection is broken. */
   checkReachability(): void {
     const now = performance.now()
     if (!this.#isUnreachable) this.#reachedAt = now
@@ -96,12 +105,16 @@ export class StandbyLink {
     if (client === null || !isLinked || !client.isUnresponsive) this.#reachability.markReachable()
     else if (this.#reachability.isBroken(`${owner.name} ${owner.beat}`, isConnected, now)) {
       if (isConnected) client.reconnect()
-      // Its callers are better off at another node. The try to connect goes on: it may only be slow.
+      // Refuse the waiting requests, so that their callers can try another node. The connection attempt continues, because it may
+      // only be slow.
       else client.markLost(new HeadraceError('not-ready', unreachableMessage(owner)), 'Requests cannot be forwarded to the owner.')
     }
   }
 
-  /** Home names this opening. The last owner may stand still, and never say that it is none any more. */
+  /**
+   * Reconnects if home lists a different owner id than the one that the link is connected to. The previous owner may be
+   * paused, and may never report that it has lost ownership.
+   */
   follow(owner: string | undefined): void {
     if (this.#linkedOwner !== null && this.#linkedOwner !== owner) this.#client?.reconnect()
   }
@@ -110,7 +123,10 @@ export class StandbyLink {
     return this.#client !== null && this.#client.state !== 'owned'
   }
 
-  /** Why this node has not reached the owner for long; null when it has, or may still. */
+  /**
+   * The reason why this node has been unable to reach the owner for a long time. Null if the owner is reachable, or if
+   * it is too early to give up.
+   */
   get unreachableReason(): string | null {
     if (!this.#isUnreachable || (this.#client?.state !== 'lost' && performance.now() - this.#reachedAt < unreachableMsMax)) return null
     const { clusterState, peerChallenge, lastError } = this.#heartbeats()

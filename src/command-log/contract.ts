@@ -1,91 +1,116 @@
 /**
- * What the write path asks of a log that other programs write and read: Kafka, RocketMQ.
- * A log stands beside the path. Commands over HTTP do not go through it.
+ * The interface that the write path requires from a log, Kafka or RocketMQ, which other programs also write and read. A
+ * log is an additional source of commands. Commands that arrive over HTTP do not pass through the log.
  *
- *   commands in   a reader gives entries. The commit that holds their outcomes keeps their
- *                 position too; where a log has no positions, they are acknowledged after it.
- *   events out    a writer publishes one page of a topic at a time.
+ *   commands in   A reader returns entries. The commit that stores their outcomes also stores their
+ *                 position. If the log has no positions, the entries are acknowledged after the commit.
+ *   events out    A writer publishes the events of a topic, one page (a batch of events) at a time.
  *
- * What must hold on every engine:
- * - The entries of a lane come in their order, and none is left out in silence.
- * - An engine connects at its first call. Every call ends within a bound of the engine.
- * - No error carries a password.
+ * A *lane* is the unit in which a log keeps messages in order: a Kafka partition or a RocketMQ queue. A *receipt* is a
+ * record that lists the events of a published page.
+ *
+ * Every engine must guarantee:
+ * - The entries of a lane are delivered in order, and no entry is skipped silently.
+ * - The engine connects on its first call. Every call finishes within a timeout that the engine sets.
+ * - No error contains a password.
  */
 import type { HeadraceError } from '../std/errors/errors.ts'
 import { fieldOf } from '../std/errors/thrown.ts'
 
 export interface LogCapabilities {
-  /** A reader goes on from positions that home keeps. Without it messages come again until they are acknowledged. */
+  /** True if a reader resumes from positions that are stored in home. If false, messages are redelivered until they are acknowledged. */
   readonly positions: boolean
-  /** A page and its receipt are published together or not at all, and a new writer fences the older ones. Without it a page may be published twice. */
+  /**
+   * True if a page of events is published atomically with a receipt that lists those events, and a new writer fences
+   * all older writers. If false, a page may be published twice.
+   */
   readonly receipts: boolean
 }
 
 export interface LogEngine {
   readonly kind: 'log'
-  /** 'kafka', 'rocketmq'. */
+  /** The name of the engine: 'kafka' or 'rocketmq'. */
   readonly engine: string
   readonly capabilities: LogCapabilities
-  /** The topics that the commands of this app are read from. Asks no server. */
+  /** Returns the topics from which the app's commands are read. This call does not contact a server. */
   commandTopics(app: string): readonly string[]
-  /** Rejects when the log does not answer, or a topic is missing or unfit. The caller tries again. */
+  /**
+   * Opens a reader. Rejects if the log does not respond, or if a topic is missing or unsuitable. The caller is
+   * responsible for retrying.
+   */
   reader(options: ReaderOptions): Promise<LogReader>
-  /** As `reader`. */
+  /**
+   * Opens a writer. Rejects if the log does not respond, or if the topic is missing or unsuitable. The caller is
+   * responsible for retrying.
+   */
   writer(options: WriterOptions): Promise<LogWriter>
-  /** Ends all connections; calls under way fail with 'queue-closed'. */
+  /** Closes all connections. Calls that are in flight fail with 'queue-closed'. */
   close(): Promise<void>
 }
 
 export interface ReaderOptions {
   readonly app: string
-  /** By lane: the position of the last entry that home has. */
+  /** For each lane (partition), the position of the last entry that was committed to home. */
   readonly positions: ReadonlyMap<string, string>
 }
 
 export interface LogReader {
   /**
-   * The next entries; none when it has waited for a while. One call at a time. Never rejects: `trouble` tells of failures.
-   * It asks for no more of the lanes in `paused`; a log without `positions` gives no more of them anyway.
+   * Returns the next entries, or an empty array if none arrive within a short wait. Calls must not overlap. Never
+   * rejects: failures are reported in `trouble`.
+   *
+   * The reader fetches no further entries from the lanes (partitions) in `paused`. A log without the `positions`
+   * capability delivers no further entries from those lanes anyway.
    */
   read(paused?: ReadonlySet<string>): Promise<LogEntry[]>
-  /** Without `positions`: home has the messages of these entries. Never rejects: an entry whose acknowledgement is lost comes again. */
+  /**
+   * Acknowledges entries after their messages were committed to home. Only logs without the `positions` capability have
+   * this method. Never rejects: if an acknowledgement is lost, the entry is redelivered.
+   */
   acknowledge?(entries: readonly LogEntry[]): Promise<void>
-  /** Why the log, or a part of it, cannot be read now; null when it can. */
+  /** The error that currently prevents reading all or part of the log, or null if reading works. */
   readonly trouble: HeadraceError | null
-  /** Messages that wait in the log, as of the last read; null where the engine cannot tell. */
+  /** The number of messages that were waiting in the log at the last read, or null if the engine cannot determine it. */
   readonly behind: number | null
   /**
-   * A time of `performance.now()`. Whatever any reader has given before that time has come
-   * again by now, if it ever will. Infinity when nothing can come again; null while that is not known.
+   * The time up to which redeliveries are complete, as a value of `performance.now()`. If any reader delivered a
+   * message before this time, that message has either been redelivered already or will never be redelivered. Infinity
+   * if no message can be redelivered any more, and null while this is unknown.
    */
   readonly settledAt: number | null
-  /** Ends `read` at once, and gives acknowledgements on their way a moment. */
+  /** Closes the reader. A pending `read` returns immediately, and acknowledgements in flight get a short time to complete. */
   close(): Promise<void>
 }
 
 export interface LogEntry {
-  /** What orders it: a partition, a queue. */
+  /** The Kafka partition or RocketMQ queue within which this entry is ordered. */
   readonly lane: string
-  /** Where a reader goes on behind this entry, in a form that only the engine knows; '' without `positions`. */
+  /**
+   * The position from which a reader resumes after this entry, in an engine-specific format. It is '' if the log lacks
+   * the `positions` capability.
+   */
   readonly position: string
-  /** Null for an entry that only moves the position: the start of a lane, an aborted transaction. */
+  /** Null if the entry only advances the read position, for example at the start of a partition or past an aborted transaction. */
   readonly message: LogMessage | null
 }
 
-/** The headers of a message that say something of its command. */
+/** The names of the message headers that describe the command in a message. */
 export const commandHeaders: readonly string[] = ['type', 'id', 'tenant', 'caller', 'traceparent']
 
 export interface LogMessage {
   readonly topic: string
-  /** Names this message in its log, at each delivery: up to 128 visible ASCII characters. The id of a command that has no header `id`. */
+  /**
+   * Identifies the message within its log, and is the same for every delivery. It has up to 128 visible ASCII
+   * characters. It serves as the command id if the message has no `id` header.
+   */
   readonly id: string
-  /** Where a person finds it, as in "offset 17 of shop.commands/3". */
+  /** The location of the message in human-readable form, such as "offset 17 of shop.commands/3". */
   readonly place: string
-  /** As its producer gave it; '' for none. */
+  /** The message key as the producer set it, or '' if the message has no key. */
   readonly key: string
-  /** Those of `commandHeaders` that it has. */
+  /** The message's headers, limited to the names in `commandHeaders`. */
   readonly headers: Readonly<Record<string, string>>
-  /** Null when it has none. */
+  /** Null if the message has no body. */
   readonly body: Buffer | null
 }
 
@@ -95,22 +120,33 @@ export interface WriterOptions {
 }
 
 export interface LogWriter {
-  /** With `receipts`: that of the last page which an earlier writer of this topic has published. Else null. */
+  /**
+   * The receipt that lists the last page of events that an earlier writer published to this topic. Null if there is no
+   * such page, or if the log lacks the `receipts` capability.
+   */
   readonly receipt: string | null
   /**
-   * Resolves when the log has the page; events of one key keep their order. One call at a time.
-   * After a rejection the log may have it, and the writer is only closed. An event that the log
-   * will never take is named: 'message-too-large' or 'message-invalid', with its id as `details.id`.
-   * Without `receipts`, `confirmed` hears of each event that the log has, also in a page that fails.
+   * Publishes a page of events, and resolves when the log has stored the page. Events with the same key keep their
+   * order. Calls must not overlap.
+   *
+   * After a rejection, the log may still have stored the page, and the writer can only be closed. If the log
+   * permanently refuses an event, the error is 'message-too-large' or 'message-invalid', and `details.id` is the
+   * event's id.
+   *
+   * A log without the `receipts` capability calls `confirmed` for each event that it has stored, even if the rest of
+   * the page fails.
    */
   publish(events: readonly LogEvent[], receipt: string, confirmed?: (event: LogEvent) => void): Promise<void>
-  /** Ends a `publish` at once. */
+  /** Closes the writer, and immediately aborts a `publish` that is in flight. */
   close(): Promise<void>
 }
 
 export interface LogEvent {
   readonly key: string
-  /** The same whenever the event is published. It is sent as the header `id`, unless the event has that header. */
+  /**
+   * Identifies the event, and stays the same if the event is published again. It is sent as the `id` header, unless the
+   * event already has that header.
+   */
   readonly id: string
   readonly headers: Readonly<Record<string, string>>
   readonly body: string
@@ -118,5 +154,5 @@ export interface LogEvent {
 
 export const isLog = (engine: unknown): engine is LogEngine => fieldOf(engine, 'kind') === 'log'
 
-/** The topic of an app's commands, where none is named. */
+/** Returns the default topic for an app's commands, which is used if no topic is configured. */
 export const commandTopic = (app: string): string => `${app}.commands`

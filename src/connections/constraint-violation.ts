@@ -1,19 +1,22 @@
 /**
- * How an error tells that the data of a statement was refused: it has `violated` among
- * its details, with every name of the broken constraint, the usual one first. The list
- * is empty when a column has refused a value. `databases/failure-contract.ts` reads it.
+ * Defines how an error reports that the database refused a statement's data. The error's details contain `violated`, a
+ * list of all names of the violated constraint, with the usual name first. The list is empty if a value was invalid for
+ * its column. `databases/failure-contract.ts` reads this list.
  */
 import { HeadraceError } from '../std/errors/errors.ts'
 
-/** To be spread into the details of an error. Null: the error is of another kind. */
+/** Returns an object to spread into an error's details. Pass null if the error is not a constraint violation. */
 export const violationDetails = (names: readonly string[] | null): { readonly violated?: readonly string[] } =>
   names === null ? {} : { violated: names }
 
-/** For a value that is not sent, since its column would refuse or change it. */
+/** Creates the error for a value that is not sent to the database, because its column would refuse or alter the value. */
 export const invalidValueError = (message: string): HeadraceError =>
   new HeadraceError('sql-failed', message, { details: violationDetails([]) })
 
-/** No engine has a name for it, and the bare column is how SQLite and MySQL call a unique key. */
+/**
+ * Returns the names that Headrace uses for a NOT NULL violation, for which no engine reports a name. The column name
+ * alone would be ambiguous, because SQLite and MySQL use it as the name of a unique key.
+ */
 export const notNullNames = (table: string, column: string): string[] => [
   ...(table === '' ? [] : [`${table}.${column} not null`]),
   `${column} not null`,

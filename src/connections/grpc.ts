@@ -5,7 +5,7 @@
 import type { IncomingHttpHeaders } from 'node:http2'
 import { unescape as percentDecode } from 'node:querystring'
 
-/** Each message follows a one-byte compression flag and its four-byte length. */
+/** Each gRPC message is preceded by a one-byte compression flag and a four-byte length. */
 const prefixBytes = 5
 
 export const grpcHeaders = { ':method': 'POST', 'content-type': 'application/grpc', 'te': 'trailers' } as const

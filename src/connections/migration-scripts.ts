@@ -1,10 +1,13 @@
-/** The scripts that users put into migrations of their own, for a subject with tables on each engine. */
+/** Builds the SQL scripts, one per engine, that users add to their own migrations to create the tables of a Headrace component. */
 import { mysqlScript } from './mysql/migration-steps.ts'
 import { postgresScript } from './postgres/migration-steps.ts'
 import { sqliteScript } from './sqlite/migration-steps.ts'
 import type { TablesByEngine } from './migration-steps.ts'
 
-/** The script of a single step is that step. Releases have offered its text as the type, too. */
+/**
+ * If the tables have only one migration step, the script is that step's SQL. Its type is then the literal SQL text,
+ * because earlier releases exported that type.
+ */
 type Scripts<T extends TablesByEngine> = {
   readonly [Engine in keyof TablesByEngine]: T[Engine]['steps'] extends readonly [{ readonly sql: infer Sql }] ? Sql : string
 }

@@ -1,72 +1,81 @@
 /**
- * Tables of Headrace change by numbered steps. A subject hands in its `Tables`;
+ * Headrace's tables change through numbered migration steps. Each component describes its tables as a `Tables` object.
  * `postgres/migration-steps.ts`, `mysql/migration-steps.ts` and `sqlite/migration-steps.ts` run the steps that a
  * database lacks, in order and under a lock, and record the version.
  *
- * What must hold:
- * - A step runs once. Only step 1 runs again, on tables of version 1, to make a
- *   table that is missing.
- * - A version is recorded only on tables that have all steps up to it.
- * - Tables of a higher version than the last step are refused, and left as they are.
- * - A step that was released never changes (`test/compatibility/steps`).
+ * Invariants:
+ * - Each step runs once. The exception is step 1, which runs again on version 1 to create a missing table.
+ * - A version is recorded only after all steps up to that version have run.
+ * - Tables with a higher version than the last known step are refused and left unchanged.
+ * - A released step never changes (see `test/compatibility/steps`).
  */
 import { HeadraceError } from '../std/errors/errors.ts'
 
 export interface Step {
-  /** Of the tables after this step: 1 for the step that makes them, then rising. */
+  /**
+   * The version of the tables after this step. The step that creates the tables has version 1, and each later step has
+   * a higher version.
+   */
   readonly version: number
-  /** Statements, each ended by a semicolon. After step 1 on MySQL: one statement. */
+  /** SQL statements, each terminated by a semicolon. On MySQL, every step after step 1 must be a single statement. */
   readonly sql: string
   /**
-   * After step 1 on MySQL, where a step commits before it is recorded: a condition in SQL
-   * that holds once `sql` has run. A step that was cut off is then only recorded.
+   * A SQL condition that is true once `sql` has run. Required on MySQL for every step after step 1, because MySQL
+   * commits a step before its version is recorded. If a migration was interrupted between the two, the next migration
+   * only records the version.
    */
   readonly done?: string
 }
 
-/** Where the version of tables is kept. */
+/** Describes how the version of a set of tables is stored and read. */
 export interface VersionRecord {
-  /** Without this table, the version is 0. Null where the record needs none. */
+  /** The table that stores the version. If this table does not exist, the version is 0. Null if the version is not stored in a table. */
   readonly table: string | null
-  /** An expression in SQL; null counts as 0. */
+  /** A SQL expression that returns the version. A NULL result counts as 0. */
   readonly read: string
-  /** Statements, each ended by a semicolon; on MySQL at most one. */
+  /** Returns the SQL statements that store the version, each terminated by a semicolon. On MySQL, it must return at most one statement. */
   write(version: number): string
 }
 
-/** The tables of one subject on one engine. */
+/** The tables of one Headrace component on one engine, with their migration steps. */
 export interface Tables {
-  /** In messages, such as 'the tables of the queue'. */
+  /** The name that error messages use, such as 'the tables of the queue'. */
   readonly name: string
   readonly steps: readonly Step[]
   /**
-   * The step from the tables of the first release to version 1. Their record cannot tell
-   * them from later ones, so the condition `found` does. `sql` leaves them recorded as version 1.
+   * The step that migrates the tables of the first release to version 1. The stored version cannot distinguish those
+   * tables from later tables, so the SQL condition `found` detects them. After `sql` has run, the stored version is 1.
    */
   readonly fromFirstRelease?: { readonly found: string; readonly sql: string }
-  /** In PostgreSQL: statements that run before any step when tables of an older version exist, to lock them. */
+  /** PostgreSQL only: statements that lock existing tables of an older version. They run before any migration step. */
   readonly beforeUpgrade?: string
-  /** Default: a note on the first table of step 1, which is dropped with that table. Without a note, it has version 1. */
+  /**
+   * Where the version is stored. By default, it is stored in a version note (a comment, or an index name in SQLite) on
+   * the first table of step 1, and is dropped with that table. A table without a note has version 1.
+   */
   readonly record?: VersionRecord
-  /** Functions in PostgreSQL, as they are today: replaced after the steps. A change needs a step, which may be empty. */
+  /**
+   * PostgreSQL only: the current definitions of the SQL functions, which are replaced after the steps have run.
+   * Changing a function requires a new step, which may be empty.
+   */
   readonly functions?: string
-  /** What to do about older tables. Default: run headrace migrate. */
+  /** The advice in the error message about tables of an older version. Default: run `headrace migrate`. */
   readonly remedy?: string
-  /** The code for newer tables. Default: 'tables-outdated'. */
+  /** The error code for tables of a newer version. Default: 'tables-outdated'. */
   readonly newerCode?: 'data-version'
 }
 
-/** Of a subject whose tables users make by a script, on any engine. */
+/** The tables, for each engine, of a component whose tables users create with a script. */
 export type TablesByEngine = Readonly<Record<'postgres' | 'mysql' | 'sqlite', Pick<Tables, 'name' | 'steps'>>>
 
-/** The version that this Headrace works with. */
+/** Returns the table version that this release of Headrace requires. */
 export const lastVersion = ({ steps }: Pick<Tables, 'steps'>): number => steps.at(-1)?.version ?? 1
 
-/** `where` names the database, such as PostgreSQL 'stock'. `version` is a text where a script fills it in. */
+/** `where` names the database, such as PostgreSQL 'stock'. `version` is a placeholder string if a SQL script fills in the number. */
 export const newerVersionMessage = (tables: Tables, where: string, version: number | string): string =>
   `A newer version of Headrace has created ${tables.name} in ${where}: their format is ${version}, and this version supports up to ${lastVersion(tables)}. Use the newer Headrace; nothing was changed.`
 
-/** `engineMessage`: what the engine has said of `columnsProbe`. */
+/** `engineMessage` is the error message with which the database failed the `columnsProbe` query. */
 export const unknownLayoutMessage = (tables: Tables, where: string, engineMessage: string): string =>
   `No version of Headrace matches the layout of ${tables.name} in ${where} (${engineMessage}). Restore the tables from a backup, or drop them if you do not need their data.`
 
@@ -75,7 +84,10 @@ interface ErrorExtras {
   readonly cause?: unknown
 }
 
-/** Why tables of this version cannot be used as they are; null when they can. Those of the first release have version 0. */
+/**
+ * Returns the error that explains why tables of this version cannot be used, or null if they can be used. The tables of
+ * the first release have version 0.
+ */
 export function versionRefusal(tables: Tables, where: string, version: number, { details, cause }: ErrorExtras = {}): HeadraceError | null {
   const needed = lastVersion(tables)
   if (version === needed) return null
@@ -90,7 +102,7 @@ export function versionRefusal(tables: Tables, where: string, version: number, {
   )
 }
 
-/** Throws for tables that no step can bring to this version. One that is no number is of a newer Headrace, too. */
+/** Throws if the tables are newer than the last known migration step. A version that is not a number is also treated as newer. */
 export function refuseNewer(tables: Tables, where: string, version: number, extras?: ErrorExtras): void {
   if (!(version <= lastVersion(tables))) throw versionRefusal(tables, where, version, extras)
 }
@@ -100,10 +112,13 @@ export interface CreatedTable {
   readonly columns: readonly string[]
 }
 
-/** What begins a line of a table that is no column. */
+/** Matches the start of a line in CREATE TABLE that defines a key or a constraint rather than a column. */
 const notColumn = /^(?:primary key|constraint |unique |key \w+ \()/i
 
-/** The tables that step 1 makes unless they exist. It reads the plain SQL of our own steps, no other. */
+/**
+ * Returns the tables that step 1 creates with CREATE TABLE IF NOT EXISTS. The parser handles only the simple SQL of
+ * Headrace's own migration steps.
+ */
 export function createdTables({ steps }: Pick<Tables, 'steps'>): CreatedTable[] {
   const sql = steps.find(({ version }) => version === 1)?.sql.replace(/--.*/g, '') ?? ''
   return [...sql.matchAll(/create table if not exists (\S+) \(([^;]*)/gi)].map(([, name = '', rest = '']) => {
@@ -120,8 +135,9 @@ export function createdTables({ steps }: Pick<Tables, 'steps'>): CreatedTable[] 
 }
 
 /**
- * CREATE TABLE IF NOT EXISTS passes over any table of that name. What follows SELECT here
- * reads nothing, and fails when a table lacks a column of step 1. Null when step 1 passes over none.
+ * Returns the text after SELECT for a query that reads no rows, and fails if a table lacks a column of step 1. The
+ * check is needed because CREATE TABLE IF NOT EXISTS accepts any existing table with the same name. Returns null if
+ * step 1 has no such statement.
  */
 export function columnsProbe(tables: Tables): string | null {
   const created = createdTables(tables)
@@ -130,11 +146,14 @@ export function columnsProbe(tables: Tables): string | null {
   return `${columns.join(',\n  ')}\nfrom ${created.map(({ name }, index) => `${name} t${index}`).join(', ')} where false`
 }
 
-/** The table that has the note with the version, for tables without a record of their own. */
+/** Returns the table that carries the version note, which stores the version if `tables.record` is not set. */
 export const versionNoteTable = (tables: Tables): CreatedTable => createdTables(tables)[0] as CreatedTable
 
-/** Statements that others may follow. The script of the fence is one without a semicolon. */
+/**
+ * Ensures that the SQL ends with a semicolon, so that more statements can follow. The script that creates the fence
+ * table has no final semicolon.
+ */
 export const withSemicolon = (sql: string): string => sql.trim().replace(/[^;]$/, '$&;')
 
-/** A text as SQL quotes it. It has no backslash, which MySQL reads in two ways. */
+/** Quotes a string as a SQL literal. The string must not contain a backslash, because its meaning in MySQL depends on the SQL mode. */
 export const sqlLiteral = (text: string): string => `'${text.replaceAll("'", "''")}'`

@@ -1,16 +1,20 @@
 /**
- * A server that takes no writes. In a switchover the old primary is one, and keeps
- * its connections while its address leads to the new primary already.
+ * Handles a database server that has become read-only. During a switchover, the old primary becomes read-only and keeps
+ * its connections open, while its address already points to the new primary.
  *
- * So it is away, not wrong: a write may be tried again, over a new connection. And
- * since no read fails there, a connection that reads asks whether its server is one.
+ * A read-only server therefore counts as temporarily unavailable, not as misconfigured, and a write can be retried on a
+ * new connection. Reads do not fail on the old primary, so a connection that reads must check whether its server has
+ * become read-only.
  */
 import { HeadraceError } from '../std/errors/errors.ts'
 
-/** How long a connection reads without asking again, in milliseconds: less than any switchover takes. */
+/**
+ * How long a connection may read before it checks again whether its server is read-only, in milliseconds. This is
+ * shorter than any switchover.
+ */
 export const readOnlyCheckIntervalMs = 100
 
-/** What a server has refused since it is read-only, as an error that passes. */
+/** Converts the error of a write that a read-only server refused into a transient error. */
 export function transientReadOnlyError({ message, details, cause }: Pick<HeadraceError, 'message' | 'details' | 'cause'>): HeadraceError {
   return new HeadraceError('engine-unavailable', message, { details: { ...details, readOnly: true }, cause })
 }

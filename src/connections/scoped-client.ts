@@ -1,15 +1,18 @@
 /**
- * The client of a driver library, lent to code of the app for one transaction. The
- * code may go on after it: what that sent would be true at once, or part of the
- * transaction of somebody else. So it is refused.
+ * Wraps a database driver's client so that app code can use it for one transaction only. App code may keep running
+ * after the transaction has ended. A statement sent at that point would commit immediately, or become part of an
+ * unrelated transaction, so the wrapper refuses it.
  */
 import { HeadraceError } from '../std/errors/errors.ts'
 
-/** How a driver library calls the methods of its client. */
+/** The names of the client methods that the wrapper intercepts for one driver library. */
 export interface ClientMethods {
-  /** They send, or end the session: those of the client, and of the statements that it prepares. */
+  /** The methods that send to the server or close the session. Includes the methods of the client and of its prepared statements. */
   readonly sends: ReadonlySet<PropertyKey>
-  /** They give the client back, or close one that is shared. That is left to the lender: code of the app calls them by habit. */
+  /**
+   * The methods that return the client to its pool or close a shared client. App code often calls them out of habit.
+   * The wrapper ignores these calls, because only the code that acquired the client may release it.
+   */
   readonly releases: ReadonlySet<PropertyKey>
 }
 
@@ -17,16 +20,16 @@ export const postgresMethods: ClientMethods = { sends: new Set(['query', 'end'])
 
 export const mysqlMethods: ClientMethods = {
   sends: new Set(['query', 'execute', 'prepare', 'beginTransaction', 'commit', 'rollback', 'changeUser', 'reset', 'destroy']),
-  // `end` releases a connection of a pool, too.
+  // On a pooled `mysql2` connection, `end` also releases the connection.
   releases: new Set(['release', 'end', Symbol.asyncDispose]),
 }
 
-/** Methods that make a statement, or something that keeps statements. */
+/** The methods that return a prepared statement or a cache of prepared statements. Their results are wrapped too. */
 const prepares = new Set<PropertyKey>(['prepare', 'createTagStore'])
 
 /**
- * Runs `run` with `client`. Once it has ended, or `hasEnded` says so, what sends is
- * refused with 'transaction-closed'.
+ * Calls `run` with a wrapper of `client`. After `run` has finished, or once `hasEnded` returns true, every call that
+ * would send to the server is refused with 'transaction-closed'.
  */
 export async function withScopedClient<Client extends object, T>(
   client: Client,
@@ -50,9 +53,9 @@ export async function withScopedClient<Client extends object, T>(
 }
 
 /**
- * `checkOpen` throws when a call may not be sent, or gives a promise that the call has
- * to wait for; `target` is the client, or a statement. `refuse` answers a call for
- * which it has thrown.
+ * Returns a proxy of `client` that calls `checkOpen` before it sends anything. `checkOpen` throws to refuse the call,
+ * or returns a promise that the call must wait for. Its `target` is the client or a prepared statement. If `checkOpen`
+ * throws, `refuse` produces the result of the call.
  */
 export function scopedClient<Client extends object>(
   client: Client,
@@ -81,7 +84,7 @@ export function scopedClient<Client extends object>(
         }
         if (!(ready instanceof Promise)) return send()
         const sent: Promise<unknown> = ready.then(send, (error: unknown) => {
-          // The transaction has failed, and says so: nobody need hear it here.
+          // The transaction has failed and reports this error itself, so prevent an unhandled rejection here.
           sent.catch(() => {})
           throw error
         })
@@ -92,9 +95,9 @@ export function scopedClient<Client extends object>(
 }
 
 /**
- * Refuses as `pg` and `mysql2` tell an error: never by a throw, which would pass by
- * the `catch` of a promise. Of the promises that nobody awaits, the first is told by
- * a warning of the process.
+ * Creates a function that fails a call in the same way as `pg` and `mysql2` do. It never throws synchronously, because
+ * that would bypass a promise's `catch` handler. The first rejected promise that is not awaited is reported as a
+ * process warning.
  */
 function createRejecter(): (error: unknown, args: readonly unknown[]) => unknown {
   let hasWarned = false
@@ -114,8 +117,8 @@ function createRejecter(): (error: unknown, args: readonly unknown[]) => unknown
 }
 
 /**
- * A rejected promise that does not end the process when nobody awaits it, as code
- * does that has sent several calls and awaits the first. It calls `onUnhandled` instead.
+ * A rejected promise that calls `onUnhandled` instead of crashing the process if it is never awaited. That happens when
+ * app code starts several calls and awaits only the first.
  */
 class TrackedRejection extends Promise<never> {
   static override readonly [Symbol.species] = Promise

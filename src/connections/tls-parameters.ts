@@ -1,10 +1,11 @@
 /**
- * What the parameters of a url say about TLS, in the words of libpq, of the
- * clients of MySQL, of JDBC, Prisma, redis-py and RabbitMQ, as hosters print them.
+ * Parses the TLS parameters of a URL. Accepts the parameter names of libpq, MySQL clients, JDBC, Prisma, redis-py and
+ * RabbitMQ, as they appear in URLs from hosting providers.
  *
- * What must hold: whatever asks for TLS gets it, also `prefer`; the certificate and
- * its name are checked unless a parameter says otherwise; a value that is not known,
- * and two parameters that contradict each other, are refused.
+ * Invariants:
+ * - Every parameter that requests TLS enforces it, including `prefer`.
+ * - The certificate and its host name are verified unless a parameter turns that off.
+ * - Unknown values and contradictory parameters are refused.
  */
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { Tls, TlsCheck, TlsFiles } from './tls.ts'
@@ -14,13 +15,13 @@ export interface Parameter {
   readonly value: string
 }
 
-/** What one parameter says. */
+/** The effect of one URL parameter on the TLS configuration. */
 interface TlsSetting {
   readonly encrypted?: boolean
   readonly check?: TlsCheck
-  /** It is a word that checks no certificate in libpq. */
+  /** True for a value with which libpq does not verify the certificate, such as `require`. */
   readonly lax?: boolean
-  /** Such words mean what they mean in libpq. */
+  /** True if the values marked `lax`, such as `require`, keep their libpq meaning and do not force a certificate check. */
   readonly libpq?: boolean
   readonly binding?: 'preferred' | 'required'
   readonly direct?: boolean
@@ -78,12 +79,15 @@ const files: Readonly<Record<string, keyof TlsFiles>> = {
   'keyfile': 'key',
 }
 
-/** What `ssl={…}` may have beside its two checks: the options of `tls.connect` that every client hands on. */
+/**
+ * The fields that `ssl={…}` may contain in addition to `rejectUnauthorized` and `verifyIdentity`. These are the options
+ * that every client library passes on to `tls.connect`.
+ */
 const inlineNames = ['ca', 'cert', 'key', 'passphrase', 'ciphers', 'minVersion', 'maxVersion']
 
 export const tlsNames: readonly string[] = [...Object.keys(settingsByParameter), ...Object.keys(files), 'sslpassword']
 
-/** `ssl-mode`, `ssl_mode` and `sslMode` are one word. */
+/** Normalizes a name so that `ssl-mode`, `ssl_mode` and `sslMode` are equal. */
 export const normalizeName = (word: string): string => word.toLowerCase().replace(/[-_]/g, '')
 
 export const isTlsParameter = (name: string): boolean => tlsNames.some((each) => normalizeName(each) === normalizeName(name))
@@ -91,7 +95,10 @@ export const isTlsParameter = (name: string): boolean => tlsNames.some((each) =>
 const lookUp = <Value>(table: Readonly<Record<string, Value>>, word: string): Value | undefined =>
   Object.entries(table).find(([each]) => normalizeName(each) === normalizeName(word))?.[1]
 
-/** False where they forbid TLS; undefined where they say nothing. `source` begins messages. Throws 'option-invalid'. */
+/**
+ * Returns the TLS configuration, false if the parameters disable TLS, or undefined if they do not specify it. Error
+ * messages begin with `source`. Throws 'option-invalid'.
+ */
 export function tlsOf(source: string, parameters: readonly Parameter[], profiles: readonly string[] = []): Tls | false | undefined {
   const invalid = (why: string): HeadraceError => new HeadraceError('option-invalid', `${source} ${why}.`)
   const settings: (TlsSetting & { readonly by: string })[] = []
@@ -135,7 +142,8 @@ export function tlsOf(source: string, parameters: readonly Parameter[], profiles
     'TLS',
   )
   if (settings.some((each) => each.encrypted === false)) return false
-  // `pg` logs in without channel binding when the server offers none, so the certificate must prove who the server is.
+  // `pg` logs in without channel binding if the server does not offer it. So if the URL requires channel binding, the certificate
+  // must still be verified to prove the server's identity.
   refuseConflict(
     (each) => each.check === 'name' || each.check === 'authority' || each.binding === 'required',
     (each) => each.check === 'none',
@@ -143,7 +151,8 @@ export function tlsOf(source: string, parameters: readonly Parameter[], profiles
   )
   if (!settings.some((each) => each.encrypted === true || each.check !== undefined) && Object.keys(filePaths).length === 0) return undefined
 
-  // To Prisma `sslcert` is the authority. A certificate of the client is of no use without its key.
+  // In Prisma URLs, `sslcert` is the CA certificate. A client certificate is useless without its key, so treat a certificate
+  // without a key as the CA.
   const { cert, ...others } = filePaths
   const isAuthority = cert !== undefined && filePaths.key === undefined && inline['key'] === undefined
   const paths = isAuthority ? { ca: cert, ...others } : filePaths
@@ -155,7 +164,8 @@ export function tlsOf(source: string, parameters: readonly Parameter[], profiles
 function checkOf(settings: readonly TlsSetting[], hasAuthority: boolean): TlsCheck {
   const has = (check: TlsCheck): boolean => settings.some((each) => each.check === check)
   if (has('none')) return 'none'
-  // Anybody gets a certificate from a public authority: without its name, it proves nothing.
+  // Anyone can get a certificate from a public CA, so such a certificate proves nothing without a host name check. Skip that
+  // check only if the URL specifies its own CA.
   if (has('authority')) return hasAuthority && !has('name') ? 'authority' : 'name'
   const isLax = settings.some((each) => each.libpq === true) && settings.some((each) => each.lax === true)
   if (has('name') || !isLax) return 'name'
@@ -167,7 +177,7 @@ function parseObject(json: string): Record<string, unknown> | null {
   try {
     return JSON.parse(json) as Record<string, unknown>
   } catch {
-    // The error would show a part of the text.
+    // Discard the parse error, because its message would quote part of the text, which may contain a secret.
     return null
   }
 }

@@ -1,14 +1,14 @@
-/** TLS to a server: the options of `tls.connect` for what its url says, and words for a handshake that failed. */
+/** Builds the `tls.connect` options from the TLS settings in a server's URL, and creates helpful errors for failed handshakes. */
 import { readFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { type ConnectionOptions, createSecureContext } from 'node:tls'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 
-/** What is checked of the certificate of the server: nothing, who signed it, or also whether it is for the host. */
+/** How the server's certificate is verified: not at all ('none'), by its CA only ('authority'), or by its CA and its host name ('name'). */
 export type TlsCheck = 'none' | 'authority' | 'name'
 
-/** Paths of PEM files: the authority, and the certificate and key of the client. */
+/** The paths of the PEM files for the CA certificate, the client certificate and the client key. */
 export interface TlsFiles {
   readonly ca?: string
   readonly cert?: string
@@ -18,26 +18,26 @@ export interface TlsFiles {
 export interface Tls {
   readonly check: TlsCheck
   readonly files: TlsFiles
-  /** Options that stand in the url itself. */
+  /** The TLS options whose values are written directly in the URL. */
   readonly inline: ConnectionOptions
-  /** The name of authorities that the client brings along. */
+  /** The name of a set of CA certificates that the client library ships with. */
   readonly profile: string | undefined
-  /** On PostgreSQL: the login is bound to the certificate, where the server offers that. */
+  /** PostgreSQL only: true if the login uses channel binding, which ties it to the server's certificate, when the server supports that. */
   readonly channelBinding: boolean
-  /** On PostgreSQL: the handshake begins without asking the server. */
+  /** PostgreSQL only: true if the TLS handshake starts immediately, without first asking the server whether it supports TLS. */
   readonly direct: boolean
 }
 
 /**
- * The options for a client, with `extra` of its own. The files are read again for
- * each connection, since certificates are renewed while a process runs: do not copy
- * the answer. Throws 'engine-refused' when they are of no use now.
+ * Returns the TLS options for a client library, merged with the library-specific options in `extra`. Do not copy the
+ * returned object: its getters read the certificate files again for each connection, because certificates are renewed
+ * while a process runs. Throws 'engine-refused' if the files are unusable at the time of this call.
  */
 export function tlsOptions<Extra extends object>(server: string, tls: Tls, extra: Extra): ConnectionOptions & Extra {
   let read = readFiles(server, tls)
   const options = {
     ...tls.inline,
-    // Always given, so that NODE_TLS_REJECT_UNAUTHORIZED has no say.
+    // Always set this option, so that NODE_TLS_REJECT_UNAUTHORIZED has no effect.
     rejectUnauthorized: tls.check !== 'none',
     ...(tls.check === 'authority' ? { checkServerIdentity: () => undefined } : {}),
     ...extra,
@@ -47,7 +47,8 @@ export function tlsOptions<Extra extends object>(server: string, tls: Tls, extra
       try {
         read = readFiles(server, tls)
       } catch {
-        // They are being replaced. Clients ask in the listener of a socket, where an error would end the process.
+        // The files are probably being replaced, so use their previous contents. Client libraries call this getter in a socket
+        // listener, where an exception would crash the process.
       }
       return read[name]
     }
@@ -56,7 +57,10 @@ export function tlsOptions<Extra extends object>(server: string, tls: Tls, extra
   return options
 }
 
-/** The name for the handshake, by which hosters choose the certificate. An IP address is not sent (RFC 6066, section 3). */
+/**
+ * Returns the server name (SNI) for the handshake, which hosting providers use to select the certificate. An IP address
+ * is not sent (RFC 6066, section 3).
+ */
 export const serverName = (host: string): { readonly servername?: string } => (host === '' || isIP(host) !== 0 ? {} : { servername: host })
 
 function readFiles(server: string, { files, inline }: Tls): { readonly [Name in keyof TlsFiles]: string } {
@@ -64,7 +68,7 @@ function readFiles(server: string, { files, inline }: Tls): { readonly [Name in 
     const read: Record<string, string> = {}
     for (const [name, path] of Object.entries(files) as [string, string][]) {
       read[name] = readFileSync(path, 'utf8')
-      // With an empty list of authorities, Node.js trusts its own.
+      // Refuse a file without PEM data. Given an empty list of CAs, Node.js would trust its built-in CAs.
       if (!read[name].includes('-----BEGIN ')) throw new Error(`${path} is not in PEM format`)
     }
     createSecureContext({ ...inline, ...read, ca: [] })
@@ -77,7 +81,10 @@ function readFiles(server: string, { files, inline }: Tls): { readonly [Name in 
   }
 }
 
-/** By the text, which is all that some clients hand on: what the server has, and the remedy. */
+/**
+ * A known TLS failure: a pattern for the error message, a description of the problem, and the remedy. Failures are
+ * matched by message, because some client libraries pass on nothing else.
+ */
 type TlsProblem = readonly [RegExp, string, string]
 
 const timeProblems: readonly TlsProblem[] = [
@@ -93,7 +100,7 @@ const timeProblems: readonly TlsProblem[] = [
   ],
 ]
 
-/** What to do when a client has `message` that a certificate has expired or is not yet valid; else null. */
+/** Returns the remedy if the client's error message says that a certificate has expired or is not yet valid. Otherwise returns null. */
 export const certificateTimeRemedy = (message: string): string | null =>
   timeProblems.find(([pattern]) => pattern.test(message))?.[2] ?? null
 
@@ -127,15 +134,17 @@ const problems: readonly TlsProblem[] = [
 ]
 
 /**
- * The error when the client of the server `server` has `message` that TLS failed; else null.
- * Such a server counts as away, since a certificate may be renewed, or be that of somebody
- * in between: what was accepted waits, and is not blamed. A first start does not wait (`isTlsFailure`).
+ * Converts a client's error message about a TLS failure to 'engine-unavailable'. Returns null for any other message.
+ *
+ * The failure counts as transient, because the certificate may be renewed, or may belong to a man in the middle. Work
+ * that was already accepted therefore waits and is not blamed for the failure. A first start fails immediately instead
+ * of waiting (see `isTlsFailure`).
  */
 export function tlsFailure(server: string, message: string, details: object = {}): HeadraceError | null {
   for (const [pattern, what, remedy] of problems) {
     const found = pattern.exec(message)
     if (found === null) continue
-    // OpenSSL puts its codes and the path of its source around the cause.
+    // Keep only the cause from an OpenSSL message, which also contains error codes and the path of a source file.
     const reason = message.includes('SSL routines') ? found[0] : (message.slice(0, 300).split('\n')[0] ?? '').replace(/[.:\s]+$/, '')
     return new HeadraceError('engine-unavailable', `${server} ${what}: ${reason}. ${remedy}`, { details: { ...details, tls: true } })
   }

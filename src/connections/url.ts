@@ -1,10 +1,12 @@
 /**
- * The parameters in the url of a server, read the same way for every server.
- * Client libraries pass over what they do not know, so a word for TLS that is
- * another library's, or is mistyped, would leave a connection in plain text.
+ * Parses the parameters of a server URL, in the same way for every kind of server. Client libraries ignore unknown
+ * parameters. Without this check, a TLS parameter that is misspelled or meant for another library would leave the
+ * connection unencrypted.
  *
- * What must hold: each parameter is about TLS, or is the client's, or is known to
- * be harmless; any other is refused. No message shows a value: it may be a password.
+ * Invariants:
+ * - Each parameter must be a TLS parameter, a parameter of the client library, or known to be harmless. Any other
+ *   parameter is refused.
+ * - Error messages never include a parameter's value, because the value may be a password.
  */
 import { unescape as decoded } from 'node:querystring'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -12,24 +14,27 @@ import { nearestWord } from '../std/text/nearest-word.ts'
 import type { Tls } from './tls.ts'
 import { normalizeName, isTlsParameter, type Parameter, tlsNames, tlsOf } from './tls-parameters.ts'
 
-/** What differs between the urls of servers. */
+/** The URL rules that are specific to one kind of server. */
 export interface UrlDialect {
-  /** Parameters that its client reads, as the client spells them. */
+  /** The parameters that the client library reads, in that library's spelling. */
   readonly parameters: readonly string[]
-  /** Names of authorities that its client brings along, for `ssl=NAME`. */
+  /** The names of the CA certificate sets that the client library ships with, for use in `ssl=NAME`. */
   readonly profiles?: readonly string[]
 }
 
 export interface ServerUrl {
-  /** With the parameters of the client alone. */
+  /** The URL with only those parameters that the client library reads. */
   readonly url: string
-  /** Those parameters. */
+  /** The parameters that the client library reads, by name. */
   readonly parameters: ReadonlyMap<string, string>
-  /** False where the url forbids TLS; undefined where it says nothing. */
+  /** The TLS configuration. False if the URL disables TLS, and undefined if the URL does not specify it. */
   readonly tls: Tls | false | undefined
 }
 
-/** Parameters for other clients (Prisma, libpq, JDBC, Go, Rails, Doctrine) and marks of hosters: one url often serves several programs. */
+/**
+ * Parameters that belong to other clients (Prisma, libpq, JDBC, Go, Rails, Doctrine) or that hosting providers add.
+ * They are ignored, because several programs often share one URL.
+ */
 const ignoredParameters = new Set(
   `schema connection_limit pool_timeout connect_timeout socket_timeout socket pgbouncer statement_cache_size max_connection_lifetime
   max_idle_connection_lifetime supa workaround pooler endpoint dbname database target_session_attrs keepalives keepalives_idle keepalives_interval
@@ -40,10 +45,13 @@ const ignoredParameters = new Set(
     .map(normalizeName),
 )
 
-/** Whether the value of a parameter may be a secret. `ssl={…}` can hold a key. */
+/** Returns true if the parameter's value may be a secret. For example, `ssl={…}` can contain a private key. */
 const isSecret = ({ name, value }: Parameter): boolean => /password/i.test(name) || value.startsWith('{')
 
-/** `server` names the server in messages: "MySQL 'wallet'". Throws 'option-invalid' and 'option-unknown'. */
+/**
+ * Splits a URL into its TLS configuration and the part for the client library. `server` is the name for error messages,
+ * such as "MySQL 'wallet'". Throws 'option-invalid' or 'option-unknown'.
+ */
 export function parseServerUrl(server: string, url: string, { parameters: clientNames, profiles = [] }: UrlDialect): ServerUrl {
   const [base, query, fragment] = splitUrl(url)
   const invalid = (why: string): HeadraceError => new HeadraceError('option-invalid', `The url of ${server} ${why}.`)
@@ -54,7 +62,8 @@ export function parseServerUrl(server: string, url: string, { parameters: client
   const clientParameters: string[] = []
   const parameters = new Map<string, string>()
   const tlsParameters: Parameter[] = /^\s*(rediss|amqps):/i.test(base) ? [{ name: 'its scheme', value: 'true' }] : []
-  // A ? or & that was left in a password makes a parameter of the rest of it.
+  // If a password contains an unescaped ? or &, the rest of the password looks like a parameter. Error messages must not show
+  // such a parameter's name.
   let mayBeSecret = (query + fragment).includes('@')
   for (const raw of query.split('&').filter((each) => each !== '')) {
     const [name = '', ...rest] = raw.split('=').map((part) => decoded(part.replaceAll('+', ' ')))
@@ -75,16 +84,22 @@ export function parseServerUrl(server: string, url: string, { parameters: client
   }
 }
 
-/** A ? or # before an @: the rest of a password would be taken for parameters, and its start for a host. */
+/**
+ * Returns true if the URL has a ? or # before an @. The start of such a password would be parsed as the host, and the
+ * rest as parameters.
+ */
 export const hasUnescapedPassword = (url: string): boolean => /[?#].*@/s.test(url.replace(/sslpassword=[^&]*/i, ''))
 
-/** By hand: clients take urls that `URL` does not, and get the rest as it was written. Like `URL`, it drops the line ends that files add. */
+/**
+ * Splits a URL without using `URL`, because client libraries accept URLs that `URL` rejects, and must receive the base
+ * exactly as it was written. Like `URL`, this drops the trailing line break of a URL that was read from a file.
+ */
 function splitUrl(url: string): [place: string, query: string, fragment: string] {
   const [, base = '', query = '', fragment = ''] = /^([^?#]*)\??([^#]*)(.*)$/s.exec(url.trim()) ?? []
   return [base, query, fragment]
 }
 
-/** A url that `parseServerUrl` takes, with `mask` in the place of each secret. */
+/** Replaces each secret in the URL with `mask`. The URL must be one that `parseServerUrl` accepts. */
 export function redactUrl(url: string, mask = '***'): string {
   if (!url.includes('://') || url.startsWith('sqlite:')) return url
   const [base, query] = splitUrl(url)

@@ -1,27 +1,29 @@
 /**
- * What a command and a query see of a database: a tagged `sql` template and
- * bulk verbs that mean the same on every engine.
+ * The database API that commands and queries use: a tagged `sql` template, and bulk methods that behave the same on
+ * every engine.
  *
- * Every verb takes sets of rows and costs a bounded number of round trips,
- * whatever the number of rows. Column and table names are identifiers, never
- * input of a user: they are quoted, and refused when they are not plain names.
- * A table of another schema is named `billing.Invoice`.
+ * Every bulk method takes a set of rows, and needs a bounded number of round trips regardless of the number of rows.
+ * Column and table names are identifiers, and must never come from user input. They are quoted, and are refused if they
+ * are not plain names. A table in another schema is written as `billing.Invoice`.
  *
- * Two values are one key when the column says so, by its type and its collation.
- * Rows count one by one, in their order. `test-support/key-conformance.ts` holds both.
+ * Two values are the same key if they are equal under the column's type and collation. The result is as if the rows
+ * were applied one at a time, in the given order. `test-support/key-conformance.ts` tests both rules.
  */
 export type SqlValue = string | number | bigint | boolean | null | Uint8Array | Date
 
-/** A value of `sql`. A list stands in `in (${ids})`; on PostgreSQL also in `any(${ids})` and `${tags}::text[]`. */
+/**
+ * A value that can be bound in the `sql` template. Use an array as in `in (${ids})`. On PostgreSQL, an array also works
+ * in `any(${ids})` and `${tags}::text[]`.
+ */
 export type SqlParameter = SqlValue | readonly SqlValue[]
 
-/** A row, by column. Integers beyond 2^53 arrive as bigint, blobs as Uint8Array. */
+/** A row, keyed by column name. Integers beyond 2^53 are returned as bigint, and blobs as Uint8Array. */
 export type Row = Readonly<Record<string, SqlValue>>
 
-/** What a row may be typed as: also an interface, which is no `Row` for the compiler. */
+/** The constraint for row types. Unlike `Row`, it also accepts an interface, which TypeScript does not consider assignable to `Row`. */
 export type RowOf<R> = { readonly [Column in keyof R]: SqlValue }
 
-/** A statement of a query builder: what Kysely's `compile()` and Drizzle's `toSQL()` give. */
+/** A statement from a query builder, as returned by Kysely's `compile()` or Drizzle's `toSQL()`. */
 export type CompiledQuery =
   | { readonly sql: string; readonly parameters: readonly unknown[] }
   | { readonly sql: string; readonly params: readonly unknown[] }
@@ -29,56 +31,65 @@ export type CompiledQuery =
 export interface SelectOptions {
   /** The columns to read. Default: all. */
   readonly columns?: readonly string[] | undefined
-  /** Lock the rows until the transaction ends. Default: true in a command, false in a query. */
+  /** If true, the rows are locked until the transaction ends. Default: true in a command, false in a query. */
   readonly lock?: boolean | undefined
 }
 
 /**
- * What Headrace itself may ask besides. `keepsKeys`: the lock of an update, which in PostgreSQL is not in the way of those who refer to the rows.
- * `limit`: the engine may stop once it has so many rows.
+ * Additional select options that only Headrace itself uses.
+ * - `keepsKeys`: take only the lock that an update of non-key columns needs. In PostgreSQL, that lock does not block
+ *   transactions that reference the rows through a foreign key.
+ * - `limit`: the engine may stop after this many rows.
  */
 export type InternalSelectOptions = SelectOptions & { readonly keepsKeys?: boolean; readonly limit?: number | undefined }
 
 export interface InsertOptions {
-  /** What to do with a row whose key exists: fail the batch, or leave the old row. Default: 'fail'. */
+  /**
+   * The action for a row whose key already exists: 'fail' makes the call throw, and 'ignore' leaves the existing row
+   * unchanged. Default: 'fail'.
+   */
   readonly onConflict?: 'fail' | 'ignore' | undefined
 }
 
 export interface UpsertOptions {
-  /** Columns that are added to those of a row that exists, instead of replacing them. */
+  /** The columns whose values are added to the values of an existing row, instead of replacing them. */
   readonly add?: readonly string[] | undefined
-  /** Columns that only a new row gets, such as `created_at`. Those of the primary key always are. */
+  /** The columns that are written only when a new row is inserted, such as `created_at`. Primary key columns are always insert-only. */
   readonly insertOnly?: readonly string[] | undefined
 }
 
 export interface ReturningOptions<R = Row> {
-  /** The verb resolves with these columns, as they are after the call: one row for each given row, in their order. */
+  /** The columns to return, with their values after the call. The method resolves with one row for each input row, in the same order. */
   readonly returning: readonly (keyof NoInfer<R> & string)[]
 }
 
 /**
- * `Rows`, for a caller. The compiler checks an implementation of overloads with `any` for `R`, so
- * one that only counts is a `Database`, too. Its arguments are typed if all overloads have the same type parameters.
+ * Resolves to `Rows` for a caller. TypeScript checks an implementation of overloads with `any` for `R`, so an
+ * implementation that returns only row counts is also a valid `Database`. The arguments of such an implementation are
+ * typed only if all overloads have the same type parameters.
  */
 type Returned<R, Rows> = unknown extends R ? R : Rows
 
-/** Reads, as a query may do them. */
+/** The read-only database methods, which queries can use. */
 export interface ReadDatabase {
   /**
-   * Runs one statement; values are bound, never pasted in. Returns its rows.
-   * Leave `Values` out: it lets an implementation that knows no lists compile.
+   * Runs one SQL statement and returns its rows. Values are bound as parameters, and are never inserted into the SQL
+   * text.
+   *
+   * Do not specify the type parameter `Values`. It exists so that an implementation that does not support arrays still
+   * compiles.
    */
   // biome-ignore lint/suspicious/noExplicitAny: only an implementation sees the constraint; callers get the default.
   sql<R extends RowOf<R> = Row, Values extends readonly any[] = readonly SqlParameter[]>(
     text: TemplateStringsArray,
     ...values: NoInfer<Values>
   ): Promise<R[]>
-  /** Runs a statement that a query builder has made. Returns its rows. */
+  /** Runs a statement from a query builder, and returns its rows. */
   run<R extends RowOf<R> = Row>(query: CompiledQuery): Promise<R[]>
   /**
-   * The rows whose `column` has one of `values`, in no particular order; repeated
-   * values count once. For a key of several columns each value is a list:
-   * `selectIn('member', ['room', 'user'], [['a', 1], ['a', 2]])`.
+   * Returns the rows whose `column` has one of `values`, in no particular order. Duplicate values count once. For a
+   * composite key, each value is an array:
+   *   selectIn('member', ['room', 'user'], [['a', 1], ['a', 2]])
    */
   selectIn<R extends RowOf<R> = Row>(
     table: string,
@@ -88,41 +99,50 @@ export interface ReadDatabase {
   ): Promise<R[]>
 }
 
-/** Reads and writes inside the transaction of a batch. Write verbs return the number of rows changed. */
+/** Reads and writes a database inside the transaction of a batch. By default, the write methods return the number of changed rows. */
 export interface Database extends ReadDatabase {
-  /** Inserts rows, and returns columns of each, such as the id that the database has made. */
+  /** Inserts rows, and returns the `returning` columns of each row, such as an id that the database generated. */
   insertMany<R extends RowOf<R> = Row>(
     table: string,
     rows: readonly Row[],
     options: ReturningOptions<R> & { readonly onConflict?: 'fail' | undefined },
   ): Promise<Returned<R, R[]>>
-  /** Inserts rows, and returns columns of each; null for a row that was ignored. */
+  /**
+   * Inserts rows, and returns the `returning` columns of each row. Returns null for a row that was skipped because of
+   * `onConflict: 'ignore'`.
+   */
   insertMany<R extends RowOf<R> = Row>(
     table: string,
     rows: readonly Row[],
     options: ReturningOptions<R> & InsertOptions,
   ): Promise<Returned<R, (R | null)[]>>
-  /** Inserts rows that all have the same columns. */
+  /** Inserts rows, and returns the number of inserted rows. All rows must have the same columns. */
   insertMany<_R extends RowOf<_R> = Row>(table: string, rows: readonly Row[], options?: InsertOptions): Promise<number>
-  /** Sets the other columns of the rows that `key` finds, to the values given. */
+  /** Finds each row by its `key` columns, and sets its other columns to the given values. */
   updateMany(table: string, key: string | readonly string[], rows: readonly Row[]): Promise<number>
-  /** Adds to the other columns of the rows that `key` finds: `{ sku: 'a', left: -3 }` takes three off. */
+  /**
+   * Finds each row by its `key` columns, and adds the given values to its other columns. For example,
+   * `{ sku: 'a', left: -3 }` subtracts 3 from `left`.
+   */
   addMany(table: string, key: string | readonly string[], rows: readonly Row[]): Promise<number>
-  /** Upserts rows, and returns columns of the row that each has made or met. */
+  /** Upserts rows, and returns the `returning` columns of each inserted or updated row. */
   upsertMany<R extends RowOf<R> = Row>(
     table: string,
     key: string | readonly string[],
     rows: readonly Row[],
     options: ReturningOptions<R> & UpsertOptions,
   ): Promise<Returned<R, R[]>>
-  /** Inserts, or sets the other columns where `key` exists: a unique key, which may be a partial index. A row keeps its primary key. */
+  /**
+   * Inserts each row, or updates the other columns if a row with the same `key` exists. `key` must be a unique key,
+   * which may be a partial index. An existing row keeps its primary key.
+   */
   upsertMany<_R extends RowOf<_R> = Row>(
     table: string,
     key: string | readonly string[],
     rows: readonly Row[],
     options?: UpsertOptions,
   ): Promise<number>
-  /** Deletes the rows whose `column` has one of `values`. For a key of several columns each value is a list, as in `selectIn`. */
+  /** Deletes the rows whose `column` has one of `values`. For a composite key, each value is an array, as in `selectIn`. */
   deleteIn(
     table: string,
     column: string | readonly string[],
@@ -130,11 +150,11 @@ export interface Database extends ReadDatabase {
   ): Promise<number>
 }
 
-/** A database as an app names it. Made by a driver: `sqlite('stock', …)`. It holds no connection. */
+/** The declaration of a database in an app, created by a driver function such as `sqlite('stock', …)`. A handle holds no connection. */
 export interface DatabaseHandle<Name extends string = string> {
   readonly kind: 'database'
   readonly name: Name
-  /** The engine, for messages and metrics: 'sqlite', 'postgres', 'mysql'. */
+  /** The name of the engine, used in messages and metrics: 'sqlite', 'postgres' or 'mysql'. */
   readonly engine: string
   readonly options: Readonly<Record<string, unknown>>
 }

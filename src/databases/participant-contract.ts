@@ -1,103 +1,129 @@
 /**
- * What the coordinator asks of a database that takes part in a global
- * transaction.
+ * Defines what the coordinator requires from a *participant*: a database that takes part in a global transaction. A
+ * global transaction is identified by its *gid*.
  *
- * A *branch* is the transaction of one participant. Its *marker* is a row that
- * the branch itself writes, under its gid, before it is prepared or committed:
- * it exists if and only if the branch is committed, or was refused for good.
- * What became of a branch is told by its marker alone, never by an error code
- * and never by a clock.
+ * A *branch* is the transaction of one participant. Before a branch is prepared or committed, it inserts a *marker* row
+ * under its gid. The marker is visible if and only if the branch has committed, or has been permanently aborted by an
+ * 'aborted' marker. Only the marker determines how a branch ended, never an error code or a clock.
  *
- * Promises of an implementation:
- * - `prepare` resolves only when the branch survives a crash of the client and
- *   of the server; `commit` and `commitPrepared` only when the commit does.
- * - an error of a statement is a vote to abort: the branch can be neither
- *   prepared nor committed any more, but for a savepoint from before it that is
- *   rolled back.
- * - every call ends within a bound, with an error of the table when it cannot
- *   do its work; nothing is retried in silence.
+ * An implementation must guarantee:
+ * - `prepare` resolves only when the branch would survive a crash of the client and of the server. `commit` and
+ *   `commitPrepared` resolve only when the commit would survive such a crash.
+ * - A failed statement is a vote to abort. The branch can then be neither prepared nor committed, unless it is rolled
+ *   back to a savepoint from before that statement.
+ * - Every call finishes within a time limit. A call that fails throws an error from Headrace's table of error codes.
+ *   Nothing is retried silently.
  */
 import type { Database, DatabaseHandle, ReadDatabase } from './contract.ts'
 
-/** Letters, digits and underscores, at most 60: a gid is pasted into statements that take no parameters. */
+/**
+ * The format of a global transaction id (gid): at most 60 lowercase letters, digits and underscores. The format is
+ * strict because a gid is interpolated into statements that accept no parameters.
+ */
 export const gidPattern = /^[a-z0-9_]{1,60}$/
 
-/** The right to write for a partition: refused by a participant that has seen a higher epoch. */
+/**
+ * The permission to write for a partition under a given epoch. A participant that has seen a higher epoch for the
+ * partition refuses the write.
+ */
 export interface PartitionEpoch {
-  /** Who the partitions belong to; deployments that share a database do not meet. */
+  /** The deployment that the partition belongs to. Deployments that share a database have independent epochs. */
   readonly deployment: string
   readonly partition: number
   readonly epoch: number
 }
 
 export interface BranchStart {
-  /** Unique for ever; the same for all branches of one global transaction. */
+  /** The global transaction id. It is never reused, and all branches of one global transaction share it. */
   readonly gid: string
-  /** Checked first, and held until the branch ends. Throws 'epoch-outdated'. Default: none. */
+  /**
+   * The epochs that are checked when the branch begins, and stay locked until it ends. An outdated epoch throws
+   * 'epoch-outdated'. Default: none.
+   */
   readonly epochs?: readonly PartitionEpoch[]
-  /** The longest that a single statement may take. Past it: 'engine-timeout', and a vote to abort. */
+  /**
+   * The timeout of a single statement, in milliseconds. A statement that exceeds it fails with 'engine-timeout', which
+   * is a vote to abort.
+   */
   readonly statementTimeoutMs: number
   /**
-   * The longest that a statement waits for a row that another transaction holds; then 'row-locked'. Where the engine
-   * counts in seconds, rounded down. Default: as long as the statement may take.
+   * How long a statement may wait for a row that another transaction has locked, before it fails with 'row-locked'. On
+   * an engine that counts in seconds, the value is rounded down. Default: as long as the statement may take.
    */
   readonly lockTimeoutMs?: number | undefined
   /**
-   * The longest pause between two statements, in milliseconds; then the server ends the session, and frees its rows.
-   * MySQL has no such limit; MariaDB counts in seconds, rounded up. Default: the limit of the participant.
+   * The longest idle time between two statements, in milliseconds. After that time the server terminates the session
+   * and releases its row locks. MySQL has no such limit, and MariaDB rounds it up to whole seconds. Default: the
+   * participant's idle limit.
    */
   readonly idleMsMax?: number | undefined
-  /** Ends the wait for a connection, and the statement under way where the engine can; a vote to abort. */
+  /**
+   * Cancels the wait for a connection, and also the running statement if the engine supports that. An aborted signal is
+   * a vote to abort the transaction.
+   */
   readonly signal?: AbortSignal
 }
 
-/** What home keeps about a global transaction until every branch is known to have ended. */
+/** The record of whether a global transaction commits or aborts. Home stores it until every branch is known to have ended. */
 export interface Decision {
   readonly gid: string
   readonly verdict: 'commit' | 'abort'
-  /** Names of the participants whose prepared branches follow it. */
+  /** The names of the participants whose prepared branches must follow this decision. */
   readonly participants: readonly string[]
-  /** Milliseconds since 1970, for people; no protocol looks at it. */
+  /** The time of the decision, in milliseconds since 1970. It is only informational, and no protocol depends on it. */
   readonly decidedAt: number
 }
 
-/** The transaction of one participant. After `prepare`, `commit` or `abort`, the database of it refuses calls with 'transaction-closed'. */
+/** The transaction of one participant. After `prepare`, `commit` or `abort`, its `database` refuses calls with 'transaction-closed'. */
 export interface Branch {
   readonly participant: string
   readonly gid: string
   readonly database: Database
-  /** The client of the engine's driver library, inside the transaction: for what the verbs do not offer. Using it counts as a write. */
+  /**
+   * The driver library's raw client, inside the transaction. Use it for operations that the database methods do not
+   * offer. Accessing the client counts as a write.
+   */
   readonly client: unknown
-  /** False only when nothing but plain reads were sent: then the branch may be dropped from the protocol. */
+  /** False only if the branch has sent nothing but plain reads. Such a branch can be left out of the commit protocol. */
   readonly wrote: boolean
   /**
-   * Changes `lockTimeoutMs` for the statements that follow. Not inside a savepoint. An engine that counts in seconds waits as
-   * little as it can below 100 ms. From there on it ends a statement that takes longer as 'row-locked', which no savepoint rescues.
+   * Changes `lockTimeoutMs` for the following statements. Must not be called inside a savepoint.
+   *
+   * On an engine that counts in seconds, a value below 100 ms selects the shortest possible wait. With 100 ms or more,
+   * such an engine cancels any statement that takes longer than `ms` with 'row-locked', and a rollback to a savepoint
+   * cannot recover from that error.
    */
   waitForRows?(ms: number): Promise<void>
-  /** One level: everything after it can be undone alone. */
+  /** Sets a savepoint, so that the statements after it can be rolled back separately. Savepoints do not nest. */
   savepoint(): Promise<void>
-  /** The savepoint stays, and can be rolled back again. */
+  /** Rolls back to the savepoint. The savepoint remains, and can be used again. */
   rollbackToSavepoint(): Promise<void>
   releaseSavepoint(): Promise<void>
   /**
-   * Writes the marker and votes yes, for good. Any error is a vote to abort; the branch is then rolled back by `abort`.
-   * When the answer was lost it may be prepared all the same, until `Participant.rollbackPrepared` ends it.
+   * Writes the marker and prepares the branch, which is an irrevocable vote to commit. Any error is a vote to abort,
+   * and `abort` then rolls the branch back. If the server's response was lost, the branch may still be prepared until
+   * `Participant.rollbackPrepared` rolls it back.
    */
   prepare(): Promise<void>
   /**
-   * Writes the marker, and the decision when this is home, and commits at once.
-   * 'transaction-unknown' when the connection was lost on the way: then
-   * `Participant.settle` tells. After any other error nothing of it is true.
+   * Writes the marker, and the decision if this participant is home, and commits in one phase. Throws
+   * 'transaction-unknown' if the connection was lost during the commit. `Participant.settle` then reports how the
+   * branch ended. After any other error, nothing was committed.
    */
   commit(decision?: Decision): Promise<void>
-  /** Undoes a branch that is not prepared. Never throws: a connection that cannot say so is closed, which ends it. */
+  /**
+   * Rolls back a branch that is not prepared. Never throws: if the rollback cannot be confirmed, the connection is
+   * closed, which also rolls the branch back.
+   */
   abort(): Promise<void>
 }
 
 export interface PreparedBranch {
   readonly gid: string
-  /** Milliseconds since 1970 by the clock of the engine, where it tells; for people. */
+  /**
+   * When the branch was prepared, in milliseconds since 1970 by the engine's clock. Null if the engine does not report
+   * the time. Only informational.
+   */
   readonly preparedAt: number | null
 }
 
@@ -105,46 +131,46 @@ export type BranchEnd = 'committed' | 'aborted'
 
 export type FindingLevel = 'ok' | 'warning' | 'error'
 
-/** One thing that `check` looked at. */
+/** The result of one of the configuration checks that `check` runs. */
 export interface Finding {
   readonly name: string
   readonly level: FindingLevel
   readonly message: string
-  /** What to do about it. */
+  /** How to fix the reported problem. */
   readonly remedy?: string
 }
 
-/** What a statement has waited for. */
+/** The locked table or row that a statement waited for. */
 export interface LockedResource {
-  /** Null where it is not known. */
+  /** The name of the table, or null if it is unknown. */
   readonly table: string | null
-  /** As `lockedRow` among the details of its error. */
+  /** The locked row, in the same form as `lockedRow` in the details of the statement's error. */
   readonly row: string | null
-  /** The table is wanted alone, so that a reader is in the way, too. Only PostgreSQL is asked this. */
+  /** True if the statement needs an exclusive lock on the table, so that readers also block it. Used only with PostgreSQL. */
   readonly byReaders?: boolean
 }
 
-/** A transaction that has locks. What the engine does not tell, or not to this account, is null. */
+/** A transaction that holds locks. A field is null if the engine does not report it, or hides it from this account. */
 export interface LockHolder {
-  /** False: it has locks nearby, and may be the one. */
+  /** False if the transaction holds related locks, but is not known to hold the lock in question. */
   readonly isSure: boolean
-  /** Null for a prepared transaction. */
+  /** The id of the server session, or null for a prepared transaction. */
   readonly session: number | null
   readonly user: string | null
   readonly application: string | null
   readonly address: string | null
   readonly state: string | null
   readonly transactionMs: number | null
-  /** The statement by which a person ends its session. */
+  /** The SQL statement that an operator can run to terminate the session. */
   readonly endedBy: string | null
 }
 
 export interface Participant {
   readonly name: string
   readonly engine: string
-  /** Whether a branch can be prepared. A participant that cannot is home, or alone. */
+  /** True if a branch can be prepared. A participant that cannot prepare must be home, or the only participant. */
   readonly canPrepare: boolean
-  /** Whether it can hold decisions in the transaction of a branch. */
+  /** True if the participant can store a decision in the transaction of a branch. */
   readonly canDecide: boolean
   /** Reads committed data, outside of any transaction. */
   readonly reader: ReadDatabase
@@ -152,40 +178,52 @@ export interface Participant {
   begin(start: BranchStart): Promise<Branch>
 
   /**
-   * Ends prepared branches. Safe to call by several at once, and again: it
-   * resolves when the marker proves that the branch has ended as asked.
-   * Retryable errors (`retryable` of the table) ask for another call later.
-   * 'transaction-heuristic': the branch has ended the other way, or is gone
-   * without a marker: a person ended it by hand.
+   * Commits a prepared branch. Like `rollbackPrepared`, it is safe to call concurrently and repeatedly. It resolves
+   * when the marker proves that the branch has ended as requested.
+   *
+   * After an error that the error table lists as `retryable`, call it again later. 'transaction-heuristic' means that
+   * an operator ended the branch manually: the branch has ended the opposite way, or has disappeared without a marker.
    */
   commitPrepared(gid: string): Promise<void>
-  /** Puts the marker 'aborted' first, so that a prepare that arrives late finds it taken. */
+  /**
+   * Rolls back a prepared branch. Inserts an 'aborted' marker before it resolves, so that a delayed prepare fails on
+   * the existing marker.
+   */
   rollbackPrepared(gid: string): Promise<void>
-  /** Branches that are prepared here under a gid that starts with `prefix`. */
+  /** Lists the branches that are prepared in this database and whose gid starts with `prefix`. */
   prepared(prefix: string): Promise<PreparedBranch[]>
 
-  /** What the marker says; null when there is none. */
+  /** Returns how the branch ended according to its marker, or null if there is no marker. */
   marker(gid: string): Promise<BranchEnd | null>
-  /** Those of these gids whose marker says 'committed'. */
+  /** Returns the subset of `gids` that have a 'committed' marker. */
   marked?(gids: readonly string[]): Promise<string[]>
   /**
-   * Makes the end of a branch that is not prepared known for good: takes its
-   * marker as 'aborted' unless the branch has it. A session that still holds it
-   * makes this 'sql-busy' after a bound: call again.
+   * Determines the final result of a branch that is not prepared, by inserting an 'aborted' marker unless the branch
+   * has already written its marker. If a session still holds the lock on the marker, throws 'sql-busy' after a timeout,
+   * and the caller should retry.
    */
   settle(gid: string): Promise<BranchEnd>
 
-  /** Home: the decision under this gid; null when there is none. */
+  /** Returns the decision for this gid, or null if there is none. Called only on home. */
   decision(gid: string): Promise<Decision | null>
-  /** Home: decides 'abort' unless there is a decision, by its primary key; answers what holds. */
+  /**
+   * Stores an 'abort' decision unless the gid already has a decision, which the primary key enforces. Returns the
+   * decision that is in effect. Called only on home.
+   */
   decideAbort(gid: string, participants: readonly string[]): Promise<Decision>
-  /** Home: decisions under gids that start with `prefix`, oldest first. */
+  /** Lists the decisions whose gid starts with `prefix`, oldest first. Called only on home. */
   decisions(prefix: string, limit: number): Promise<Decision[]>
-  /** Drops decisions and markers of these gids: every branch has ended, and nobody asks any more. */
+  /**
+   * Deletes the decisions and markers of these gids. Call it only when all their branches have ended, and no process
+   * will query them again.
+   */
   forget(gids: readonly string[]): Promise<void>
   /**
-   * If each of `needs` has a decision, or else a marker that says 'committed': inserts `adds` unless it is there, and then
-   * forgets `drops`. Otherwise resolves with false, and changes nothing. All of it happens on one server, whatever fails over.
+   * Conditionally adds one decision and deletes other decisions and markers.
+   *
+   * If every gid in `needs` has a decision or a 'committed' marker, inserts `adds` unless it exists, and then deletes
+   * the decisions and markers of `drops`. Otherwise resolves with false and changes nothing. All steps run on the same
+   * server, even during a failover.
    */
   exchange?(change: {
     readonly needs: readonly string[]
@@ -194,53 +232,79 @@ export interface Participant {
   }): Promise<boolean>
 
   /**
-   * Raises the epochs of partitions, after which older owners are refused. Waits
-   * for branches that hold them. Throws 'epoch-outdated' when one is higher.
-   * `olderAreDead`: the caller knows that no older owner of the deployment lives.
-   * Sessions that one has left on the server are ended then, if that is allowed.
+   * Raises the epochs of partitions, so that older owners are refused from then on. Waits for the branches that have
+   * locked these epochs. Throws 'epoch-outdated' if a stored epoch is higher.
+   *
+   * Set `olderAreDead` if no older owner of the deployment can still be running. The sessions that such an owner left
+   * on the server are then terminated, if the account is allowed to do so.
    */
   raiseEpochs(epochs: readonly PartitionEpoch[], olderAreDead?: boolean): Promise<void>
 
-  /** The SQL that makes or upgrades Headrace's tables here, and then those of the user's `schema`; safe to run again. */
+  /**
+   * Returns the SQL that creates or upgrades Headrace's tables in this database, followed by the user's `schema`. The
+   * SQL is safe to run again.
+   */
   migration(): string
   migrate(): Promise<void>
-  /** Moves Headrace's tables to this schema, where `migrate` and `check` then look. Gives what it has done, in sentences. */
+  /** Moves Headrace's tables to this schema, where `migrate` and `check` then expect them. Returns messages that describe what was done. */
   move?(schema: string): Promise<string[]>
-  /** Reachable, rights, settings, tables: what would fail later, said now. Errors come first. `asHome`: for the home of an app, which is its only database. */
+  /**
+   * Checks connectivity, privileges, settings and tables, to report problems before they cause failures. Errors come
+   * first in the result. Set `asHome` if this is the app's only database, and therefore its home.
+   */
   check(asHome?: boolean): Promise<Finding[]>
-  /** Throws 'disk-full' unless the server can write about a megabyte more. Changes no table. */
+  /** Throws 'disk-full' unless the server has space to write about one more megabyte. Changes no table. */
   checkRoom?(): Promise<void>
-  /** Who holds a row or its table now, or may; the oldest transaction first. Takes no lock on a row. */
+  /** Lists the transactions that hold, or may hold, a lock on the row or its table, oldest first. Takes no row locks itself. */
   holders?(resource: LockedResource): Promise<LockHolder[]>
-  /** Its server has fallen silent: later calls get new connections. Returns what ends the transactions of now that have heard nothing by then. */
+  /**
+   * Reports that the server has stopped responding, so that later calls use new connections. Returns a function that
+   * terminates the transactions that are open at this point, if they have still received nothing from the server when
+   * it is called.
+   */
   doubt?(): () => void
-  /** Undoes open branches and refuses calls, also those under way. Waits for no server. Prepared branches stay. */
+  /** Rolls back open branches, and rejects new calls and calls in flight. Does not wait for the server. Prepared branches stay prepared. */
   close(): Promise<void>
 }
 
-/** Where decisions are kept: every participant that can decide is one, and so may be a log outside of the databases. */
+/**
+ * A store for commit and abort decisions. Every participant with `canDecide` is such a store, and a log outside the
+ * databases can be one too.
+ */
 export type DecisionLog = Pick<Participant, 'name' | 'decision' | 'decideAbort' | 'decisions' | 'forget'> & {
   /**
-   * Of a log that stores the decision to commit by itself, so that a commit needs no `decide`. Called before any branch is
-   * prepared. The function that it gives is called when all are, and resolves when 'commit' is durable. That throws
-   * 'transaction-unknown' when the decision may have been stored; after any other error it is not, and never will be.
+   * Implemented by a log that stores the commit decision itself, so that a commit needs no `decide` callback. Must be
+   * called before any branch is prepared.
+   *
+   * Call the returned function when all branches are prepared. It resolves when the 'commit' decision is durable, and
+   * throws 'transaction-unknown' if the decision may have been stored. After any other error, the decision is not
+   * stored and never will be.
    */
   beginDecision?(gid: string): Promise<(participants: readonly string[]) => Promise<void>>
 }
 
 export interface ConnectOptions {
-  /** Branches at the same time, at most. Default: the pool of the handle. */
+  /** The maximum number of concurrent branches. Default: the pool size of the handle. */
   readonly branchesMax?: number | undefined
-  /** The caller may leave a branch without a statement for this long, in milliseconds: a lower idle limit of the server is raised to it. */
+  /**
+   * How long the caller may leave a branch idle between statements, in milliseconds. If the server's idle timeout is
+   * lower, it is raised to this value.
+   */
   readonly idleMsMin?: number | undefined
-  /** The name of the app: a migration and a check tell its tables from those of other apps by it. */
+  /** The name of the app. Migrations and checks use it to distinguish the app's tables from those of other apps. */
   readonly app?: string | undefined
 }
 
-/** The handle of a database that can take part: it knows how to connect. */
+/** The handle of a database that can take part in global transactions. Its `connect` method creates the participant. */
 export interface ParticipantHandle<Name extends string = string> extends DatabaseHandle<Name> {
-  /** True: in an app home decides for it, and only a coordinator connects. Default: false. */
+  /**
+   * True for a database that runs inside the process, such as a SQLite file. In an app, home commits such a database
+   * itself, so only a standalone coordinator calls `connect`. Default: false.
+   */
   readonly embedded?: boolean
-  /** Connects lazily: it resolves although the server is away. Throws when the driver library is missing or an option is wrong. */
+  /**
+   * Creates the participant. It connects lazily, so this call resolves even if the server is unavailable. Throws if the
+   * driver library is missing or an option is invalid.
+   */
   connect(options?: ConnectOptions): Promise<Participant>
 }

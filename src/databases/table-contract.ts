@@ -1,25 +1,28 @@
 /**
- * What an engine tells the owner about a table, so that the owner can predict the
- * effect of a write without sending it. An engine reports only what is certain.
- * For everything else the owner sends its writes and reads the rows again.
+ * Defines the table metadata that an engine reports to the owner, so that the owner can predict the effect of a write
+ * without sending it. An engine reports only what is certain. In all other cases the owner sends its writes and reads
+ * the rows again.
  */
 import type { DatabaseHandle, ReadDatabase, SqlValue } from './contract.ts'
 
-/** Stands for a value that only the database knows. */
+/** A placeholder for a value that the owner cannot predict, and must read from the database. */
 export const unknown: unique symbol = Symbol('unknown')
 export type Predicted = SqlValue | typeof unknown
 
 export type NonNull = NonNullable<SqlValue>
 
-/** How a type of column stores and compares values. */
+/** Describes how a column type stores and compares values. */
 export interface ValueType {
   /** Returns the value as it will be read back, or `unknown` if the database might change or refuse it. */
   store(value: NonNull): NonNull | typeof unknown
-  /** Returns a text that is the same exactly for the stored values that the column treats as equal, or null if only the database can compare them. */
+  /**
+   * Returns a comparison key for a stored value. Two values have the same key if and only if the column treats them as
+   * equal. Returns null if only the database can compare the value.
+   */
   fold(stored: NonNull): string | null
-  /** Present for exact numbers. */
+  /** The arithmetic of the column type. Defined only for exact numbers, such as integers and decimals. */
   readonly arithmetic?: {
-    /** Like `store`, for an amount that is added to the column. */
+    /** Like `store`, but converts an amount that is added to the column instead of a new value. */
     amount(value: NonNull): NonNull | typeof unknown
     /** Adds two results of `store` or `amount`. The sum may be out of the column's range. */
     sum(a: NonNull, b: NonNull): NonNull
@@ -31,15 +34,18 @@ export interface ValueType {
 export interface ColumnSchema {
   readonly name: string
   readonly type: ValueType
-  /** Like `type.store`, and also `unknown` for a value that NOT NULL or a check for `>= 0` refuses. */
+  /** Like `type.store`, but also returns `unknown` for a value that violates NOT NULL or a `>= 0` check constraint. */
   store(value: SqlValue): Predicted
   /** The value of a new row that omits the column. */
   readonly defaultValue: Predicted
   /** True if the database may set the column in any write, as it does for a generated column. */
   readonly isComputed: boolean
-  /** True if a check or another expression reads the column, so that the database must see every version of it. */
+  /**
+   * True if a check constraint or another expression reads the column. The database must then receive every
+   * intermediate value of the column.
+   */
   readonly isChecked: boolean
-  /** True if the column is part of a unique index or a foreign key, so that a change concerns other rows. */
+  /** True if the column is part of a unique index or a foreign key, so that changing it affects other rows. */
   readonly isRelated: boolean
 }
 
@@ -47,40 +53,49 @@ export interface ForeignKey {
   /** The name of the parent table in lower case, without its schema. */
   readonly parent: string
   readonly columns: readonly string[]
-  /** Null stands for the parent's primary key. */
+  /** The referenced columns of the parent table, or null for the parent's primary key. */
   readonly parentColumns: readonly string[] | null
 }
 
 export interface TableSchema {
-  /** The name as the app declares it. */
+  /** The name of the table as the app declares it. */
   readonly name: string
-  /** The same for all names of one table. */
+  /** A canonical identifier of the table. All names that refer to the same table have the same identity. */
   readonly identity: string
-  /** Changes whenever the table's definition changes. */
+  /** A string that changes whenever the table's definition changes. */
   readonly version: string
-  /** In the order of `select *`. */
+  /** The columns by name, in the order of `select *`. */
   readonly columns: ReadonlyMap<string, ColumnSchema>
   readonly primaryKey: readonly string[]
   /** The sets of columns that identify a row at all times, including the primary key. */
   readonly uniqueKeys: readonly (readonly string[])[]
   readonly foreignKeys: readonly ForeignKey[]
-  /** Why a write may do more than store its row, as the end of a sentence about the table: 'has triggers'. Null if it cannot. */
+  /**
+   * The reason why a write may do more than store its row, or null if a write has no side effects. The text completes a
+   * sentence about the table, for example 'has triggers'.
+   */
   readonly sideEffects: string | null
-  /** 'parent': deleting a row or changing a unique value may change other rows. 'child': such a write to any table may change this table. */
+  /**
+   * The table's role in cascading foreign keys. 'parent' means that deleting a row or changing a unique value in this
+   * table may change other rows. 'child' means that such a write to any table may change this table.
+   */
   readonly cascades: 'parent' | 'child' | null
-  /** By column, the sequence that numbers it. Null if the engine has none, and continues from the highest value instead. */
+  /**
+   * Maps a column to the sequence that generates its values. Null if the engine has no sequences, and continues from
+   * the highest value instead.
+   */
   readonly sequences: ReadonlyMap<string, string> | null
 }
 
 export interface TableCatalog {
-  /** Resolves with null if there is no such table. */
+  /** Reads the schema of a table. Resolves with null if the table does not exist. */
   describe(database: ReadDatabase, name: string): Promise<TableSchema | null>
   /**
-   * Rejects with 'sql-conflict' if one of the tables has changed since it was described. It is called after the last
-   * statement on these tables, when the locks of the transaction prevent further changes.
+   * Rejects with 'sql-conflict' if one of the tables has been altered since `describe` read it. Called after the last
+   * statement on these tables, when the transaction's locks prevent further changes.
    */
   verify(database: ReadDatabase, tables: readonly TableSchema[]): Promise<unknown>
-  /** Returns unused values of an integer column in ascending order. Without a sequence, they are greater than `above`. */
+  /** Returns unused values of an integer column in ascending order. If the column has no sequence, the values are greater than `above`. */
   nextIds(database: ReadDatabase, table: TableSchema, column: string, count: number, above: bigint): Promise<bigint[]>
 }
 

@@ -1,6 +1,6 @@
 /**
- * Which server programs this machine has. A test that needs a missing one is
- * skipped with the name of the package that brings it.
+ * Finds the server programs that are installed on this machine. A test that needs a missing program is skipped, with a
+ * message that names the package to install.
  */
 import { accessSync, constants, readdirSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
@@ -34,23 +34,26 @@ const programPackages: Readonly<Record<ServerKind | OtherProgram, ProgramPackage
 }
 
 /**
- * Why a test cannot run here, for its name, which the summary of a run repeats.
- * With `CI` set it throws instead, so that a green run means that the test ran.
+ * Formats the reason for skipping a test. The text goes into the test's name, so that it appears in the summary of the
+ * test run. If `CI` is set, throws instead, so that a successful CI run proves that the test ran.
  */
 export function skipped(reason: string): string {
   if (process.env['CI'] !== undefined && process.env['CI'] !== '') throw new Error(reason)
   return `skipped: ${reason}`
 }
 
-/** Null when the programs of this server are here; else why its tests are skipped. */
+/** Returns the reason for skipping the tests that need this server, or null if the server's programs are installed. */
 export function serverMissing(kind: keyof typeof programPackages): string | null {
   const reason = programMissing(kind)
   return reason === null ? null : skipped(reason)
 }
 
-/** Null when the programs of this server are here; else which are not, and the package to install. */
+/**
+ * Returns a message that names a missing program of this server and the package to install. Returns null if all its
+ * programs are installed.
+ */
 export function programMissing(kind: keyof typeof programPackages): string | null {
-  // Somebody has asked for this program: when it is not there, its tests fail.
+  // HEADRACE_MYSQLD explicitly selects a MySQL program. If that program is missing, its tests must fail instead of being skipped.
   if (kind === 'mariadb' && mysqld() !== null) return null
   const { programs, debianPackage } = programPackages[kind]
   const absent = programs.filter((program) => findProgram(program) === null)
@@ -58,7 +61,7 @@ export function programMissing(kind: keyof typeof programPackages): string | nul
   return `${absent[0]} not found; on Debian: apt-get install ${debianPackage}`
 }
 
-/** The full path of a program, from PATH or from where Debian keeps it; null when there is none. */
+/** Returns the full path of a program, or null if it is not found. Searches PATH and the folders in which Debian installs servers. */
 export function findProgram(program: string): string | null {
   const folders = [...(process.env['PATH'] ?? '').split(delimiter), '/usr/sbin', ...postgresFolders()]
   for (const folder of folders) {
@@ -68,7 +71,7 @@ export function findProgram(program: string): string | null {
       accessSync(path, constants.X_OK)
       return path
     } catch {
-      // Not here: look on.
+      // The program is not in this folder. Continue with the next folder.
     }
   }
   return null
@@ -80,7 +83,10 @@ export function programPath(program: string): string {
   return path
 }
 
-/** Debian keeps initdb and postgres outside of PATH, one folder per version; the newest first. */
+/**
+ * Returns the folders of the installed PostgreSQL versions, newest first. Debian installs `initdb` and `postgres`
+ * outside PATH, in one folder per version.
+ */
 function postgresFolders(): string[] {
   const root = '/usr/lib/postgresql'
   try {

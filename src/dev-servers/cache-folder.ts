@@ -1,4 +1,4 @@
-/** Where tests keep what takes long to make or to fetch. */
+/** The folder in which tests cache files that are slow to create or to download. */
 import { homedir } from 'node:os'
 import { join } from 'node:path'
 

@@ -39,7 +39,8 @@ export async function fillDataFolder(data: string, template: DataTemplate, owner
   }
   // The data is initialised in place, because the server's user may have no access to the templates.
   await template.initialise()
-  // A server needs no template. Saving fails if the folder is read-only, or if another process saved the same template first.
+  // Ignore a failure to save the template, because the server works without it. Saving fails if the folder is read-only, or if
+  // another process saved the same template first.
   if (path !== null) await saveTemplate(data, path).catch(() => {})
 }
 

@@ -1,4 +1,7 @@
-/** Stands for the other programs that write to Kafka, in the flash sale, in benches and in tests. It may send a message twice. */
+/**
+ * A simple Kafka producer that simulates external programs in the flash sale demo, in benchmarks and in tests. It may
+ * send a message twice.
+ */
 import { Cluster, type Session } from '../connections/kafka/cluster.ts'
 import { kafkaUrl } from '../connections/kafka/url.ts'
 import { describeTopics, leaderOf, type Partition, partitionsIn } from '../command-log/kafka/topics.ts'
@@ -8,7 +11,7 @@ import { partitionHash } from '../std/hash.ts'
 import { retry } from '../std/async/retry.ts'
 
 const timeoutMs = 10_000
-/** How long a broker that is away is waited for, in milliseconds. */
+/** How long to keep retrying while a broker is unavailable, in milliseconds. */
 const maxElapsedMs = 120_000
 const errorContext = { description: 'take the messages of a test', privileges: 'all' }
 
@@ -16,7 +19,7 @@ export interface PlainMessage {
   readonly key: string
   readonly body: string | Buffer
   readonly headers?: Readonly<Record<string, string>> | undefined
-  /** Default: that of its key. */
+  /** The partition to write to. Default: a partition chosen by the hash of the key. */
   readonly partition?: number | undefined
 }
 
@@ -32,7 +35,7 @@ export class PlainProducer {
     this.session = session
   }
 
-  /** Resolves when each broker knows a leader of each partition. */
+  /** Creates a topic, and resolves when every broker knows the leader of every partition. */
   async makeTopic(name: string, partitions: number, settings: Readonly<Record<string, string>> = {}): Promise<void> {
     const configs = Object.entries(settings).map(([setting, value]) => ({ name: setting, value }))
     const topic = { name, numPartitions: partitions, replicationFactor: -1, assignments: [], configs }
@@ -48,7 +51,7 @@ export class PlainProducer {
     })
   }
 
-  /** Resolves when all replicas have them. What goes to one partition must fit into one batch. */
+  /** Sends the messages, and resolves when all replicas have stored them. The messages for one partition must fit into one Kafka batch. */
   send(topic: string, messages: readonly PlainMessage[]): Promise<void> {
     return this.#retry(topic, async () => {
       const partitions = await this.#partitionsOf(topic)

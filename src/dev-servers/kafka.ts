@@ -1,4 +1,7 @@
-/** Kafka of its own for a test: one broker or several, each a controller too, in temporary folders. */
+/**
+ * Starts a dedicated Kafka cluster for a test, in temporary folders. The cluster has one or more brokers, and each
+ * broker is also a controller.
+ */
 import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -8,7 +11,10 @@ import { programPath } from './binaries.ts'
 import { classPath, javaMissing, quickStartJvmArgs } from './maven.ts'
 import { freePort, type Server, startServer } from './server-process.ts'
 
-/** Not 4.3 or 4.4: a broker that restarts may leave a transaction hanging there (KAFKA-20734). */
+/**
+ * The Maven artifacts of the Kafka broker. Do not upgrade to 4.3 or 4.4: in those versions, a broker restart may leave
+ * a transaction hanging (KAFKA-20734).
+ */
 export const kafkaArtifacts: readonly string[] = [
   'org.apache.kafka:kafka_2.13:4.2.2',
   'org.apache.logging.log4j:log4j-core:2.25.5',
@@ -28,21 +34,21 @@ logger.start.level=INFO
 export interface KafkaListener {
   readonly protocol: 'PLAINTEXT' | 'SSL' | 'SASL_PLAINTEXT' | 'SASL_SSL'
   readonly port: number
-  /** The port that clients are told, such as that of a proxy. */
+  /** The port that the broker advertises to clients, such as the port of a proxy. */
   readonly advertised?: number | undefined
 }
 
 export interface KafkaServerOptions {
-  /** Further listeners by their names, and further settings. */
+  /** Additional listeners of the broker, keyed by listener name. */
   readonly listeners?: Readonly<Record<string, KafkaListener>> | undefined
   readonly settings?: Readonly<Record<string, string | number | boolean>> | undefined
-  /** More arguments for the tool that formats its folder, such as `--add-scram`. */
+  /** Additional arguments for the Kafka tool that formats the broker's data folder, such as `--add-scram`. */
   readonly formatArgs?: readonly string[] | undefined
-  /** Starts more slowly, and runs at full speed: for a bench. */
+  /** If true, the broker starts more slowly but runs at full speed. Use this for benchmarks. */
   readonly isFast?: boolean | undefined
 }
 
-/** Null when Kafka and its client can run here; else what is missing. */
+/** Returns a description of the missing prerequisites, or null if Kafka and its client can run on this machine. */
 export function kafkaMissing(): string | null {
   const missing = [unsupportedNodeReason()?.replace(/\.$/, '') ?? null, javaMissing(kafkaArtifacts)].filter((each) => each !== null)
   return missing.length === 0 ? null : missing.join('; ')
@@ -52,7 +58,7 @@ export async function startKafka(options: KafkaServerOptions = {}): Promise<Serv
   return startBroker(1, [await freePort()], options)
 }
 
-/** Topics have as many replicas as there are brokers, and a majority must have each write. */
+/** Starts a cluster of Kafka brokers. Each topic has one replica per broker, and a write needs a majority of the replicas. */
 export async function startKafkaCluster(brokers: number): Promise<Server[]> {
   const controllers = await Promise.all(Array.from({ length: brokers }, freePort))
   const started = await Promise.allSettled(controllers.map((_, index) => startBroker(index + 1, controllers, {})))
@@ -122,7 +128,7 @@ function brokerSettings(id: number, port: number, controllers: readonly number[]
     'transaction.abort.timed.out.transaction.cleanup.interval.ms': 1_000,
     'group.initial.rebalance.delay.ms': 0,
     'log.cleaner.dedupe.buffer.size': 8 * 1024 ** 2,
-    // A broker that was killed may come back only when its session is over, which takes 9 seconds by default.
+    // A killed broker can rejoin the cluster only after its session has expired. Shorten the session, which lasts 9 seconds by default.
     'broker.heartbeat.interval.ms': 500,
     'broker.session.timeout.ms': 3_000,
   }

@@ -1,4 +1,4 @@
-/** A MariaDB server of its own for a test, in a temporary folder; or MySQL in its place (`mysql.ts`). */
+/** Starts a dedicated MariaDB server for a test, in a temporary folder. MySQL can be used instead (see `mysql.ts`). */
 import { execFile } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,17 +9,17 @@ import { copyMysqlData, mysqld, mysqldArgs } from './mysql.ts'
 import { type Server, startServer } from './server-process.ts'
 
 export interface MariadbServerOptions {
-  /** Settings by name, such as `{ max_connections: 20 }`. */
+  /** Server settings by name, such as `{ max_connections: 20 }`. */
   readonly settings?: Readonly<Record<string, string | number>> | undefined
-  /** More arguments of mariadbd, such as `['--innodb-lock-wait-timeout=1']`. */
+  /** Additional arguments for `mariadbd`, such as `['--innodb-lock-wait-timeout=1']`. */
   readonly args?: readonly string[] | undefined
   /** Where the temporary folder of the server is created. Default: the system's folder for temporary files. */
   readonly parentFolder?: string | undefined
 }
 
 /**
- * Starts MariaDB with the user `root`, no password, and an empty database `test`
- * in utf8mb4. `restart` (gently, or `hard` for kill -9) keeps its data.
+ * Starts MariaDB with the user `root`, no password, and an empty utf8mb4 database named `test`. The data survives
+ * `restart`, both after a graceful stop and after SIGKILL (`hard`).
  */
 export function startMariadb(options: MariadbServerOptions = {}): Promise<Server> {
   const { args = [], settings = {} } = options
@@ -33,7 +33,7 @@ export function startMariadb(options: MariadbServerOptions = {}): Promise<Server
     async prepare(directory) {
       const data = join(directory, 'data')
       mkdirSync(data)
-      // Of its own: a server that starts drops the temporary tables of all that share the folder.
+      // Each server needs a separate temporary folder. A starting server deletes the temporary tables of all servers that share its folder.
       const tmp = join(directory, 'tmp')
       mkdirSync(tmp)
       if (mysql !== null) await copyMysqlData(mysql, data, asRoot)

@@ -1,4 +1,7 @@
-/** Brokers that run on Java, for tests. Maven fetches their jars once; they are kept in `~/.cache/headrace-tests`. */
+/**
+ * Provides the JAR files of the Java-based brokers that tests run. Maven downloads the files once, and they are cached
+ * in `~/.cache/headrace-tests`.
+ */
 import { execFile, spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs'
@@ -10,13 +13,16 @@ import { testCacheFolder } from './cache-folder.ts'
 const javaVersionMin = 17
 const fetchMsMax = 300_000
 
-/** Options of a virtual machine that starts quickly on a small machine, and runs at about half its speed. */
+/** JVM options that shorten startup on a small machine. With these options, the JVM runs at about half its normal speed. */
 export const quickStartJvmArgs: readonly string[] = ['-XX:TieredStopAtLevel=1', '-XX:+UseSerialGC', '-Xshare:auto']
 
 const jarsFolder = (artifacts: readonly string[]): string =>
   join(testCacheFolder(), `jars-${createHash('sha256').update(artifacts.join()).digest('hex').slice(0, 16)}`)
 
-/** Null when these artifacts can run here, as far as that is known without a registry; else what is missing. */
+/**
+ * Returns a description of the missing prerequisite (Java or Maven), or null if the artifacts can run on this machine.
+ * Does not check whether the Maven registry has the artifacts.
+ */
 export function javaMissing(artifacts: readonly string[]): string | null {
   const java = findProgram('java')
   if (java === null) return programMissing('java')
@@ -26,7 +32,7 @@ export function javaMissing(artifacts: readonly string[]): string | null {
   return existsSync(jarsFolder(artifacts)) ? null : programMissing('maven')
 }
 
-/** The class path of these artifacts (`group:name:version`) with all that they need. */
+/** Returns the class path for the artifacts (`group:name:version`) and all their dependencies. Downloads them if they are not cached. */
 export async function classPath(artifacts: readonly string[]): Promise<string> {
   const folder = jarsFolder(artifacts)
   if (!existsSync(folder)) await fetchJars(artifacts, folder)
@@ -51,7 +57,7 @@ async function fetchJars(artifacts: readonly string[], folder: string): Promise<
     await promisify(execFile)(programPath('mvn'), args, { cwd: draft, timeout: fetchMsMax })
     renameSync(join(draft, 'jars'), folder)
   } catch (error) {
-    // Another process may have been faster.
+    // Ignore the error if another process has downloaded the same JAR files in the meantime.
     if (!existsSync(folder)) throw new Error(`Maven could not fetch ${artifacts[0]} from its registry`, { cause: error })
   } finally {
     rmSync(draft, { recursive: true, force: true })

@@ -1,16 +1,16 @@
-/** A Memcached server of its own for a test. */
+/** Starts a dedicated Memcached server for a test. */
 import { connect } from 'node:net'
 import { programPath } from './binaries.ts'
 import { type Server, startServer } from './server-process.ts'
 
 export interface MemcachedServerOptions {
-  /** Default: 64. */
+  /** The server's memory limit, in megabytes. Default: 64. */
   readonly memoryMb?: number | undefined
-  /** More arguments of memcached, such as `['-I', '2m']`. */
+  /** Additional arguments for `memcached`, such as `['-I', '2m']`. */
   readonly args?: readonly string[] | undefined
 }
 
-/** Starts memcached. A restart loses everything. */
+/** Starts a Memcached server. The server loses all its data when it restarts. */
 export function startMemcached(options: MemcachedServerOptions = {}): Promise<Server> {
   const { memoryMb = 64, args = [] } = options
   return startServer({
@@ -44,7 +44,7 @@ function probe(port: number): Promise<boolean> {
       socket.destroy()
       resolve(true)
     })
-    // With TLS it hangs up instead.
+    // A server that requires TLS closes the connection instead of replying. That also shows that the server is ready.
     socket.once('close', () => resolve(socket.bytesWritten > 0))
     socket.once('error', () => {})
   })

@@ -1,7 +1,8 @@
 /**
- * MySQL itself in the place of MariaDB, for tests: `HEADRACE_MYSQLD=/path/to/mysqld`.
- * MySQL takes ten seconds to make a data folder, so that is done once for each
- * program, and each server gets a copy.
+ * Lets tests run on MySQL instead of MariaDB. To enable this, set `HEADRACE_MYSQLD=/path/to/mysqld`.
+ *
+ * MySQL takes ten seconds to initialise a data folder. So the folder is initialised once per MySQL binary, and each
+ * server gets a copy.
  */
 import { execFile } from 'node:child_process'
 import { rm } from 'node:fs/promises'
@@ -10,14 +11,17 @@ import { promisify } from 'node:util'
 import { testCacheFolder } from './cache-folder.ts'
 import { fillDataFolder } from './data-template.ts'
 
-/** The program that is started for "mariadb"; null: MariaDB. */
+/** Returns the path of the MySQL binary that tests start instead of MariaDB, or null if tests use MariaDB. */
 export const mysqld = (): string | null => process.env['HEADRACE_MYSQLD'] || null
 
-/** For the name of a test of what only one of the two servers has: empty on that server, else why it is skipped. */
+/**
+ * Returns a suffix for the name of a test that works only on MariaDB or only on MySQL. The suffix is empty if that
+ * server is in use, and otherwise explains why the test is skipped.
+ */
 export const onlyOn = (server: 'MariaDB' | 'MySQL'): string =>
   (server === 'MySQL') === (mysqld() !== null) ? '' : ` (skipped: only on ${server})`
 
-/** Small, quick to start, and like MariaDB without a binary log and without TLS, unless a test asks for them. */
+/** Arguments that make MySQL small and quick to start. As in MariaDB, the binary log and TLS are off unless a test enables them. */
 export const mysqldArgs: readonly string[] = [
   '--skip-log-bin',
   '--auto-generate-certs=OFF',
@@ -26,7 +30,10 @@ export const mysqldArgs: readonly string[] = [
   '--loose-innodb-redo-log-capacity=8M',
 ]
 
-/** Fills `data` for a new server. `args` are for the program when it has to make the first one. */
+/**
+ * Fills the data folder `data` for a new MySQL server from a template. `args` are passed to `program` if the template
+ * must be initialised first.
+ */
 export function copyMysqlData(program: string, data: string, args: readonly string[]): Promise<void> {
   const inputs = [...mysqldArgs, ...args]
   return fillDataFolder(data, {

@@ -1,4 +1,7 @@
-/** A PostgreSQL server of its own for a test, in a temporary folder; as root it runs under another user, as the server demands. */
+/**
+ * Starts a dedicated PostgreSQL server for a test, in a temporary folder. PostgreSQL refuses to run as root, so tests
+ * that run as root start it as another user.
+ */
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { programPath } from './binaries.ts'
@@ -8,19 +11,22 @@ import { type Server, startServer } from './server-process.ts'
 const initdbArgs = ['-A', 'trust', '--locale=C', '-E', 'UTF8']
 
 export interface PostgresServerOptions {
-  /** Default: 64. The server's own default is 0, which refuses PREPARE TRANSACTION. */
+  /** The value of `max_prepared_transactions`. Default: 64. PostgreSQL's own default is 0, which disables PREPARE TRANSACTION. */
   readonly maxPreparedTransactions?: number | undefined
-  /** Default: 100. */
+  /** The value of `max_connections`. Default: 100. */
   readonly maxConnections?: number | undefined
-  /** The server that it follows as a standby, until it is promoted. */
+  /** The primary to replicate from. If set, the new server is a standby until it is promoted. */
   readonly follows?: Server | undefined
-  /** More settings, such as `['-c', 'synchronous_commit=off']`. */
+  /** Additional arguments for `postgres`, such as `['-c', 'synchronous_commit=off']`. */
   readonly args?: readonly string[] | undefined
   /** Where the temporary folder of the server is created. Default: the system's folder for temporary files. */
   readonly parentFolder?: string | undefined
 }
 
-/** Starts PostgreSQL with one superuser `postgres` and no password. It refuses to run as root: as root it runs as the user `postgres`. */
+/**
+ * Starts PostgreSQL with the superuser `postgres` and no password. PostgreSQL refuses to run as root, so if this
+ * process is root, the server runs as the system user `postgres`.
+ */
 export function startPostgres(options: PostgresServerOptions = {}): Promise<Server> {
   const { maxPreparedTransactions = 64, maxConnections = 100, follows, args = [] } = options
   return startServer({

@@ -1,9 +1,8 @@
 /**
- * A RabbitMQ server of its own for a test, in a temporary folder: its own node
- * name, ports, cookie and name service (epmd), no plugins, and nothing read from
- * the machine's settings.
+ * Starts a dedicated RabbitMQ server for a test, in a temporary folder. The server has its own node name, ports, Erlang
+ * cookie and name service (epmd). It loads no plugins, and ignores the machine's RabbitMQ configuration.
  *
- * The name service is a process beside it that lives until `stop`.
+ * The name service is a separate process that runs until `stop` is called.
  */
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -15,28 +14,34 @@ import { unwatchProcess, watchProcess } from './reaper.ts'
 import { freePort, type Server, type ServerSpec, startServer } from './server-process.ts'
 
 export interface RabbitmqServerOptions {
-  /** Lines of rabbitmq.conf, such as `{ max_message_size: 1_048_576 }`. */
+  /** Settings to write to rabbitmq.conf, such as `{ max_message_size: 1_048_576 }`. */
   readonly settings?: Readonly<Record<string, string | number>> | undefined
-  /** Names of virtual hosts that it starts with, beside /. They cost next to nothing; `ctl('add_vhost', name)` costs a second. */
+  /**
+   * The virtual hosts to create at startup, in addition to `/`. This adds almost no startup time, whereas
+   * `ctl('add_vhost', name)` takes a second.
+   */
   readonly virtualHosts?: readonly string[] | undefined
   /** Where the temporary folder of the server is created. Default: the system's folder for temporary files. */
   readonly parentFolder?: string | undefined
 }
 
 export interface RabbitmqServer extends Server {
-  /** Runs rabbitmqctl on this server, such as `ctl('add_vhost', 'shop')`; answers what it printed. It takes a second or two. */
+  /**
+   * Runs `rabbitmqctl` against this server and returns its output, for example `ctl('add_vhost', 'shop')`. A call takes
+   * one or two seconds.
+   */
   ctl(...args: readonly string[]): Promise<string>
 }
 
 const ctlTimeoutMs = 60_000
-/** It takes seconds of processor time, and the machine may be busy. */
+/** The timeout is long because RabbitMQ needs several seconds of CPU time to start, and the machine may be busy. */
 const startTimeoutMs = 180_000
 const cookie = 'HEADRACETESTS'
 const run = promisify(execFile)
 
 /**
- * Starts RabbitMQ with the user guest (password guest) and the virtual host /.
- * `restart` (gently, or `hard` for kill -9) keeps its data.
+ * Starts RabbitMQ with the user `guest` (password `guest`) and the virtual host `/`. The data survives `restart`, both
+ * after a graceful stop and after SIGKILL (`hard`).
  */
 export async function startRabbitmq(options: RabbitmqServerOptions = {}): Promise<RabbitmqServer> {
   const [epmdPort, distributionPort] = [await freePort(), await freePort()]
@@ -62,7 +67,7 @@ export async function startRabbitmq(options: RabbitmqServerOptions = {}): Promis
         `RABBITMQ_NODE_PORT=${port}`,
         'RABBITMQ_NODE_IP_ADDRESS=127.0.0.1',
         `RABBITMQ_DIST_PORT=${distributionPort}`,
-        // Its script then becomes the server, instead of watching over it.
+        // With this variable, the start script replaces itself with the server process, instead of running the server as a child.
         'detached=true',
         unwrappedScriptPath('rabbitmq-server'),
       ],
@@ -130,11 +135,11 @@ function configure(directory: string, { settings = {}, virtualHosts = [] }: Rabb
 function environmentVariables(directory: string, epmdPort: number): string[] {
   return [
     `HOME=${directory}`,
-    // A server that is killed while it starts leaves a dump, by default in the folder of the tests.
+    // A server that is killed during startup writes a crash dump. By default, the dump would go into the working directory of the tests.
     `ERL_CRASH_DUMP=${join(directory, 'erl_crash.dump')}`,
     `ERL_EPMD_PORT=${epmdPort}`,
     'ERL_EPMD_ADDRESS=127.0.0.1',
-    // The port of the name service makes the name unique on this machine.
+    // The node name includes the port of the Erlang name service (epmd), which makes the name unique on this machine.
     `RABBITMQ_NODENAME=headrace${epmdPort}@localhost`,
     `RABBITMQ_CONF_ENV_FILE=${join(directory, 'env.conf')}`,
     `RABBITMQ_CONFIG_FILE=${join(directory, 'rabbitmq.conf')}`,
@@ -144,15 +149,15 @@ function environmentVariables(directory: string, epmdPort: number): string[] {
     `RABBITMQ_SCHEMA_DIR=${join(directory, 'schema')}`,
     `RABBITMQ_GENERATED_CONFIG_DIR=${join(directory, 'generated')}`,
     'RABBITMQ_LOGS=-',
-    // Schedulers that do not spin while they are idle: tests share a small machine.
+    // Turn off busy waiting in the Erlang schedulers, because the tests share a small machine.
     'RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=+S 2:2 +sbwt none +sbwtdcpu none +sbwtdio none -kernel inet_dist_use_interface {127,0,0,1}',
     'LC_ALL=C',
   ]
 }
 
 /**
- * RabbitMQ's own script. Debian's on PATH is a wrapper that insists on the user
- * and the folders of the system's service; the real one is beside the library.
+ * Returns the path of RabbitMQ's original script. On Debian, the script on PATH is a wrapper that enforces the user and
+ * the folders of the system service. The original is in `/usr/lib/rabbitmq/bin`.
  */
 function unwrappedScriptPath(name: 'rabbitmq-server' | 'rabbitmqctl'): string {
   const found = programPath(name)

@@ -1,7 +1,9 @@
 /**
- * Nothing outlives the test run: a small shell, outside of our process group,
- * holds the list of servers and folders, and clears them when the pipe from
- * this process closes, whatever ended it (SIGKILL included).
+ * Ensures that no test server or temporary folder outlives the test run.
+ *
+ * A small shell script runs outside our process group, and keeps a list of the servers and folders. When its pipe from
+ * this process closes, the script kills the servers and deletes the folders. This works however this process exits,
+ * even on SIGKILL.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 
@@ -35,7 +37,7 @@ function send(line: string): void {
   shell.stdin?.write(`${line}\n`)
 }
 
-/** The process is killed when this one ends before `unwatchProcess`. */
+/** Registers a process to be killed when the current process exits, unless `unwatchProcess` is called first. */
 export function watchProcess(pid: number): void {
   send(`pid ${pid}`)
 }
@@ -44,7 +46,7 @@ export function unwatchProcess(pid: number): void {
   send(`gone ${pid}`)
 }
 
-/** The folder is removed when this process ends. */
+/** Registers a folder to be deleted when the current process exits. */
 export function watchFolder(path: string): void {
   send(`folder ${path}`)
 }

@@ -1,18 +1,18 @@
-/** A Redis server of its own for a test, in a temporary folder. */
+/** Starts a dedicated Redis server for a test, in a temporary folder. */
 import { programPath } from './binaries.ts'
 import { type Server, startServer } from './server-process.ts'
 
 export interface RedisServerOptions {
-  /** Keeps data in an append-only file, synced like this. Default: no file, so a restart loses everything. */
+  /** Enables the append-only file, with this fsync policy. By default there is no such file, so a restart loses all data. */
   readonly appendfsync?: 'always' | 'everysec' | 'no' | undefined
   readonly password?: string | undefined
-  /** More arguments of redis-server, such as `['--maxmemory', '8mb']`. */
+  /** Additional arguments for `redis-server`, such as `['--maxmemory', '8mb']`. */
   readonly args?: readonly string[] | undefined
-  /** Runs the server under this environment, such as a preloaded clock. */
+  /** The program to run instead of `redis-server`, such as a wrapper that preloads a fake clock. */
   readonly program?: string | undefined
 }
 
-/** Starts redis-server. */
+/** Starts a Redis server on a free port. */
 export function startRedis(options: RedisServerOptions = {}): Promise<Server> {
   const { appendfsync, password, args = [] } = options
   return startServer({

@@ -1,10 +1,12 @@
 /**
- * A real server as a child process, for tests: started on a free port of the
- * loopback address, in a temporary folder of its own; ready when it says so in
- * its log; killed, paused, resumed and started again at will.
+ * Runs a real server as a child process, for tests. The server listens on a free port of the loopback address, and has
+ * its own temporary folder. It counts as ready when its log contains the expected line. A test can kill, pause, resume
+ * and restart the server at any time.
  *
- * States: started → (pause → paused → resume → started) → kill or stop → ended
- * → restart → started. `stop` is final: it removes the folder.
+ *   running ──pause──> paused ──resume──> running
+ *   running ──kill──> exited ──restart──> running
+ *
+ * `stop` is final. It terminates the server and deletes its folder.
  */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -21,44 +23,50 @@ const startAttemptsMax = 3
 const logBytesMax = 256 * 1024
 
 export interface Server {
-  /** How a client names it, credentials included. */
+  /** The connection URL for clients, including the credentials. */
   readonly url: string
   readonly host: '127.0.0.1'
   readonly port: number
-  /** The process that runs now. */
+  /** The id of the current server process. The id changes on every restart. */
   readonly pid: number
-  /** Its data folder. */
+  /** The server's data folder. */
   readonly directory: string
-  /** The last lines that it wrote, to explain a failure. */
+  /** Returns the server's most recent output, for diagnosing a failure. */
   log(): string
-  /** Sends a signal and, when it ends the server, waits for the end. Default: SIGKILL, which also ends its child processes. */
+  /**
+   * Sends a signal to the server, and waits until the server has exited. The default is SIGKILL, which is also sent to
+   * the server's child processes.
+   */
   kill(signal?: 'SIGKILL' | 'SIGTERM' | 'SIGINT'): Promise<void>
-  /** Stops every process of the server where it stands (SIGSTOP): connections stay open and nothing answers. */
+  /** Suspends all processes of the server with SIGSTOP. Connections stay open, but the server does not respond. */
   pause(): void
   resume(): void
-  /** Ends it (SIGKILL when `hard`, else gently) unless it has ended, and starts it again on the same port; `empty` loses its data. */
+  /**
+   * Stops the server if it is running, and starts it again on the same port. The stop is graceful, unless `hard`
+   * selects SIGKILL. With `empty`, the server restarts without its data.
+   */
   restart(options?: { readonly hard?: boolean | undefined; readonly empty?: boolean | undefined }): Promise<void>
-  /** Ends it gently, and removes its folder. */
+  /** Stops the server gracefully, and deletes its folder. */
   stop(): Promise<void>
   [Symbol.asyncDispose](): Promise<void>
 }
 
 export interface ServerSpec {
   readonly name: string
-  /** The user that must run it when the tests run as root, if the server refuses root. */
+  /** The system user that runs the server when the tests run as root. Set this for a server that refuses to run as root. */
   readonly runAs?: string
   /** Where the temporary folder of the server is created. Default: the system's folder for temporary files. */
   readonly parentFolder?: string | undefined
-  /** Makes an empty data folder usable. */
+  /** Initialises an empty data folder before the server first starts in it. */
   prepare?(directory: string, osUser: OsUser): Promise<void> | void
   command(directory: string, port: number): { readonly program: string; readonly args: readonly string[] }
-  /** Seen in its output when it takes connections; null asks `probe` instead. */
+  /** Matches the line that the server prints when it accepts connections. If null, `probe` is polled to detect readiness instead. */
   readonly readyLine: RegExp | null
   probe?(port: number): Promise<boolean>
   readonly stopSignal: 'SIGTERM' | 'SIGINT'
-  /** Longest time until it is ready, in milliseconds. Default: 30000. */
+  /** The maximum time to wait for the server to become ready, in milliseconds. Default: 30000. */
   readonly startTimeoutMs?: number
-  /** Longest time until it has ended after a signal, in milliseconds. Default: 10000. */
+  /** The maximum time to wait for the server to exit after a signal, in milliseconds. Default: 10000. */
   readonly stopTimeoutMs?: number
   url(port: number): string
 }
@@ -76,7 +84,7 @@ export async function startServer(spec: ServerSpec): Promise<Server> {
       return server
     } catch (error) {
       await server.stop()
-      // Between finding a free port and listening on it somebody else may have taken it.
+      // Another process may have taken the free port before the server could listen on it. In that case, retry with a new port.
       const isPortInUse = /address already in use|bind on unix|could not bind/i.test(server.log())
       if (!isPortInUse || attempt >= startAttemptsMax) throw error
     }
@@ -179,7 +187,7 @@ class ServerProcess implements Server {
   }
 
   pause(): void {
-    // The parent first, so that no new child is born between.
+    // Suspend the parent process first, so that it cannot fork a new child while its children are being suspended.
     sendSignal(this.pid, 'SIGSTOP')
     for (const pid of descendants(this.pid)) sendSignal(pid, 'SIGSTOP')
   }
@@ -216,7 +224,7 @@ class ServerProcess implements Server {
   }
 }
 
-/** A port of 127.0.0.1 that nobody listens on at this moment. */
+/** Returns a port of 127.0.0.1 that is currently free. */
 export async function freePort(): Promise<number> {
   const server = createServer()
   server.listen(0, '127.0.0.1')
@@ -245,7 +253,10 @@ function sendSignal(pid: number, signal: NodeJS.Signals): void {
   }
 }
 
-/** Every process below this one; servers such as PostgreSQL work in children of their own process groups. */
+/**
+ * Returns the ids of all descendants of a process. Signalling a process group is not enough, because servers such as
+ * PostgreSQL put their children into separate process groups.
+ */
 function descendants(root: number): number[] {
   const children = new Map<number, number[]>()
   for (const [pid, parent] of listProcesses()) {
@@ -275,11 +286,11 @@ function* listProcesses(): Generator<readonly [pid: number, parent: number]> {
     if (!/^\d+$/.test(name)) continue
     try {
       const stat = readFileSync(`/proc/${name}/stat`, 'latin1')
-      // The command may hold spaces and brackets: the fields start after the last one.
+      // The command name in /proc/PID/stat may contain spaces and parentheses, so parse the fields after the last closing parenthesis.
       const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
       yield [Number(name), Number(fields[1])]
     } catch {
-      // It ended while we looked.
+      // The process exited while the process list was being read.
     }
   }
 }

@@ -1,27 +1,30 @@
-/** What a server serves, whoever applies the commands. */
+/**
+ * The interface between an HTTP server and the app that it serves. It is the same whether the app runs in the server's
+ * process or in separate processes.
+ */
 import type { Limits } from '../app/options.ts'
 import type { Link, NodeAddress } from '../link/contract.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 
 export interface ServedApp {
   readonly link: Link
-  /** Whether the owner has a process of its own. */
+  /** True if the owner runs in a separate process. */
   readonly apart: boolean
-  /** Limits of the app that its edges need, too; their defaults until the app is read. */
+  /** The app's limits that the edges also need. They have their default values until the app has been loaded. */
   readonly limits: Pick<Limits, 'jsonDepthMax' | 'stopTimeoutMs'>
-  /** Resolves when processes of its own cannot be kept running, with the reason. */
+  /** Resolves with the reason if the app's separate processes have failed permanently. */
   readonly failure?: Promise<HeadraceError>
-  /** Resolves when the app is read: whoever listens then has an app to serve. */
+  /** Resolves when the app has been loaded. From then on, a server that starts to listen has an app to serve. */
   load(): Promise<void>
-  /** Resolves when commands are taken. */
+  /** Starts the app, and resolves when it accepts commands. */
   start(): Promise<void>
   stop(): Promise<void>
-  /** The server has closed; an app object goes on without it. */
+  /** Releases the server's resources after the server has closed. An app that was passed as an object keeps running. */
   release(): Promise<void>
-  /** The node listens there. It may be told before the start. */
+  /** Reports the address at which the node listens. It may be called before `start`. */
   listens(...address: NodeAddress): void
-  /** The last sign that an owner in a process of its own gave of its batches; null when there is none. */
+  /** Returns the last batch heartbeat of an owner that runs in a separate process, or null if there is no heartbeat. */
   ownerSign?(): { readonly ageMs: number; readonly waitsForDisk: boolean } | null
-  /** Takes what this process counts of itself, for the metrics of the node. */
+  /** Registers the function that collects this process's metrics, so that they are included in the node's metrics. */
   counts(collectMetrics: () => Promise<string>): void
 }

@@ -1,5 +1,6 @@
-/** The HTTP edge: the routes as a Fastify plugin, and a server of our own around them. */
-// What `createServer` returns: a project that does not depend on Fastify names the types by this entry.
+/** The HTTP edge. It provides the routes as a Fastify plugin, and as a standalone server. */
+// The return type of `createServer` uses these Fastify types. They are re-exported so that a project without a Fastify dependency
+// can refer to them.
 export type { FastifyBaseLogger, FastifyInstance, FastifyTypeProviderDefault, RawServerDefault } from 'fastify'
 export { edgeTable, type EdgeLimits, type EdgeOptions, type LogLevel, type ServerOptions, serverTable } from './options.ts'
 export type { OperationsOptions } from './server/operator-port.ts'

@@ -1,9 +1,9 @@
 /**
- * The options of the HTTP edge: one definition that gives type, default,
- * bounds, environment variable and documentation.
+ * The options of the HTTP edge. Each option is defined once, and its type, default, bounds, environment variable and
+ * documentation are derived from that definition.
  *
- * `edgeTable` holds what the routes need, wherever they live; `serverTable`
- * adds what only a server of our own can set.
+ * `edgeTable` has the options of the routes, which apply to both the plugin and the standalone server. `serverTable`
+ * adds the options that apply only to the standalone server.
  */
 import { checkNames, checkOrder, numberOption as number } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -15,10 +15,10 @@ import type { Optional } from '../std/options/optional.ts'
 const KiB = 1024
 const MiB = 1024 * KiB
 const GiB = 1024 * MiB
-/** Longest delay that a Node timer can hold. */
+/** The longest delay that a Node.js timer supports. */
 const timerMsMax = 2 ** 31 - 1
 
-/** Limits of the routes. */
+/** The limits of the HTTP routes, for both the plugin and the standalone server. */
 export const edgeTable = Object.freeze({
   bodyBytesMax: number(MiB, 64, GiB, 'Maximum body size of a single command. A larger body gets 413 body-too-large.'),
   lineBytesMax: number(MiB, 64, GiB, 'Maximum size of one line of a bulk request. A longer line fails with line-too-long.'),
@@ -72,7 +72,7 @@ export const edgeTable = Object.freeze({
   ),
 })
 
-/** Limits of a server of our own. */
+/** The limits that apply only to the standalone server. */
 export const serverTable = Object.freeze({
   port: number(8080, 0, 65_535, 'The TCP port. 0 picks a free port.'),
   headerBytesMax: number(16 * KiB, KiB, MiB, "Maximum size of a request's URL and headers. A larger request gets 431 headers-too-large."),
@@ -113,9 +113,9 @@ const logLevels = ['fatal', 'error', 'warn', 'info', 'debug', 'trace', 'silent']
 export type LogLevel = (typeof logLevels)[number]
 
 export interface ServerOptions extends Optional<ServerLimits>, OldEdgeOptions {
-  /** The address to listen on. Default: '127.0.0.1', this machine only. */
+  /** The address to listen on. Default: '127.0.0.1', which is reachable only from this machine. */
   readonly host?: string | undefined
-  /** What the log holds. Default: 'info'. */
+  /** The minimum level of the messages that are logged. Default: 'info'. */
   readonly logLevel?: LogLevel | undefined
 }
 
@@ -124,7 +124,10 @@ export interface ResolvedServerOptions extends ServerLimits {
   readonly logLevel: LogLevel
 }
 
-/** The limits of the routes: what the code gives, then the environment, then the default. Throws 'option-unknown' and 'option-invalid'. */
+/**
+ * Resolves the limits of the routes. A value in `options` takes precedence over the environment variable, which takes
+ * precedence over the default. Throws 'option-unknown' or 'option-invalid'.
+ */
 export function resolveEdgeOptions(options: EdgeOptions, environment: Environment): EdgeLimits {
   checkNames('The plugin', renameOldOptionsWithWarning('of the plugin', options, oldEdgeOptions), Object.keys(edgeTable))
   const limits = resolveNumbers(edgeTable, options, environment)
@@ -138,14 +141,18 @@ function checkEdgeLimits(limits: EdgeLimits): void {
   checkOrder(limits, 'lineBytesMax', 'bulkInFlightBytesMax')
 }
 
-/** The options of a server of our own, in the same order of weight. Throws 'option-unknown' and 'option-invalid'. */
+/**
+ * Resolves the options of the standalone server. A value in `options` takes precedence over the environment variable,
+ * which takes precedence over the default. Throws 'option-unknown' or 'option-invalid'.
+ */
 export function resolveServerOptions(options: ServerOptions, environment: Environment): ResolvedServerOptions {
   const known = [...Object.keys(edgeTable), ...Object.keys(serverTable), 'host', 'logLevel']
   checkNames('The server', renameOldOptionsWithWarning('of the server', options, oldEdgeOptions), known)
   const limits = { ...resolveNumbers(edgeTable, options, environment), ...resolveNumbers(serverTable, options, environment) }
   checkEdgeLimits(limits)
   checkOrder(limits, 'headersTimeoutMs', 'requestTimeoutMs')
-  // A connection that waits for an outcome, or between two heartbeats, is silent: it must not be taken for a dead one.
+  // A connection transfers no data while it waits for an outcome, or between two heartbeats. The socket timeout must be long
+  // enough not to close such a connection.
   checkOrder(limits, 'waitMsMax', 'socketTimeoutMs')
   checkOrder(limits, 'heartbeatMs', 'socketTimeoutMs')
   const host = options.host ?? (environment['HEADRACE_HOST'] || '127.0.0.1')

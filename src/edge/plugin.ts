@@ -1,24 +1,24 @@
 /**
- * The routes of an app as a Fastify plugin: the app lives in a server that the
- * user already has.
+ * A Fastify plugin that adds an app's routes to the user's existing server.
  *
  *   await fastify.register(headrace, { app, prefix: '/hr' })
  *   await fastify.register(headrace, { app: './app.ts', prefix: '/hr' })
  *
- * An app object is called in this process: the plugin neither starts nor stops
- * it, a handler that hangs holds the whole server, and with SQLite every commit
- * holds the event loop for one fsync. The file of an app gets processes of its
- * own, which start with the plugin and end with the server; /readyz tells when
- * they take commands, and /livez when they have failed for good.
+ * If `app` is an object, the app runs in the server's process, and the plugin neither starts nor stops it. A handler
+ * that hangs blocks the whole server. With SQLite, every commit blocks the event loop for one fsync.
  *
- * The plugin keeps to itself: body parsers, error answers and limits are those
- * of its own routes, and hooks of the server around it (authentication, CORS)
- * run before them. When the server closes, it takes no new commands, brings
- * streams to their end, and closes connections that come to rest. The timeouts of
- * connections are the server's own: its requestTimeout bounds bulk requests too.
+ * If `app` is a file path, the app runs in separate processes, which start with the plugin and stop with the server.
+ * /readyz reports when they accept commands, and /livez reports when they have failed permanently.
  *
- * Probes, `headrace dlq` and `headrace balance` are not to pass the authentication
- * of callers: with `operations` they have a port of their own.
+ * The plugin is encapsulated: its body parsers, error responses and limits apply only to its own routes. The hooks of
+ * the enclosing server, such as authentication and CORS, run before these routes. Connection timeouts are those of the
+ * enclosing server, so its `requestTimeout` also limits bulk requests.
+ *
+ * When the server closes, the plugin stops accepting commands, ends open streams, and closes connections as they become
+ * idle.
+ *
+ * Health probes, `headrace dlq` and `headrace balance` should not have to pass the server's authentication. The
+ * `operations` option gives them a separate port.
  */
 import type { FastifyInstance, FastifyPluginAsync } from 'fastify'
 import fastifyPlugin from 'fastify-plugin'
@@ -39,11 +39,14 @@ import { registerRoutes } from './routes/routes.ts'
 import { toServedApp } from './server/served-app.ts'
 
 export interface HeadraceOptions extends EdgeOptions {
-  /** The app, or the path of the file that exports it. */
+  /** The app object, or the path of the file that exports the app. */
   readonly app: App | string
-  /** The path that the routes lie under, such as '/hr'. Default: none. */
+  /** The path prefix of the routes, such as '/hr'. Default: none. */
   readonly prefix?: string
-  /** Answers operators on a port of their own, beside your server: /livez, /readyz, /metrics, /openapi.json, and /admin for `headrace dlq` and `headrace balance`. Default: nowhere. */
+  /**
+   * Opens a separate port for operators, in addition to your server's port. It serves /livez, /readyz, /metrics and
+   * /openapi.json, and /admin for `headrace dlq` and `headrace balance`. Default: no separate port.
+   */
   readonly operations?: OperationsOptions | undefined
 }
 
@@ -57,7 +60,8 @@ const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, pre
   try {
     await mount(fastify, { served, lifetime, limits, prefix, operations })
   } catch (error) {
-    // Nobody closes a server that did not start, and the processes of the app would keep this one alive.
+    // Release the app here, because a server that failed to start is never closed. The app's child processes would otherwise keep
+    // this process alive.
     await release()
     throw error
   }
@@ -83,7 +87,8 @@ async function mount(fastify: FastifyInstance, { served, lifetime, limits, prefi
     callersOnly,
     notFound: hasOwnPrefix,
   })
-  // Recovery may take longer than Fastify gives a plugin: until then the routes answer 503, and /readyz says why.
+  // Start the app in the background, because recovery may take longer than Fastify's plugin timeout. Until the app has started,
+  // the routes respond with 503, and /readyz reports the reason.
   if (served.apart) detach(startAndMonitor(served, edge, lifetime))
   const sweep = createIdleSweeper(fastify.server, lifetime)
   fastify.addHook('preClose', async () => sweep())
@@ -93,7 +98,10 @@ async function mount(fastify: FastifyInstance, { served, lifetime, limits, prefi
   onListening(fastify.server, (url) => served.listens(url + edge.prefix, operatorPort?.url ?? null))
 }
 
-/** Tells the edge of the start of the app, and of its failure. The server has routes of its own, so it goes on. */
+/**
+ * Starts the app, and records in the edge when the app has started or has failed. The server keeps running after a
+ * failure, because it also serves the user's own routes.
+ */
 async function startAndMonitor(served: ServedApp, edge: Edge, lifetime: Lifetime): Promise<void> {
   let isLoaded = false
   let failure: unknown
@@ -113,23 +121,25 @@ async function startAndMonitor(served: ServedApp, edge: Edge, lifetime: Lifetime
   if (isLoaded) warn('The app has failed, and the server must be restarted', failure)
 }
 
-/** The server may have no logger. */
+/** Reports an error as a process warning, because the server may have no logger. */
 function warn(what: string, error: unknown): void {
   if (HeadraceError.is(error)) process.emitWarning(`${what}: ${escapeForDisplay(error.message)}`, { code: error.code })
 }
 
 /**
- * A file that cannot be loaded refuses the registration. One that takes long, as on a
- * busy machine, does not: Fastify would give the whole server up after `pluginTimeout`.
- * When such a file cannot be loaded in the end, the server closes, so that whoever runs
- * it can start it anew.
+ * Waits for the app's file to load, so that a load error fails the plugin's registration.
+ *
+ * If loading is slow, for example on a busy machine, this function returns early, because Fastify would fail the whole
+ * server after `pluginTimeout`. If the file fails to load later, the server is closed, so that its supervisor can
+ * restart it.
  */
 async function awaitLoad(served: ServedApp, fastify: FastifyInstance, lifetime: Lifetime): Promise<void> {
   const { pluginTimeout = 0 } = fastify.initialConfig
   const loaded = served.load()
   if (pluginTimeout === 0) return loaded
   if ((await withTimeout(loaded, pluginTimeout / 3)) !== timedOut) return
-  // Other plugins may take their time, too: the start is still refused when the file has failed by then.
+  // Other plugins may also be slow to load. If the app's file has failed to load by the time that they finish, the server's start
+  // still fails.
   fastify.addHook('onReady', async () => {
     await withTimeout(loaded, 0)
   })
@@ -144,10 +154,11 @@ async function awaitLoad(served: ServedApp, fastify: FastifyInstance, lifetime: 
 }
 
 /**
- * Fastify plugin: registers the routes of an app. Throws 'option-unknown', 'option-invalid', and what the start of a file throws.
+ * A Fastify plugin that registers an app's routes. Throws 'option-unknown', 'option-invalid', or the error from
+ * starting the app's file.
  *
- * Its type asks nothing of the server: the types of two versions of Fastify do not fit each other, and a
- * framework such as NestJS brings a version of its own.
+ * The server parameter has the type `object`, because the types of different Fastify versions are incompatible, and
+ * frameworks such as NestJS bring their own version of Fastify.
  */
 export const headrace = fastifyPlugin(register, {
   name: 'headrace',

@@ -1,4 +1,4 @@
-/** Where locks, queues and sagas are: what a --url of the command line names. */
+/** Parses the `--url` flag of the command line, which specifies where locks, queues or sagas are stored. */
 import { fileURLToPath } from 'node:url'
 import { errorMessage } from '../std/errors/thrown.ts'
 
@@ -25,7 +25,7 @@ const examples = {
   sqlite: 'the path of a SQLite file',
 } as const
 
-/** The URL is missing or names no suitable engine. The command line reports this as a usage error. */
+/** Thrown if the URL is missing or does not specify a suitable engine. The command line reports this as a usage error. */
 export class EngineUrlError extends Error {
   readonly hint: string
 
@@ -38,7 +38,11 @@ export class EngineUrlError extends Error {
 
 export type EngineName = keyof typeof examples
 
-/** The engine of a url, and the path of the file where it is SQLite. `subject` is kept there, by those `engines`. Throws `EngineUrlError`, never with a password. */
+/**
+ * Returns the engine that a URL specifies and, for SQLite, the path of the file. `subject` names the stored data in
+ * error messages, and `engines` lists the engines that can store it. Throws `EngineUrlError`, whose message never
+ * contains a password.
+ */
 export function parseEngineUrl<Engine extends EngineName>(
   url: string | undefined,
   subject: string,

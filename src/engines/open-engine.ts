@@ -1,4 +1,4 @@
-/** Opens the queue engine or the command log that a URL names. */
+/** Opens the queue engine or the command log that a URL specifies. */
 import type { LogEngine } from '../command-log/contract.ts'
 import type { QueueEngine } from '../queue/contract.ts'
 import { parseEngineUrl } from './engine-url.ts'
@@ -7,21 +7,21 @@ import { loadDriver } from './load-driver.ts'
 export const queueEngines = ['postgres', 'rabbitmq', 'sqlite'] as const
 
 export interface QueueUrlOptions {
-  /** PostgreSQL: the schema of its tables. Default: 'public'. */
+  /** For PostgreSQL, the schema that contains the queue's tables. Default: 'public'. */
   readonly schema?: string
-  /** PostgreSQL: creates the tables if they are missing. Default: true. */
+  /** For PostgreSQL, true if missing tables should be created. Default: true. */
   readonly make?: boolean
-  /** Longest time for one call, in milliseconds. Default: that of the engine. */
+  /** The timeout of one call to the engine, in milliseconds. If omitted, the engine's default applies. */
   readonly timeoutMs?: number
-  /** RabbitMQ: messages of a partition in memory. Default: that of the engine. */
+  /** For RabbitMQ, the number of messages per partition to hold in memory. If omitted, the engine's default applies. */
   readonly prefetch?: number
 }
 
 /**
- * The engine that a url names. Its client is loaded when it is asked for. Throws
- * `EngineUrlError` for an engine that has no queues, 'engine-refused' when the package of a
- * client is missing, and 'option-invalid' for a url that is none; never with a
- * password.
+ * Returns the queue engine that a URL specifies. The engine's client library is loaded on demand.
+ *
+ * Throws `EngineUrlError` if the engine does not support queues, 'engine-refused' if the client library is not
+ * installed, and 'option-invalid' if the URL is malformed. No error contains a password.
  */
 export async function queueEngineFromUrl(rawUrl: string | undefined, options: QueueUrlOptions = {}): Promise<QueueEngine> {
   const { schema, make = true, timeoutMs, prefetch } = options
@@ -39,7 +39,10 @@ export async function queueEngineFromUrl(rawUrl: string | undefined, options: Qu
   return sqliteQueue({ file, ...bounds })
 }
 
-/** The log that a url names; null when it names none. Throws as `queueEngineFromUrl` does. */
+/**
+ * Returns the log engine for a Kafka or RocketMQ URL, or null for any other URL. Throws 'engine-refused' if the client
+ * library cannot be loaded, and 'option-invalid' if the URL is malformed. No error contains a password.
+ */
 export async function logFromUrl(url: string): Promise<LogEngine | null> {
   if (/^\s*kafka:/i.test(url)) return (await import('../command-log/kafka/engine.ts')).kafkaLog({ url })
   if (/^\s*rocketmq:/i.test(url))

@@ -1,4 +1,4 @@
-/** `headrace/etcd`: locks, and the decisions of global transactions, on etcd. */
+/** `headrace/etcd`: stores locks, and the commit decisions of global transactions, in etcd. */
 export type { EtcdConnectionOptions } from '../connections/etcd/connection.ts'
 export { type EtcdLocksOptions, etcdLocks } from '../lock/etcd/engine.ts'
 export { type EtcdDecisions, type EtcdDecisionsOptions, etcdDecisions } from '../transaction/etcd/decisions.ts'

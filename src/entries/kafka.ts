@@ -1,3 +1,3 @@
-/** `headrace/kafka`: Kafka as a log beside the write path. It needs Node.js 22.22 or newer. */
+/** `headrace/kafka`: lets an app read commands from Kafka and publish events to Kafka. Requires Node.js 22.22 or newer. */
 export type { LogCapabilities, LogEngine } from '../command-log/contract.ts'
 export { type KafkaLogOptions, kafkaLog, kafkaLogCapabilities } from '../command-log/kafka/engine.ts'

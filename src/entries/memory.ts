@@ -1,4 +1,4 @@
-/** `headrace/memory`: engines in the memory of one process. */
+/** `headrace/memory`: a lock engine, a database and a saga log that store their data in the memory of one process. */
 export { type MemoryLocksOptions, MemoryLockStore, type MemoryLockStoreOptions, memoryLocks } from '../lock/memory/engine.ts'
 export { memory, type MemoryHandle, MemoryParticipant } from '../databases/memory/participant.ts'
 export type { MemorySql, MemoryTables } from '../databases/memory/database.ts'

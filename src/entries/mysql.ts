@@ -1,4 +1,7 @@
-/** `headrace/mysql`: MySQL and MariaDB as a database of an app and a participant of transactions; fencing. */
+/**
+ * `headrace/mysql`: uses MySQL or MariaDB as an app's database or as a participant in transactions. Also exports the
+ * helpers that check fencing tokens.
+ */
 export { mysqlFence, type MysqlFenceConnection, mysqlFenced, type MysqlFencePool, mysqlFenceSql } from '../lock/mysql/fence.ts'
 export { mysql, type MysqlOptions } from '../databases/mysql/database.ts'
 export type { ParticipantHandle } from '../databases/participant-contract.ts'

@@ -1,2 +1,2 @@
-/** `headrace/opentelemetry`: spans of commands. */
+/** `headrace/opentelemetry`: creates OpenTelemetry spans for commands. */
 export { traceCommands } from '../observe/traces.ts'

@@ -1,4 +1,7 @@
-/** `headrace/postgres`: PostgreSQL as a database of an app and of global transactions; locks; message queues; fencing. */
+/**
+ * `headrace/postgres`: uses PostgreSQL as an app's database, as a participant in global transactions, and as an engine
+ * for locks and message queues. Also exports the helpers that check fencing tokens.
+ */
 export { postgres } from '../databases/postgres/database.ts'
 export { postgresFence, postgresFenced, type PostgresFenceClient, postgresFenceSql } from '../lock/postgres/fence.ts'
 export { type PostgresLocksOptions, type PostgresPool, type PostgresQuery, postgresLocks } from '../lock/postgres/engine.ts'

@@ -1,4 +1,4 @@
-/** `headrace/redis`: what Headrace can keep in Redis or Valkey. */
+/** `headrace/redis`: uses Redis or Valkey for the shared cache, for cache invalidation messages and for locks. */
 export { type RedisCacheOptions, redisCache } from '../cache/redis/store.ts'
 export { type RedisCacheBusOptions, redisCacheBus } from '../cache/redis/bus.ts'
 export type { RedisConnectionOptions } from '../connections/redis/connection.ts'

@@ -1,4 +1,7 @@
-/** `headrace/sqlite`: SQLite files as databases of an app or of a coordinator; locks and message queues between the processes of one machine; fencing. */
+/**
+ * `headrace/sqlite`: uses SQLite files as the databases of an app or of a transaction coordinator. Also provides locks
+ * and message queues for the processes of one machine, and the helpers that check fencing tokens.
+ */
 export { type SqliteOptions, sqlite } from '../databases/sqlite/database.ts'
 export { sqliteFence, sqliteFenced, type SqliteFenceDatabase, sqliteFenceSql } from '../lock/sqlite/fence.ts'
 export { type SqliteLocksOptions, sqliteLocks } from '../lock/sqlite/engine.ts'

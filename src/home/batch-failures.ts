@@ -1,7 +1,9 @@
 /**
- * What failed in a batch on a database of a server, and whose fault it is. No
- * command is blamed for a database that does not answer: a statement that ran
- * out of time is the command's own only when it was sent, and the database answers others.
+ * Records which calls to a database server failed during a batch, and decides whether a command or the server is at
+ * fault.
+ *
+ * A command is never blamed for an unresponsive database. A statement timeout counts against the command only if the
+ * statement was actually sent and the database still responds to other queries.
  */
 import type { CompiledQuery, Database } from '../databases/contract.ts'
 import { failedBegins, failedCalls, isOutOfConnections, isLockedAtCommit } from '../databases/failure-contract.ts'
@@ -12,21 +14,27 @@ import { retry, isRetryable } from '../std/async/retry.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import { readRetryOptions } from './contract.ts'
 
-/** What a caller is asked to wait before the next try, while a database is away, in milliseconds. */
+/** The retry delay that is suggested to callers while a database is unavailable, in milliseconds. */
 export const unavailableRetryMs = 1_000
-/** How long a batch waits for a row that another program holds, in milliseconds; then it goes on without the key that needs the row. */
+/**
+ * How long a batch waits for a row that another program has locked, in milliseconds. The batch then continues without
+ * the command key that needs the row.
+ */
 export const rowWaitMs = 50
 
 export class BatchFailures {
-  /** Of the first call that failed; null when none did. */
+  /** The error of the first database call that failed, or null if no call has failed. */
   first: unknown = null
-  /** Calls share a round trip until one of them is answered, except on MySQL, which takes one statement at a time. */
+  /**
+   * The number of round trips so far. Concurrent calls count as one round trip until one of them gets a response. On
+   * MySQL every call counts, because MySQL accepts only one statement at a time.
+   */
   roundTrips = 0
   #completedTrips = 0
   readonly #running = new Set<Promise<unknown>>()
   readonly #servers = new Set<Pick<Participant, 'reader'>>()
 
-  /** A database as handlers get it: whatever fails is noted, also when nobody looks. */
+  /** Wraps a database for use by handlers. The wrapper records every failed call, even if the handler ignores the error. */
   watch(database: Database, server: Pick<Participant, 'reader' | 'engine'>): Database {
     this.#servers.add(server)
     const tracked = <T>(method: keyof Database, args: readonly unknown[], statement: Promise<T>): Promise<T> =>
@@ -50,7 +58,10 @@ export class BatchFailures {
     }
   }
 
-  /** Notes the failure of a statement that is no command's own: running out of time is nobody's fault. */
+  /**
+   * Tracks a statement that Headrace itself issues, such as a savepoint. A timeout is reported as 'engine-unavailable',
+   * so no command is blamed.
+   */
   trackInternal(statement: Promise<void>): Promise<void> {
     return this.track(
       statement.catch((error: unknown) => {
@@ -59,7 +70,10 @@ export class BatchFailures {
     )
   }
 
-  /** Going back to a savepoint undoes what failed. When the database is lost meanwhile, that counts, and not what the command did. */
+  /**
+   * Tracks a rollback to a savepoint. A successful rollback clears the recorded failure. If the rollback fails with a
+   * retryable error, such as a lost connection, that error replaces the command's failure.
+   */
   async trackRollback(rollback: Promise<void>): Promise<void> {
     try {
       await this.track(
@@ -74,7 +88,10 @@ export class BatchFailures {
     }
   }
 
-  /** For the end of a branch or savepoint. It may tell of the first failure again, and that is judged already. */
+  /**
+   * Converts a timeout at the end of a transaction branch or savepoint to 'engine-unavailable'. If the error is the
+   * first recorded failure again, it is already classified and is returned unchanged.
+   */
   translateTimeout(error: unknown): unknown {
     return error === this.first ? error : timeoutAsUnavailable(error)
   }
@@ -91,31 +108,34 @@ export class BatchFailures {
       this.#running.delete(tracked)
       this.#completedTrips = Math.max(this.#completedTrips, trip)
     }
-    // A handler may leave a call unawaited: its failure must not end the process.
+    // A handler may not await its call. Handle the rejection here so that it cannot crash the process.
     tracked.then(ended, ended)
     return tracked
   }
 
-  /** Whether a call is under way while a server does not answer others within `ms`, either: it stands still. */
+  /** Returns true if a call is in flight and one of the batch's servers does not respond to a separate probe within `ms` milliseconds. */
   async stalled(ms: number): Promise<boolean> {
     if (this.#running.size === 0) return false
     const responsive = await Promise.all([...this.#servers].map((server) => withTimeout(isResponsive(server), ms, () => false)))
     return responsive.includes(false)
   }
 
-  /** Throws what failed first, once every call has ended. */
+  /** Waits until all database calls have finished, then throws the first recorded failure, if any. */
   async check(): Promise<void> {
     while (this.#running.size > 0) await Promise.allSettled(this.#running)
     if (this.first !== null) throw this.first
   }
 }
 
-/** The error; as 'engine-unavailable' when it is that of a database that took too long. */
+/** Converts a database timeout to an 'engine-unavailable' error. Returns any other error unchanged. */
 export function timeoutAsUnavailable(error: unknown): unknown {
   return isTimeout(error) ? unavailableError(error) : error
 }
 
-/** As `orAway`, for what home asks before a batch: a lock on a table of its own is in the way of all keys alike. */
+/**
+ * Like `timeoutAsUnavailable`, but also converts 'row-locked' to 'sql-busy'. Used for home's own statements at the
+ * start of a batch, where a lock on one of home's tables blocks all command keys equally.
+ */
 export function lockAsBusy(error: unknown): unknown {
   if (!HeadraceError.is(error) || error.code !== 'row-locked') return timeoutAsUnavailable(error)
   return new HeadraceError('sql-busy', error.message, { retryAfterMs: unavailableRetryMs, cause: error })
@@ -123,7 +143,7 @@ export function lockAsBusy(error: unknown): unknown {
 
 const retryableCodes: ReadonlySet<string> = new Set(['engine-unavailable', 'sql-busy'])
 
-/** What `read` gives, tried again while a server is away or a table is locked. */
+/** Calls `read` and returns its result. Retries while the server is unavailable or a table is locked. */
 export async function readWithRetry<T>(read: () => Promise<T>): Promise<T> {
   const shouldRetry = (error: unknown): boolean => HeadraceError.is(error) && retryableCodes.has(error.code)
   try {
@@ -133,7 +153,10 @@ export async function readWithRetry<T>(read: () => Promise<T>): Promise<T> {
   }
 }
 
-/** The error, with the name as `away` among its details: then commands of other databases pass (owner/failures/outage.ts). */
+/**
+ * Returns a copy of the error with the unavailable database's name in `details.away`. This lets commands that use only
+ * other databases proceed (see owner/failures/outage.ts).
+ */
 export function tagUnavailable(database: string, error: HeadraceError): HeadraceError {
   return new HeadraceError(error.code, error.message, {
     retryAfterMs: unavailableRetryMs,
@@ -142,7 +165,7 @@ export function tagUnavailable(database: string, error: HeadraceError): Headrace
   })
 }
 
-/** Whether a server answers beside what is under way. That it has no connection to spare is an answer. */
+/** Returns true if the server responds to a probe query on a separate connection. An "out of connections" error counts as a response. */
 export async function isResponsive({ reader }: Pick<Participant, 'reader'>): Promise<boolean> {
   try {
     await reader.sql`select 1`
@@ -152,10 +175,10 @@ export async function isResponsive({ reader }: Pick<Participant, 'reader'>): Pro
   }
 }
 
-/** What calls are refused with that come after `close()`. */
+/** Creates the error for calls that are made after home's `close()`. */
 export const homeClosedError = (): HeadraceError => new HeadraceError('stopping', 'Home is closed.')
 
-/** What a clean-up has dropped. When home is closed in the midst of it, that is no failure: 0. */
+/** Returns the number of items that a cleanup deleted. Returns 0 instead of failing if home is closed during the cleanup. */
 export async function zeroIfClosed(dropped: Promise<number>): Promise<number> {
   try {
     return await dropped
@@ -165,12 +188,12 @@ export async function zeroIfClosed(dropped: Promise<number>): Promise<number> {
   }
 }
 
-/** Another transaction was in the way. The server has said so, and is not away. */
+/** Returns true if the error reports a conflict with another transaction. The server sent the error, so the server is available. */
 export const isConflict = (error: unknown): boolean =>
   HeadraceError.is(error) && (error.code === 'row-locked' || error.code === 'sql-conflict' || isLockedAtCommit(error))
 
 function recordFailedCall(error: unknown, method: keyof Database, args: readonly unknown[]): void {
-  // Calls behind a failed one may be refused with the same error.
+  // Record only the first call for each error. Calls that were queued behind the failed call may be rejected with the same error object.
   if (!HeadraceError.is(error) || !isConflict(error) || failedCalls.has(error)) return
   if (method !== 'run') failedCalls.set(error, { method, args })
   else {
@@ -179,7 +202,10 @@ function recordFailedCall(error: unknown, method: keyof Database, args: readonly
   }
 }
 
-/** A statement that was ended while it waited for a row: each wait may be short, where many take the row in turn. */
+/**
+ * Converts the error to 'row-locked' if the statement was cancelled while it waited for a row lock. When many
+ * transactions lock the row in turn, each single wait may be too short to reach the lock timeout.
+ */
 function lockWaitAsRowLocked(error: unknown): unknown {
   if (!HeadraceError.is(error) || error.details?.['lockedTable'] === undefined) return error
   if (isConflict(error)) return error

@@ -1,9 +1,10 @@
 /**
- * Which database is the home of an app that names none: the one that its data
- * has. Only an app without data gets the default of its definition.
+ * Chooses the home database for an app that does not specify a home. An app with existing data keeps the home that
+ * holds the data. Only an app without data gets the default from its definition.
  *
- * Apps may share a data directory, so a `home.sqlite` there need not be ours. What
- * proves it is the mark of one of our files, or our claim, in it or on a server.
+ * Apps may share a data directory, so a `home.sqlite` in that directory may belong to another app. The file is known to
+ * belong to this app if one of the app's SQLite files has a home marker, or if the app's claim (its ownership record)
+ * is stored in the file or on a server.
  */
 import { existsSync } from 'node:fs'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -15,7 +16,10 @@ import { type HomeSummary, readHomeSummary } from './sqlite/inspect.ts'
 import { isBeingReplaced } from './sqlite/backup/atomic-replace.ts'
 import { claimGidOf } from '../databases/sql/database-claim.ts'
 
-/** Answers as `HomeOptions.home`. Changes nothing. Throws 'data-diverged', and 'engine-unavailable' after `databaseWaitMs`. */
+/**
+ * Returns the name of the home database, or null if home is a separate file (see `HomeOptions.home`). Changes no data.
+ * Throws 'data-diverged', or 'engine-unavailable' after `databaseWaitMs`.
+ */
 export async function chooseHome(options: HomeOptions): Promise<string | null> {
   const files = filesOf(options).map((file) => ({ ...file, summary: readHomeSummary(file.path) }))
   const existingHome = files.find(({ path, summary }) => summary?.isHome === true || isBeingReplaced(path))
@@ -26,11 +30,11 @@ export async function chooseHome(options: HomeOptions): Promise<string | null> {
   if (atDefaultPath !== undefined) return atDefaultPath.name
   if (files.some(({ summary }) => summary !== null) || isBeingReplaced(path)) return null
   const own = readHomeSummary(path)
-  // One that cannot be read may be ours: the start says what is wrong with it.
+  // An unreadable file may be this app's home. Run the startup integrity check, which reports what is wrong with the file.
   if (own === null && existsSync(path)) checkIntegrity(file, true).reader?.close()
   if (own?.isHome !== true) return options.home
   if (await isOurs(own, options)) return null
-  // An app that was renamed, or whose servers are new, and that has no other default, is known by the names of its databases.
+  // Recognize the app by its database names if it has no other default home. This covers an app that was renamed or moved to new servers.
   if (options.home !== null || options.databases.some(({ name }) => own.databases.includes(name))) return options.home
   throw new HeadraceError(
     'data-diverged',
@@ -40,10 +44,11 @@ export async function chooseHome(options: HomeOptions): Promise<string | null> {
 }
 
 async function isOurs({ identity, isUsed, databases, claims }: HomeSummary, options: HomeOptions): Promise<boolean> {
-  // Without databases nothing but a claim tells whose it is, and a home of the second release has none.
+  // If the home lists no other databases, only a claim shows which app owns it. A home written by version 0.2.0 has no claim.
   const isClaimed =
     claims.includes(claimGidOf(options.app)) || (databases.length === 0 && (claims.length === 0 || options.databases.length === 0))
   if (isClaimed && homeServerOf(options) === undefined) return true
-  // A database that could be home itself says which one the app has, unless it is new or was released.
+  // The claim on a database server shows which home the app uses. A new or released database has no claim, so the home file's own
+  // claim decides in that case.
   return (await serversBelongTo(identity, options)) ?? (claims.includes(claimGidOf(options.app)) && isUsed)
 }

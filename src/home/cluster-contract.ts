@@ -1,104 +1,119 @@
 /**
- * A home that several nodes share: who they are, and which of them owns it. One
- * owner at a time writes; the others stand by.
+ * Defines the interface to a home that several nodes share: which nodes exist, and which node owns home. Only the owner
+ * writes. The other nodes are standbys.
  *
- * Nothing here is needed for correctness but `open`: whoever opens home shuts
- * every owner before it out, in the transaction that makes it the owner. The
- * rest finds out when that is worth doing, and where the owner is.
+ * Only `open` is needed for correctness. The transaction that makes a node the owner also fences off all previous
+ * owners. The other methods help a node decide when to take over, and find the current owner.
  */
 import type { HeadraceError } from '../std/errors/errors.ts'
 import type { Home, HomeOptions } from './contract.ts'
 
-/** What tells a node from the others. */
+/** Distinguishes a node from the other nodes that share home. */
 export interface NodeIdentity {
   readonly name: string
-  /** Stays the same when a process of the node is started anew. */
+  /** The id of this run of the node. It stays the same when one of the node's processes is restarted. */
   readonly life: string
-  /** Whether the node ends because it cannot go on. Then it stays listed, as one that has died, so that the others miss it. */
+  /**
+   * Returns true if the node is stopping because of a fatal error. Such a node stays in the node list like a crashed
+   * node, so that the other nodes report it as missing.
+   */
   readonly hasFailed?: () => boolean
 }
 
-/** What a node says of itself. */
+/** The information that a node publishes about itself with each heartbeat. */
 export interface NodeInfo {
-  /** Where other nodes reach it. */
+  /** The host at which other nodes connect to this node. */
   readonly host: string
   readonly port: number
-  /** Where clients reach it; null while it does not listen for any. */
+  /** The URL at which clients reach this node, or null while the node is not listening for clients. */
   readonly url: string | null
-  /** As in its status. */
+  /** The URL of the node's separate port for /readyz and /admin, as reported in the node's status. */
   readonly operationsUrl?: string | null
   readonly ownServer?: true
-  /** Of Headrace. */
+  /** The Headrace version that the node runs. */
   readonly version: string
-  /** The commands of its app. */
+  /** The names of the commands that the node's app defines. */
   readonly commands: readonly string[]
-  /** Its queries. Nodes of 0.2.0 do not say so. */
+  /** The names of the queries that the node's app defines. Nodes of version 0.2.0 omit this field. */
   readonly queries?: readonly string[]
-  /** The last batch that its cache knows of. */
+  /** The number of the last batch whose invalidations the node's cache has received. */
   readonly seen: number
-  /** It can serve home, as far as it knows. */
+  /** True if the node, as far as it knows, is able to act as the owner of home. */
   readonly fit: boolean
-  /** It has commands that the owner may not have heard of yet. Nodes of earlier versions do not say so. */
+  /** True if the node has commands that the owner may not have received yet. Nodes of earlier versions omit this field. */
   readonly sends?: boolean
-  /** Why no write would go through while it owns home. Nodes of earlier versions do not say so. */
+  /** The problem that makes all writes fail while this node owns home, if any. Nodes of earlier versions omit this field. */
   readonly trouble?: string | undefined
-  /** Made up by its process, and those that it has read of the others: see `cluster/peer-challenge.ts`. Nodes of 0.2.0 have neither. */
+  /**
+   * A random value that the node's process generates. `repeats` echoes the challenges that the node has read from other
+   * nodes (see `cluster/peer-challenge.ts`). Nodes of version 0.2.0 omit both fields.
+   */
   readonly challenge?: string
   readonly repeats?: readonly string[]
 }
 
-/** A node, as home has it. */
+/** A node's row in home's node table. */
 export interface NodeRow {
   readonly name: string
-  /** Grows with every node that joins. */
+  /** The node's place in the join order. A node that joins later gets a higher number. */
   readonly joined: number
-  /** Grows as long as the node lives. */
+  /** The heartbeat counter. It keeps increasing while the node is alive. */
   readonly beat: number
-  /** It wants no new requests, and does not want to own home. */
+  /** True if the node wants no new requests and does not want to become the owner of home. */
   readonly draining: boolean
   readonly about: NodeInfo
 }
 
-/** Who owns home. */
+/** Describes the current owner of home. */
 export interface Ownership {
   readonly node: string
-  /** Of this opening of home; each owner has another one. */
+  /** The unique name of this owner. A new name is generated each time that a node opens home. */
   readonly owner: string
   readonly epoch: number
-  /** The name of this reign among all that this home has ever had, also among those that a failover has undone. */
+  /**
+   * Identifies this period of ownership. It is unique in the whole history of this home, including terms that were lost
+   * in a database failover.
+   */
   readonly term: string
-  /** It has left home in order. */
+  /** True if the owner has closed home cleanly. */
   readonly closed: boolean
-  /** The node that is to be the next owner. */
+  /** The name of the node that should become the next owner, or null if no node was chosen. */
   readonly successor: string | null
-  /** Its process has ended, or has lost its session: the lock that it holds as long as it lives is free. */
+  /** True if the owner's process has exited or has lost its database session. This is detected because the owner's session lock is free. */
   readonly ended: boolean
-  /** How long ago its node gave the last sign, by the clock of the server, in milliseconds. */
+  /** The time since the last heartbeat of the owner's node, in milliseconds, measured with the database server's clock. */
   readonly silentMs: number
 }
 
 export interface ClusterState {
-  /** Null while nobody has ever owned home. */
+  /** The current owner, or null if no node has ever owned home. */
   readonly ownership: Ownership | null
-  /** The last batch. */
+  /** The number of the last batch that home has committed. */
   readonly batch: number
-  /** The one that home is on: another name for each server, and for each of its starts. */
+  /** Identifies the database server that hosts home. The value differs between servers, and changes when a server restarts. */
   readonly server: string
-  /** What the keys of the links between nodes are made of. */
+  /** The secret from which the TLS keys for the links between nodes are derived. */
   readonly secret: string
   readonly nodes: readonly NodeRow[]
-  /** Told while a node without a challenge is listed: the rows of the nodes may come from another database, by logical replication. */
+  /**
+   * True if the node rows may have been copied from another database by logical replication. Only set while the node
+   * list contains a node that has no `challenge`.
+   */
   readonly isSubscriber?: boolean
-  /** Set when home does not have all that this node has committed as its owner: a standby that was behind took the place of the server. */
+  /**
+   * Set if home lacks batches that this node committed as the owner. This happens after a database failover to a
+   * lagging standby server.
+   */
   readonly lost?: HeadraceError
 }
 
 /**
- * A batch, the reign in which it was the last one, and the server that said so.
- * The number alone does not tell: a standby that was behind when it took the place
- * of the server counts from where it was, so that other batches get the same
- * numbers. And what was read after the question may be of later batches, which
- * that standby did not get.
+ * Identifies a batch by its number, the ownership term in which it was the latest batch, and the database server that
+ * reported it.
+ *
+ * The number alone is ambiguous. After a failover, a lagging standby server continues counting from its own last batch,
+ * so different batches get the same numbers. The server is needed too, because data that was read after the batch was
+ * reported may come from later batches that the standby never received.
  */
 export interface ObservedBatch {
   readonly server: ClusterState['server']
@@ -106,58 +121,71 @@ export interface ObservedBatch {
   readonly batch: number
 }
 
-/** The last batch of home, and the server that had it. */
+/** The number of home's last batch, and the database server that had that batch. */
 export type ServerBatch = Pick<ObservedBatch, 'server' | 'batch'>
 
-/** The last batch that a node knows of. */
+/** The last committed batch that a node knows about. */
 export interface KnownBatch extends ServerBatch {
-  /** The server on which home had been taken last then; '-' when home did not say. */
+  /**
+   * The database server on which the most recent takeover of home had happened when the node saw this batch, or '-' if
+   * home did not record it.
+   */
   readonly takenOn: string
-  /** When the node heard of it first, in milliseconds since 1970. */
+  /** The time when the node first learned of the batch, in milliseconds since 1970. */
   readonly at: number
 }
 
-/** Keeps the last batch that a node knows of for its next process. Each call has left the process when it returns, and none throws. */
+/**
+ * Persists the last batch that a node knows about, so that the value survives a restart of the node's process. The
+ * methods are synchronous, so a written value is already outside the process when `write` returns. They never throw.
+ */
 export interface LastBatchStore {
   read(): KnownBatch | null
   write(known: KnownBatch): void
 }
 
-/** What is older in a cache than home. */
+/** The cached query results that have been invalidated in home since a cache last checked. */
 export interface Invalidations {
-  /** The batch up to which this is known. */
+  /** The last batch whose invalidations are included. */
   readonly seen: ObservedBatch
-  /** Keys of cached answers; null when too much has happened, and everything may be old. */
+  /** The keys of the invalidated query results. Null if the keys cannot be determined, in which case the whole cache must be cleared. */
   readonly keys: readonly string[] | null
 }
 
 export interface SharedHome {
-  /** The address of this machine on its way to home: others that reach home likely reach it there. */
+  /**
+   * The local address of this machine's connection to home. Other nodes that can reach home can probably reach this
+   * machine at that address.
+   */
   readonly host: string
-  /** How often home has fallen silent. Connections of an earlier time may lead nowhere. */
+  /** How many times the heartbeat connection to home has timed out. Connections that were opened before the latest timeout may be dead. */
   readonly timeoutCount: number
-  /** Enters this node. Throws 'node-name-taken' when another one of its name lives. */
+  /** Adds this node to the node list. Throws 'node-name-taken' if a live node already has the same name. */
   join(info: NodeInfo): Promise<void>
-  /** Tells that this node lives, and hears who else does. It joins again when others took it for gone. */
+  /** Writes this node's heartbeat and returns the state of the cluster. Joins again if other nodes have removed this node as dead. */
   heartbeat(info: NodeInfo): Promise<ClusterState>
   /**
-   * Makes this node the owner, if home is still as it was seen: nobody else has
-   * become the owner, and the owner seen gave no other sign, if it could serve home. Throws 'home-taken'
-   * otherwise, and all that opening a home throws.
+   * Makes this node the owner of home, provided that home still matches `observed`. No other node may have become the
+   * owner since then. The observed owner, if it was able to serve home, must not have sent another heartbeat.
+   *
+   * Throws 'home-taken' if home has changed. Can also throw any error that opening a home throws.
    */
   open(options: HomeOptions, observed: ClusterState): Promise<Home>
-  /** Looks whether this node could open home, and changes nothing. Throws why it could not. */
+  /** Checks whether this node could open home, without changing anything. Throws the reason if it could not. */
   probe(): Promise<void>
-  /** Connections that the server would still give to the app. It needs none more itself. */
+  /** Returns how many more connections the database server would allow the app to open. The check needs no extra connection. */
   connectionsLeft(): Promise<number>
-  /** Names the next owner; the one that is there hands home over to it. */
+  /** Names the node that should become the next owner. The current owner then hands home over to that node. */
   proposeSuccessor(successor: string): Promise<void>
-  /** Lets a node drain, or take requests again. False when there is no such node. */
+  /** Marks a node as draining, or lets it accept requests again. Returns false if the node does not exist. */
   drain(name: string, draining: boolean): Promise<boolean>
-  /** Forgets a node that gives no sign any more, if it has not given another one since it was seen. */
+  /** Removes a node whose heartbeats have stopped. Does nothing if the node has sent another heartbeat since `node` was read. */
   removeNode(node: NodeRow): Promise<void>
-  /** What a cache that knows everything up to batch `since` must drop; null for one that knows nothing. */
+  /**
+   * Returns the keys that a cache must drop if the cache is up to date as of batch `since`. Pass null if the cache has
+   * not seen any batch yet.
+   */
   invalidatedSince(since: ObservedBatch | null): Promise<Invalidations>
-  /** Takes this node out, and closes the connections. */
+  /** Removes this node from the node list and closes the database connections. */
   close(): Promise<void>
 }

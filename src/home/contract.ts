@@ -1,15 +1,13 @@
 /**
- * Home: the database that remembers. It holds ids, outcomes, waiting commands,
- * dead letters and events, and its commit decides a batch.
+ * Defines the interface of home, the database that stores Headrace's own state: command ids, outcomes, waiting
+ * commands, dead letters and events. A batch takes effect when home commits it.
  *
- * An implementation keeps these promises:
- * - `append` and `commit` resolve only when what they wrote is on disk, or held
- *   by the engine's own quorum.
- * - `commit` makes everything in its record and everything done on the
- *   databases of the batch true at once, or nothing of it.
- * - A write under an older epoch than home has seen is refused ('fenced'), in
- *   the same transaction.
- * - One batch at a time; other writes wait for the end of the batch.
+ * An implementation must guarantee the following:
+ * - `append` and `commit` resolve only after their data is on disk, or is stored by the engine's own quorum.
+ * - `commit` is atomic. Either its whole record and all changes to the batch's databases take effect, or nothing does.
+ * - A write with an older epoch than home has seen is refused with 'fenced'. The check runs in the same transaction as
+ *   the write.
+ * - Only one batch runs at a time. Other writes wait until the batch ends.
  */
 import type { Database, DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
 import type { Decision, DecisionLog } from '../databases/participant-contract.ts'
@@ -18,43 +16,52 @@ import type { HealthProbe } from '../std/async/health-probe.ts'
 
 /** A command that was accepted and has no outcome yet. */
 export interface Entry {
-  /** Its place in the order of all commands; grows, never reused. Also the version of what it writes. */
+  /**
+   * The command's place in the order of all commands. Positions increase and are never reused. The position is also the
+   * version of the data that the command writes.
+   */
   readonly position: number
-  /** What orders it: commands with the same key are applied in order of position. */
+  /** The ordering key. Commands with the same key are applied in order of position. */
   readonly key: string
-  /** Unique in all of home: command, tenant and the caller's id (`scopedId`). */
+  /**
+   * The command's id, unique across home. It combines the command name, the tenant and the id that the caller supplied
+   * (see `scopedId`).
+   */
   readonly id: string
   readonly command: string
   readonly tenant: string
-  /** Who sent it, as JSON text; empty when nobody said. */
+  /** The identity of the caller as JSON text, or an empty string if no caller was identified. */
   readonly caller: string
-  /** The input as JSON text. */
+  /** The command's input as JSON text. */
   readonly input: string
-  /** Digest of the input (`digestOfJson`), to tell a retry from another command under the same id. */
+  /** The digest of the input (see `digestOfJson`). It distinguishes a retry from a different command that reuses the id. */
   readonly digest: string
-  /** When it was accepted, in milliseconds since 1970. */
+  /** The time when the command was accepted, in milliseconds since 1970. */
   readonly acceptedAt: number
-  /** How often it failed alone: it threw, hung, or ended its process. */
+  /** How many times the command has failed while it ran alone, by throwing, hanging or crashing its process. */
   readonly attempts: number
-  /** How often its process was killed from outside while it ran alone. */
+  /** How many times the owner's process was killed externally while this command ran alone. */
   readonly kills: number
-  /** A suspect: it was in a batch whose owner died or hung. It runs alone, and its try is on record before it runs. */
+  /**
+   * True if the command was in the batch when an owner crashed or hung. A suspect runs alone, and each attempt is
+   * recorded before it starts.
+   */
   readonly suspect: boolean
-  /** The trace that it belongs to, if any (`parseTraceparent`). */
+  /** The W3C trace context of the command, if any (see `parseTraceparent`). */
   readonly traceparent?: string | undefined
 }
 
-/** A command that home knows already under this id. */
+/** Describes a command that home already has under a given id. */
 export interface KnownId {
   readonly id: string
-  /** 'waiting' when home keeps the command, 'decided' when it has an outcome. */
+  /** 'waiting' if the command is stored in home and has no outcome yet, or 'decided' if it has an outcome. */
   readonly known: 'waiting' | 'decided'
   readonly digest: string
 }
 
 export type OutcomeStatus = 'committed' | 'rejected' | 'failed'
 
-/** What became of a command, as it is stored and answered, byte for byte. */
+/** The outcome of a command. Callers receive exactly the bytes that are stored. */
 export interface StoredOutcome {
   readonly id: string
   readonly status: OutcomeStatus
@@ -62,7 +69,10 @@ export interface StoredOutcome {
   /** The outcome document as JSON text. */
   readonly body: string
   readonly position: number
-  /** When it was decided, in milliseconds since 1970, for people. Retention is counted on the time that home was open. */
+  /**
+   * The time when the outcome was decided, in milliseconds since 1970. This is for display only. Retention is measured
+   * by how long home has been open.
+   */
   readonly at: number
 }
 
@@ -70,178 +80,200 @@ export interface DeadLetter extends Omit<Entry, 'suspect'> {
   readonly code: string
   readonly message: string
   readonly diedAt: number
-  /** True when later commands of the same key wait for this one. */
+  /** True if this dead letter blocks the later commands with the same key. */
   readonly blocks: boolean
 }
 
-/** Dead letters past a position, oldest first. */
+/** Selects a page of the dead letters after a given position, oldest first. */
 export interface DeadLetterPage {
   readonly after: number
   readonly limit: number
-  /** The page ends with the letter that brings it to so many stored bytes. An owner of an earlier release does not heed it. */
+  /**
+   * The size limit of the page, in stored bytes. The dead letter that reaches the limit is the last one on the page.
+   * Owners of earlier releases ignore this limit.
+   */
   readonly bytesMax?: number
 }
 
-/** What became of a dead letter that was to be tried again. */
+/** The result of redriving one dead letter. */
 export interface RedriveResult {
   readonly position: number
   readonly key: string
   /**
-   * Undefined when the command waits again. Otherwise the same id was sent again after
-   * it had been forgotten, and home has the newer command: it waits, or was
-   * applied or rejected. An id applies once, so the dead letter was only dropped.
+   * Undefined if the command was queued again.
+   *
+   * Otherwise the id had expired and was reused, and this field is the state of the newer command: 'waiting', or
+   * 'decided' if it was applied or rejected. An id is applied only once, so the dead letter was dropped instead of
+   * being redriven.
    */
   readonly known: KnownId['known'] | undefined
-  /** As of `drop`. When the command waits again: false while another dead letter blocks its key. */
+  /**
+   * True if the key was blocked and now resumes, as in the result of `drop`. If the command was queued again, this is
+   * false only while another dead letter still blocks the key.
+   */
   readonly blocked: boolean
 }
 
-/** An event that a command emitted, to be published once its command has committed. */
+/** An event that a command emitted. The event is published after the command has committed. */
 export interface StoredEvent {
   readonly topic: string
-  /** What orders it. */
+  /** The ordering key. Events with the same topic and key are published in order. */
   readonly key: string
-  /** The same whenever it is published. */
+  /** The event's id. It stays the same if the event is published more than once. */
   readonly id: string
-  /** As JSON text. */
+  /** The event's headers as JSON text. */
   readonly headers: string
-  /** The message, as JSON text. */
+  /** The message body as JSON text. */
   readonly body: string
-  /** When it was emitted, in milliseconds since 1970. */
+  /** The time when the event was emitted, in milliseconds since 1970. */
   readonly at: number
 }
 
 export interface QueuedEvent extends StoredEvent {
-  /** Grows in the order of the commits. */
+  /** The event's sequence number. Numbers increase in commit order. */
   readonly n: number
-  /** Of an event that is set aside: why it can never go out. */
+  /** The reason why the event can never be published. Only set on dead events. */
   readonly refusal?: Refusal | undefined
 }
 
-/** A message of a log that is no command. It is kept as an event that is set aside, so that a redrive publishes it again. */
+/**
+ * A message from a command log that is not a valid command. Home stores the message as a dead event, so that a redrive
+ * can publish it again.
+ */
 export interface SetAsideEvent extends StoredEvent {
   readonly refusal: Refusal
 }
 
-/** A key whose commands are parked: they wait in home until the first of them may be tried again. */
+/** A key whose commands are parked. The commands stay in home until the first of them may be retried. */
 export interface BlockedKey {
   readonly key: string
-  /** Milliseconds since 1970 after which it is tried again; null waits for a redrive or a drop. */
+  /**
+   * The time after which the key's first command is retried, in milliseconds since 1970. Null if the key stays blocked
+   * until a dead letter is redriven or dropped.
+   */
   readonly retryAt: number | null
-  /** Commands of the key that wait in home. */
+  /** The number of commands with this key that are parked in home. */
   readonly parked: number
 }
 
-/** The first parked commands of some keys, each of which is named once. */
+/** Selects the first parked commands of the given keys. `keys` must not contain duplicates. */
 export interface ParkedPage {
   readonly keys: readonly string[]
-  /** Of each key. Home looks at no more commands than this for a key, however many it has. */
+  /** The maximum number of commands per key. Home reads no more than this for a key, however many commands the key has. */
   readonly keyLimit: number
   readonly limit: number
   readonly bytesMax: number
 }
 
-/** Everything about a batch that becomes true together with the changes on its databases. */
+/** The records that home commits atomically with a batch's changes to the app's databases. */
 export interface BatchRecord {
-  /** The highest position given out so far: a later owner starts above it. */
+  /** The highest command position that has been assigned so far. The next owner assigns only higher positions. */
   readonly position: number
   readonly outcomes: readonly StoredOutcome[]
-  /** Positions of commands that home kept, and that leave it: they have an outcome now. */
+  /** The positions of stored commands that have an outcome after this batch. The commit deletes these commands from home. */
   readonly done: readonly number[]
-  /** Commands that wait for their key from now on. Home may have some of them already; it keeps what is given here. */
+  /** The commands to park until their key is unblocked. If home already stores one of these commands, the entry given here replaces it. */
   readonly parked: readonly Entry[]
   /**
-   * Keys that are blocked from now on, or until another time. A key whose last
-   * parked command is done is not blocked any more, unless its retryAt is null:
-   * then a dead letter blocks it.
+   * The keys to block, or whose retry time changes. A key is unblocked when its last parked command is done. The
+   * exception is a key whose `retryAt` is null, which a dead letter keeps blocked.
    */
   readonly blocked: readonly { readonly key: string; readonly retryAt: number | null }[]
   readonly dead: readonly DeadLetter[]
-  /** Events of the commands that committed, in their order. */
+  /** The events that the committed commands emitted, in order. */
   readonly events: readonly StoredEvent[]
-  /** Keys of cached answers that the batch makes old: other nodes on the same home hear of them. */
+  /** The keys of the cached query results that the batch invalidates. Other nodes that share home read these keys. */
   readonly stale: readonly string[]
-  /** How far the log beside the path is read from now on, as a text of the owner. Without it that stays as it is. */
+  /**
+   * The new read positions in the command log, as text in a format that the owner defines. If omitted, the stored
+   * positions do not change.
+   */
   readonly positions?: string | undefined
-  /** Messages before those positions that are no commands. */
+  /** The command log's messages before `positions` that are not valid commands. They are stored as dead events. */
   readonly setAside?: readonly SetAsideEvent[] | undefined
 }
 
 export interface Committed {
-  /** Grows with every commit that changed a database: the version of what it wrote. */
+  /** The version of the data that the batch wrote. It increases with every commit that changes a database. */
   readonly version: number
   /**
-   * Null when every database shows the batch. Otherwise it resolves when they
-   * do: outcomes wait for it, since a query must not show what is older than an
-   * outcome. Never rejects, and never resolves when home fails or closes before.
+   * Null if the batch is already visible in every database. Otherwise a promise that resolves when it is. Outcomes are
+   * not sent before then, because a query must never return data that is older than a reported outcome.
+   *
+   * The promise never rejects. It never resolves if home fails or closes first.
    */
   readonly visible: Promise<void> | null
 }
 
-/** The databases of one batch, changed together. Its handles refuse calls after the end. */
+/** One batch's transaction over its databases. The database handles refuse calls after the batch has ended. */
 export interface Batch {
-  /** Those of the ids given to `begin` that have an outcome already. */
+  /** The stored outcomes of the ids passed to `begin`. Ids without an outcome are omitted. */
   readonly outcomes: ReadonlyMap<string, StoredOutcome>
-  /** Those of the ids given to `begin` that home keeps as waiting commands. */
+  /** The waiting commands that home stores under the ids passed to `begin`. */
   readonly waiting: ReadonlyMap<string, KnownId>
-  /** By the name of the handle. */
+  /** Returns the batch's connection to the database whose handle has this name. */
   database(name: string): Database
   /**
-   * The first call on a database that failed since the last savepoint that was
-   * rolled back; null when none did. Only this tells whether the storage or a
-   * handler failed: a handler may throw any error, also the storage's own.
+   * The error of the first database call that failed since the last rollback to a savepoint, or null if no call failed.
+   *
+   * This is the only reliable way to distinguish a storage failure from a handler failure, because a handler can throw
+   * any error, including a storage error.
    */
   readonly failure: unknown
   /**
-   * Whether a call is under way while its server gives nobody an answer within
-   * `ms`, or behind a savepoint that has no answer. A home in files has no such calls.
+   * Returns true if a database call is in flight and its server does not respond to a probe within `ms` milliseconds.
+   * Also true if the call is queued behind a savepoint that has had no response. A home that uses only SQLite files has
+   * no such calls.
    */
   stalled?(ms: number): Promise<boolean>
-  /** As `Branch.waitForRows`, on all databases of the batch. A file has no locks on rows. */
+  /** Sets the timeout for row locks on all databases of the batch (see `Branch.waitForRows`). SQLite files have no row locks. */
   waitForRows?(ms: number): Promise<void>
   /**
-   * Sends the statements that `calls` starts as one message. With `withCommit`, that message is the commit's: the caller must
-   * not wait for the statements, nor make any further call but `commit` or `abort`. If one of them fails, so does `commit`.
+   * Sends all statements that `calls` starts to the server in one message.
+   *
+   * If `withCommit` is true, the statements are sent in the same message as the commit. The caller must then not await
+   * the statements, and may only call `commit` or `abort` afterwards. If one of the statements fails, `commit` fails
+   * too.
    */
   together?<T>(calls: () => T, withCommit: boolean): T
-  /** How often the calls on its databases have waited for a server so far. */
+  /** The number of round trips to database servers that the batch's calls have made so far. */
   readonly roundTrips?: number
-  /** Everything after `savepoint` can be undone alone, on all databases of the batch. */
+  /** Sets a savepoint on all databases of the batch, so that later changes can be rolled back separately. */
   savepoint(): Promise<void>
   rollbackToSavepoint(): Promise<void>
   releaseSavepoint(): Promise<void>
   /**
-   * Resolves when the batch is decided. After an error nothing of it is true,
-   * but for 'storage-failed', where only the next start knows. A call that failed
-   * before, outside of a savepoint that was rolled back, makes the commit fail
-   * with that error.
+   * Commits the batch, and resolves when home has decided it. If the promise rejects, nothing was written. The
+   * exception is 'storage-failed', after which only the next start can determine whether the batch committed.
+   *
+   * If an earlier database call failed and was not rolled back to a savepoint, the commit fails with that call's error.
    */
   commit(record: BatchRecord): Promise<Committed>
-  /** Never throws. */
+  /** Rolls the batch back. Never throws. */
   abort(): Promise<void>
 }
 
 export interface HomeCounts {
-  /** Commands that home keeps, the parked ones included. */
+  /** The number of waiting commands that are stored in home, including parked commands. */
   readonly waiting: number
   readonly waitingBytes: number
   readonly parked: number
-  /** Outcomes that are remembered. That of a command that was redriven counts on until it expires. */
+  /** The number of stored outcomes. The old outcome of a redriven command is still counted until it expires. */
   readonly outcomes: number
   readonly dead: number
   readonly blockedKeys: number
-  /** Events that wait to be published. */
+  /** The number of events that are waiting to be published. */
   readonly events: number
-  /** Events that are set aside. A node of an earlier release does not tell them. */
+  /** The number of dead events. Nodes of earlier releases omit this field. */
   readonly deadEvents?: number
-  /** When the oldest waiting command was accepted; null when none waits. */
+  /** The time when the oldest waiting command was accepted, or null if no command is waiting. */
   readonly oldestAcceptedAt: number | null
 }
 
-/** How long a read waits for a home that is away, and the pause between two tries, as `insist` takes them. */
+/** The `retry` options for reads while home is unavailable: the total time limit and the delay between attempts. */
 export const readRetryOptions = Object.freeze({ maxElapsedMs: 10_000, baseMs: 50, maxMs: 50 })
 
-/** Of a home that is not open. */
+/** The counts to report while home is not open. */
 export const noCounts: HomeCounts = Object.freeze({
   waiting: 0,
   waitingBytes: 0,
@@ -254,203 +286,259 @@ export const noCounts: HomeCounts = Object.freeze({
   oldestAcceptedAt: null,
 })
 
-/** The disk of a home in a file, in bytes. Free pages of the file count as left, not as used. */
+/** The disk usage of a home in a SQLite file, in bytes. Free pages inside the file count as available space, not as used space. */
 export interface HomeSpace {
-  /** What the file holds, the rows of the app included. */
+  /** The size of the data in the home file, including the app's own rows. */
   readonly homeBytes: number
-  /** Of the whole disk. */
+  /** The used space on the whole disk. */
   readonly usedBytes: number
   readonly leftBytes: number
-  /** The free pages. */
+  /** The size of the free pages inside the home file. */
   readonly reusableBytes: number
 }
 
-/** A table of expired outcomes that cannot be emptied since so many milliseconds: somebody reads it. */
+/**
+ * A table of expired outcomes that cannot be truncated because another session is reading it. `ms` is how long the
+ * cleanup has been blocked, in milliseconds.
+ */
 export interface BlockedCleanup {
   readonly database: string
-  /** With its schema. */
+  /** The table name, qualified with its schema. */
   readonly table: string
   readonly ms: number
 }
 
-/** The health of one database server beside home (`servers/server-monitor.ts`). */
+/** The health of one database server other than home (see `servers/server-monitor.ts`). */
 export interface ServerHealth {
   readonly name: string
   readonly healthProbe: Pick<HealthProbe, 'reason' | 'error'>
-  /** Set after a failed write, because a read-only server passes a probe that only reads. The next successful write probe clears it. */
+  /**
+   * True if the next probe must write. Set after a failed write, because a read-only server passes a probe that only
+   * reads. The next successful write probe clears the flag.
+   */
   mustWrite: boolean
-  /** Tells whether a batch has just been written. The periodic probes begin when the owner sets this, and end when home closes. */
+  /**
+   * A callback that returns true if a batch was written recently. The periodic probes start when the owner sets this
+   * callback, and stop when home closes.
+   */
   hasRecentWrite: (() => boolean) | null
-  /** Throws the reason why no batch could begin on the server now. Without `mayWrite`, it leaves no trace there. */
+  /**
+   * Probes the server once, and throws the reason if a batch could not begin there now. The probe writes nothing unless
+   * `mayWrite` is true.
+   */
   probeOnce(mayWrite: boolean): Promise<void>
 }
 
 export interface Home {
-  /** The next position. */
+  /** The first command position that this owner may assign. */
   readonly firstPosition: number
-  /** Another node may own home next, with another version of the app. */
+  /** True if several nodes can share this home. The next owner may then run another version of the app. */
   readonly shared: boolean
-  /** Batches that the start found decided and unfinished, and finished. */
+  /** The number of committed but incompletely applied batches that recovery finished at startup. */
   readonly redone: number
-  /** True when the last owner did not close home: what waits first in home may be what ended it. */
+  /** True if the previous owner did not close home cleanly. The first waiting commands in home may have caused the crash. */
   readonly interrupted: boolean
-  /** The command that was being tried alone when the last owner ended; null when none was. */
+  /** The command that was running alone when the previous owner stopped, or null if no command was. */
   readonly lastAttempted: Entry | null
 
-  /** Keeps commands on disk in the order given, but for those whose id is known. Suspects are parked at once, and their keys blocked (retryAt 0). */
+  /**
+   * Persists commands in the given order. Skips and returns the commands whose id home already has. Suspects are parked
+   * immediately, and their keys are blocked with `retryAt` 0.
+   */
   append(entries: readonly Entry[]): Promise<KnownId[]>
-  /** Waiting commands past `after` that are not parked, in order of position; at least one if there is one. */
+  /**
+   * Returns the waiting commands after position `after` that are not parked, in order of position. Returns at least one
+   * command if any exists, even if it exceeds `bytesMax`.
+   */
   read(options: { readonly after: number; readonly limit: number; readonly bytesMax: number }): Promise<Entry[]>
-  /** The first parked commands of these keys, in order of position; at least one if there is one. */
+  /**
+   * Returns the first parked commands of the given keys, in order of position. Returns at least one command if any
+   * exists, even if it exceeds `bytesMax`.
+   */
   parked(page: ParkedPage): Promise<Entry[]>
-  /** Makes suspects of commands that home keeps: parks them, and blocks their keys (retryAt 0). */
+  /** Marks stored commands as suspects, parks them, and blocks their keys with `retryAt` 0. */
   suspect(positions: readonly number[]): Promise<void>
-  /** Puts on record that a parked command is tried alone now: one attempt more. Resolves when that is on disk. */
+  /** Records that a parked command is about to run alone, and increments its `attempts`. Resolves when the record is on disk. */
   recordAttempt(position: number): Promise<void>
-  /** Takes the last attempt back, and counts a kill instead: the process was killed from outside. */
+  /** Records that the process was killed externally during the command's last attempt. Decrements `attempts` and increments `kills`. */
   recordKill(position: number): Promise<void>
 
   /**
-   * Begins a batch over these databases, and looks the ids up. An empty list of databases is a batch of outcomes alone.
-   * With `mayDefer`, a home that knows all ids to be new may send BEGIN with the first statement.
+   * Begins a batch on the given databases, and looks up the given command ids. If `databases` is empty, the batch
+   * writes only outcomes.
+   *
+   * If `mayDefer` is true and home knows that all ids are new, home may delay BEGIN and send it with the first
+   * statement.
    */
   begin(databases: readonly string[], ids: readonly string[], mayDefer?: boolean): Promise<Batch>
 
-  /** An id that is new may be known as such in memory: an answer does not tell that home is there, or still this owner's. */
+  /**
+   * Returns the stored outcomes for the given ids. Home may recognize new ids from memory alone, so a result does not
+   * prove that the database is reachable or that this process still owns home.
+   */
   outcomes(ids: readonly string[]): Promise<Map<string, StoredOutcome>>
-  /** The commands that home keeps under these ids, found in one read. */
+  /** Returns the waiting commands that home stores under the given ids, using a single read. */
   waitingAmong(ids: readonly string[]): Promise<Map<string, KnownId>>
-  /** Costs the same however much waits. */
+  /** Returns the numbers of stored items. The cost does not depend on how many commands are waiting. */
   counts(): Promise<HomeCounts>
-  /** As the last commit that had `positions` gave them; null when none had. */
+  /** Returns the command log's read positions from the last commit that set `positions`, or null if no commit has set them. */
   positions(): Promise<string | null>
-  /** Reads every parked command: for the start. */
+  /** Returns all blocked keys. This scans every parked command, so it is meant for startup. */
   blockedKeys(): Promise<BlockedKey[]>
 
   deadLetters(page: DeadLetterPage): Promise<DeadLetter[]>
-  /** The stored size of each of these dead letters that is there, by position. It reads no input. */
+  /** Returns a map from position to stored size in bytes for those of the given dead letters that exist. Does not load their inputs. */
   deadLetterBytes(positions: readonly number[]): Promise<Map<number, number>>
   deadLetter(position: number): Promise<DeadLetter | null>
   /**
-   * Parks dead letters under their own positions with no attempts, and forgets their outcomes, in one commit. Their keys
-   * go on (retryAt 0), unless another dead letter blocks them. Drops a letter instead when its id has been used since (`known`).
-   * `wanted` is asked about each letter that is there, in order of position, while nothing else writes to home.
-   * The answer has the letters that it has chosen, in that order.
+   * Redrives dead letters in one commit. Each command is parked at its original position with zero attempts, and its
+   * outcome is deleted. Its key resumes (`retryAt` 0) unless another dead letter blocks the key. If a newer command has
+   * reused the id, the dead letter is dropped instead (see `RedriveResult.known`).
+   *
+   * `wanted` filters the dead letters. It is called for each existing dead letter in order of position, while nothing
+   * else writes to home. The result lists the selected dead letters in the same order.
    */
   redrive(positions: readonly number[], wanted?: (deadLetter: DeadLetter) => boolean): Promise<RedriveResult[]>
-  /** Gives a dead letter up: its outcome stays 'failed', and its key goes on (retryAt 0) if it was blocked by it. Null when there is none. */
+  /**
+   * Deletes a dead letter. The command's outcome stays 'failed'. If the dead letter blocked its key, the key resumes
+   * (`retryAt` 0). Returns null if the dead letter does not exist.
+   */
   drop(position: number): Promise<{ readonly key: string; readonly blocked: boolean } | null>
 
-  /** The first events, in order, also those that are set aside; those after a number, which no later one has again while home is open. */
+  /**
+   * Returns the first events whose number is greater than `after`, in order, including dead events. Event numbers are
+   * not reused while home is open.
+   */
   events(limit: number, after?: number): Promise<QueuedEvent[]>
   /**
-   * A number up to which all events past `after` wait for one of these topics, and which no later event has:
-   * `after + spanMax` at most. It costs far less than to read them.
+   * Skips the events of the given topics, at a much lower cost than reading them. Returns an event number, at most
+   * `after + spanMax`. All events after `after` and up to that number are waiting to be published to one of these
+   * topics. Events that are stored later get higher numbers.
    */
   skipEvents(topics: readonly string[], after: number, spanMax: number): Promise<number>
-  /** Drops the waiting events with these numbers: their queue has them. */
+  /** Deletes the waiting events with the given numbers, after their queue has accepted them. */
   deleteEvents(numbers: readonly number[]): Promise<void>
   /**
-   * Sets those of the events aside that are given with a refusal, and lets the others wait again, each under its number.
-   * Leaves out those that are so already, or gone, and returns how many it has changed.
+   * Marks the given events as dead if they have a `refusal`, and as waiting otherwise. Each event keeps its number.
+   * Skips events that are already in that state or no longer exist. Returns the number of changed events.
    */
   markEvents(events: readonly QueuedEvent[]): Promise<number>
-  /** The events that are set aside, in order. Their position is their number. */
+  /** Returns dead events in order. The `position` of each item is the event's number. */
   deadEvents(options: { readonly after: number; readonly limit: number }): Promise<DeadItem[]>
-  /** Gives up an event that is set aside. False when there is none. */
+  /** Deletes a dead event. Returns false if no dead event has this number. */
   dropEvent(n: number): Promise<boolean>
 
-  /** Batches that are decided, and that their databases on servers have not all confirmed, since so many milliseconds. From memory. */
+  /**
+   * Returns the committed batches that some of their database servers have not confirmed yet, with the age of each
+   * batch in milliseconds. Does not query any database.
+   */
   inDoubt?(): readonly { readonly databases: readonly string[]; readonly ms: number }[]
 
-  /** Of a home in a file; null when it cannot be told now. */
+  /** Returns the disk usage of a home in a SQLite file, or null if the usage cannot be determined at the moment. */
   space?(): HomeSpace | null
 
-  /** Commits a small write of its own, to see whether home takes writes again after a failure that passes. */
+  /** Commits a small test write, to check whether home accepts writes again after a transient failure. */
   probe(): Promise<void>
-  /** Whether the server of a home that is on one answers now. Asks once, holds up no batch, and never rejects. */
+  /**
+   * Returns true if the database server that hosts home currently responds. Sends a single probe, does not delay
+   * batches, and never rejects.
+   */
   isResponsive?(): Promise<boolean>
-  /** As `isResponsive`, and false too when the server has no session for this owner, takes no writes, or names another one. */
+  /** Like `isResponsive`, but also returns false if the server refuses this owner a session, is read-only, or records a different owner. */
   isOwned?(): Promise<boolean>
-  /** Of a home that has `isOwned`: grows with each commit of this owner. */
+  /** A counter that increases with each commit by this owner. Only a home that implements `isOwned` has this counter. */
   readonly batch?: number
-  /** The databases on servers beside home. */
+  /** The health of the app's database servers other than home. */
   readonly servers?: readonly ServerHealth[]
-  /** As `checkCapacity` of a participant, for each database on a server that can tell, home included. */
+  /**
+   * Throws 'disk-full' if a database server, including home's, is out of disk space. Only checks the servers whose
+   * participant implements `checkRoom`.
+   */
   checkCapacity?(): Promise<void>
   /**
-   * Drops some of the outcomes past their retention, the oldest first, and
-   * returns how many. Called now and then, and again until it returns 0. The
-   * outcome of a dead letter stays as long as the letter: its command may still
-   * be applied. Also notices when what home is on was deleted or replaced
-   * ('storage-failed'), and throws what home has failed with before.
+   * Deletes some of the expired outcomes, oldest first, and returns how many were deleted. The owner calls this method
+   * periodically, and repeats the call until it returns 0.
+   *
+   * The outcome of a dead letter is kept as long as the dead letter exists, because its command may still be applied.
+   *
+   * Throws 'storage-failed' if home's storage was deleted or replaced. If home has failed earlier, throws that error
+   * again.
    */
   prune(): Promise<number>
-  /** What keeps `prune` from giving disk space back. From memory. */
+  /** Returns the table that currently prevents `prune` from freeing disk space, or null. Does not query the database. */
   blockedCleanup?(): BlockedCleanup | null
   /**
-   * Brings everything to the files, so that the next start has nothing to redo. A batch
-   * that is open, or begins, is given up; other writes that were asked for come first.
-   * `successor`: the node that is to own home next, where nodes share it.
+   * Closes home after flushing everything to the files, so that the next start has nothing to redo. A batch that is
+   * open or beginning is aborted. Other writes that were already requested finish first.
+   *
+   * If several nodes share home, `successor` names the node that should become the next owner.
    */
   close(successor?: string): Promise<void>
 }
 
-/** A batch whose commit can carry the decision of a transaction over databases on servers. */
+/** A batch whose commit can also store the commit decision of a distributed transaction on database servers. */
 export interface DecidingBatch extends Batch {
   commit(record: BatchRecord, decisions?: BatchDecisions): Promise<Committed>
 }
 
-/** The rows that a commit adds to the decisions of home, given the number of its batch. */
+/** Returns the decision rows that a commit adds to home, given the number of the batch. */
 export type BatchDecisions = (batch: number) => readonly Decision[]
 
-/** A home whose commits can carry the decision of a transaction over databases on servers. */
+/** A home whose commits can also store the commit decision of a distributed transaction on database servers. */
 export interface DecidingHome extends Home {
   begin(databases: readonly string[], ids: readonly string[]): Promise<DecidingBatch>
-  /** Of what is kept here: made with it, and never again. */
+  /** The unique id of this home. It is generated when home is created, and never changes. */
   readonly identity: string
-  /** Of this owner; higher than that of every owner before it. */
+  /** The epoch of this owner. It is higher than the epoch of every previous owner. */
   readonly epoch: number
   readonly decisions: DecisionLog
 }
 
-/** Opens home and the databases of an app. */
+/** The options for opening home and the app's databases. */
 export interface HomeOptions {
   readonly app: string
   readonly dataDir: string
   readonly databases: readonly DatabaseHandle[]
-  /** The name of the database that is home; null when none is: then home is a file of its own in the data directory. */
+  /** The name of the database that is home. If null, home is a separate SQLite file in the data directory. */
   readonly home: string | null
-  /** For databases on servers: the longest wait for them at the start. */
+  /** The maximum time to wait for database servers at startup, in milliseconds. */
   readonly databaseWaitMs: number
-  /** A process of a node that ran is started anew: it waits for a server whose certificate fails, too. */
+  /**
+   * True if a running node is restarting this process. A restart also waits for a server whose TLS certificate fails
+   * verification, instead of failing immediately.
+   */
   readonly isRestart?: boolean
-  /** The app is to stop: a database that is away is waited for no longer. */
+  /** Aborted when the app is asked to stop. This cancels any wait for an unavailable database. */
   readonly stopping?: AbortSignal | undefined
-  /** For databases on servers. */
+  /** The timeout for each statement on a database server, in milliseconds. */
   readonly statementTimeoutMs: number
   readonly outcomeRetentionMs: number
   /**
-   * The queue on a server that commands come from; null for none. Home
-   * remembers it, and refuses another one ('queue-differs'), since accepted
-   * commands may wait in the first, unless `name` is null and `leave` says that
-   * they may stay there. Null asks nothing, and changes nothing.
+   * The queue on a server from which the app reads its commands. `name` is null if the app uses no such queue.
+   *
+   * Home stores the queue's name and refuses a different queue with 'queue-differs', because accepted commands may
+   * still be waiting in the previous queue. To leave such commands behind, set `name` to null and `leave` to true.
+   *
+   * If the whole option is null, the stored name is neither checked nor changed.
    */
   readonly queue: { readonly name: string | null; readonly leave: boolean } | null
 }
 
 export type OpenHome = (options: HomeOptions) => Promise<Home>
 
-/** Reads committed data of the databases of an app, beside the owner and in any process. Nothing here can write. */
+/** Read-only connections to the committed data in an app's databases. They work in any process, concurrently with the owner. */
 export interface Readers {
-  /** By the name of the handle. */
+  /** Returns the read-only connection to the database whose handle has this name. */
   database(name: string): ReadDatabase
-  /** Home has fallen silent so often. When that is news, later reads get new connections. */
+  /** Reports how many times the connection to home has timed out. If the count has changed, later reads use new connections. */
   observeTimeouts(timeoutCount: number): void
   close(): Promise<void>
 }
 
 export type OpenReaders = (options: Pick<HomeOptions, 'dataDir' | 'databases' | 'statementTimeoutMs'>) => Promise<Readers>
 
-/** What home is called beside these databases: 'home', unless one of them has that name. No database has a dot in its name. */
+/**
+ * Returns the name for a home that is a separate file: 'home', or 'home.file' if one of the app's databases is already
+ * called 'home'. Database names cannot contain a dot, so 'home.file' never conflicts.
+ */
 export const defaultHomeName = (databases: readonly string[]): string => (databases.includes('home') ? 'home.file' : 'home')

@@ -1,4 +1,4 @@
-/** Where the SQLite files of an app are, and which of them is home. */
+/** Resolves the paths of an app's SQLite files, and determines which database is home. */
 import { join, resolve } from 'node:path'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
@@ -9,7 +9,7 @@ import type { FileOptions } from './sqlite/integrity-check.ts'
 
 type DataLocation = Pick<HomeOptions, 'home' | 'databases' | 'dataDir'>
 
-/** Home of an app when none of its databases is. */
+/** The file name of home when none of the app's own databases is home. */
 export const defaultHomeFile = 'home.sqlite'
 
 export function isOnServer(handle: DatabaseHandle): handle is ParticipantHandle {
@@ -20,7 +20,7 @@ export function serverNamesOf({ databases }: Pick<DataLocation, 'databases'>): s
   return databases.filter(isOnServer).map(({ name }) => name)
 }
 
-/** The database on a server that is home; undefined for a home in a file. */
+/** Returns the handle of the home database if it is on a server, or undefined if home is a SQLite file. */
 export function homeServerOf({ home, databases }: Omit<DataLocation, 'dataDir'>): ParticipantHandle | undefined {
   return databases.filter(isOnServer).find(({ name }) => name === home)
 }
@@ -38,7 +38,7 @@ export function filesOf({ databases, dataDir }: Omit<DataLocation, 'home'>): Fil
   return databases.filter((handle) => !isOnServer(handle)).map((handle) => fileOf(handle, dataDir))
 }
 
-/** The file that is home of an app. */
+/** Returns the SQLite file that is the app's home. */
 export function homeFileOf(location: DataLocation): FileOptions {
   const { home, databases, dataDir } = location
   if (home === null)
@@ -48,7 +48,7 @@ export function homeFileOf(location: DataLocation): FileOptions {
   throw new HeadraceError('app-invalid', `The home of the app must be one of its SQLite databases, and '${home}' is not one of them.`)
 }
 
-/** Home, and the files beside it. Throws 'app-invalid' when two of them are one. */
+/** Returns the home file and the app's other SQLite files. Throws 'app-invalid' if two databases use the same path. */
 export function appFilesOf(location: DataLocation): { readonly home: FileOptions; readonly others: FileOptions[] } {
   const home = homeFileOf(location)
   const others = filesOf(location).filter(({ name }) => name !== location.home)

@@ -1,4 +1,7 @@
-/** Before a start: closes what Headrace alone uses and an earlier version left open, and warns once of the rest. */
+/**
+ * Checks file permissions before startup. Restricts access to the files that only Headrace uses, which an earlier
+ * version may have left accessible to other users. Warns once about any other exposed files.
+ */
 import { existsSync, lstatSync, readdirSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import type { SqliteOptions } from '../databases/sqlite/database.ts'
@@ -10,7 +13,10 @@ import { filesOf, defaultHomeFile } from './file-locations.ts'
 const ownFiles = [defaultHomeFile, 'journal.sqlite', 'owner.lock']
 const sidecarSuffix = /(?:-wal|-shm|-journal|\.lock)$/
 
-/** `isDefault`: nobody has named the data directory. */
+/**
+ * Restricts the permissions of Headrace's own data files, and warns about other exposed files. `isDefault` is true if
+ * the user did not configure a data directory.
+ */
 export function keepDataPrivate(location: Pick<HomeOptions, 'home' | 'databases' | 'dataDir'>, isDefault: boolean): void {
   const folder = resolve(location.dataDir)
   const files = filesOf(location).map(({ path }) => path)
@@ -23,7 +29,10 @@ export function keepDataPrivate(location: Pick<HomeOptions, 'home' | 'databases'
   warnOfExposedFiles([...(usesFolder ? [folder] : []), ...own, ...files])
 }
 
-/** SQLite makes no file that others may write: such a file is shared on purpose. */
+/**
+ * Returns true if the folder contains only the given files and their sidecar files, and other users cannot write to any
+ * of them. SQLite never creates a file that other users can write, so such a file was shared on purpose.
+ */
 function holdsOnly(folder: string, files: readonly string[]): boolean {
   try {
     const paths = readdirSync(folder).map((name) => join(folder, name))

@@ -1,24 +1,27 @@
 /**
- * Says in memory that an id is new, or in which places on disk it may be.
+ * An in-memory index that shows either that a command id is new, or where on disk the id may be stored.
  *
- * Nearly every id that comes is new, and a home may remember a billion. So memory has
- * only a fingerprint of each, 40 bits of a hash, with the number of its *place*: some
- * thousand ids or more that are stored together. Whoever gets a place compares the id
- * there. A new id gets a place by mistake once in 2^40 / n times.
+ * Nearly every incoming id is new, and a home may store a billion ids. The index therefore holds only a fingerprint of
+ * each id (40 bits of a hash) and the number of its *place*. A place is a group of several thousand or more ids that
+ * are stored together on disk. If a lookup returns a place, the caller compares the full id there. With n stored ids, a
+ * new id gets a false match once in 2^40 / n lookups.
  *
- * A lookup reads one bucket and one slot, whatever the size:
- *
- *   10 bits of the fingerprint choose one of 1,024 parts, so that no rebuild takes long;
- *   a part keeps the other 30 bits and the place in about 5 bytes (fingerprint-shard.ts).
+ * A lookup reads one bucket and one hash slot, regardless of the size of the index:
+ * - 10 bits of the fingerprint select one of 1,024 shards. Small shards keep each rebuild short.
+ * - The shard stores the other 30 bits (the *remainder*) and the place in about 5 bytes (see fingerprint-shard.ts).
  */
 import { crc32 } from 'node:zlib'
 import { hash53 } from '../std/hash.ts'
 import { FingerprintShard, remainderBits } from './fingerprint-shard.ts'
 
-/** Fingerprints are whole numbers below this. */
+/** The exclusive upper bound of a fingerprint. Fingerprints are non-negative integers. */
 export const fingerprintEnd = 2 ** 40
 
-/** Makes the fingerprints of one home. They are stored, so this never changes. Callers do not know the identity, and cannot aim at a collision. */
+/**
+ * Returns the function that computes the id fingerprints for one home. Fingerprints are stored on disk, so the
+ * algorithm must never change. The hash is seeded with home's identity, which clients do not know, so clients cannot
+ * craft collisions.
+ */
 export function createFingerprinter(identity: string): (id: string) => number {
   const seed = crc32(identity)
   return (id) => {
@@ -29,39 +32,51 @@ export function createFingerprinter(identity: string): (id: string) => number {
 
 const shardBits = 40 - remainderBits
 export const shardCount = 2 ** shardBits
-/** Entries that one call of `compact`, `list` or `finish` goes through, about: half a millisecond. */
+/** The approximate number of entries that one call of `compact`, `list` or `finish` processes. This takes about half a millisecond. */
 const stepEntriesMax = 50_000
 
 const noStripe = new Int32Array(0)
 const noPlaces: readonly number[] = []
 
 export const shardOf = (fingerprint: number): number => fingerprint & (shardCount - 1)
-/** The 8 highest bits come last: pages of version 1 of a home in a file lack them. */
+/**
+ * Returns the 30 bits of a fingerprint that a shard stores. The fingerprint's 8 highest bits go last, because the id
+ * pages of a version 1 SQLite home do not have these bits.
+ */
 const remainderOf = (high: number, low: number): number => ((low >>> shardBits) << 8) | high
 const fingerprintOf = (shard: number, remainder: number): number => (remainder & 0xff) * 2 ** 32 + (remainder >>> 8) * shardCount + shard
 
-/** Takes in what a home remembers, much faster than `add`. It holds as much memory as the index itself. */
+/**
+ * Loads home's stored fingerprints into the index, much faster than `FingerprintIndex.add`. The loader uses as much
+ * memory as the index itself.
+ */
 export interface BulkLoad {
-  /** `high` has the 8 highest bits of the fingerprint, and `low` the others. */
+  /** Adds a fingerprint. `high` contains its 8 highest bits, and `low` contains the other 32 bits. */
   add(high: number, low: number, place: number): void
-  /** After the last `add`, until it returns false: only then is everything found. One call is short. */
+  /**
+   * Does a short step of merging the loaded fingerprints into the index. After the last `add`, call this method
+   * repeatedly until it returns false. Lookups may miss fingerprints until then.
+   */
   finish(): boolean
 }
 
 export class FingerprintIndex {
   readonly #shards = new Array<FingerprintShard | null>(shardCount).fill(null)
-  /** Places below it are forgotten. */
+  /** The lowest place (group of stored ids) that is still valid. Entries with a lower place number have expired and are ignored. */
   #floor = 0
   #compactAt = 0
-  /** Rest and place of each entry of the part that is being rebuilt. */
+  /** A scratch buffer with the fingerprint remainder and place number of each entry in the shard that is being rebuilt. */
   #pairs = new Uint32Array(0)
 
-  /** Of memory. */
+  /** The memory that the index uses, in bytes. */
   get bytes(): number {
     return this.#shards.reduce((sum, shard) => sum + (shard?.bytes ?? 0), this.#pairs.byteLength)
   }
 
-  /** Places are below 2^31, and nearly without gaps: memory grows with the distance from the lowest to the highest. */
+  /**
+   * Adds a fingerprint with the number of the place where its id is stored. Place numbers must be below 2^31 and nearly
+   * consecutive, because memory use grows with the range from the lowest to the highest number.
+   */
   add(fingerprint: number, place: number): void {
     const at = shardOf(fingerprint)
     const shard = this.#shards[at]
@@ -69,12 +84,15 @@ export class FingerprintIndex {
     target.add(remainderOf(fingerprint / 2 ** 32, fingerprint), place)
   }
 
-  /** The places that have an id with this fingerprint, each once; nearly always none. */
+  /** Returns the distinct places on disk that contain an id with this fingerprint. The result is nearly always empty. */
   find(fingerprint: number): readonly number[] {
     return this.#shards[shardOf(fingerprint)]?.find(remainderOf(fingerprint / 2 ** 32, fingerprint), this.#floor) ?? noPlaces
   }
 
-  /** Adds the fingerprints of a place to `list`: those in some parts, from `from` on. Returns the next part, at last `shardCount`. */
+  /**
+   * Appends the fingerprints of the ids in `place` to `list`. One call scans only a few shards, starting at shard
+   * `from`. Returns the next shard to scan, or `shardCount` when all shards are done.
+   */
   list(place: number, from: number, list: number[]): number {
     let at = from
     for (let entries = 0; at < shardCount && entries < stepEntriesMax; at++) {
@@ -92,7 +110,10 @@ export class FingerprintIndex {
     this.#floor = Math.max(this.#floor, place)
   }
 
-  /** Gives back some memory of what is forgotten, where no new entries have seen to that. False when none is left. */
+  /**
+   * Frees some of the memory of expired entries, in shards that inserts have not already caused to be rebuilt. Returns
+   * false if nothing is left to free.
+   */
   compact(): boolean {
     for (let [visited, entries] = [0, 0]; visited < shardCount; visited++) {
       if (entries >= stepEntriesMax) return true
@@ -106,9 +127,12 @@ export class FingerprintIndex {
     return false
   }
 
-  /** For about so many ids, in so many places that come one after the other. Each part collects them in a stripe, and is rebuilt once. */
+  /**
+   * Starts a bulk load of about `ids` fingerprints from `places` consecutive places. Each shard collects its
+   * fingerprints in its own section (stripe) of a shared buffer, and is then rebuilt once.
+   */
   load(ids: number, places: number): BulkLoad {
-    // A part gets a little more or less than its share.
+    // Add a margin, because a shard may get slightly more than the average number of fingerprints.
     const width = Math.ceil((ids / shardCount) * 1.02 + Math.min(places, ids / shardCount)) + 16
     const stripes = new Int32Array(width * shardCount)
     const used = new Int32Array(shardCount)
@@ -138,9 +162,12 @@ export class FingerprintIndex {
     }
   }
 
-  /** In a stripe, a negative word is `~place` of the rests behind it. */
+  /**
+   * Rebuilds a shard, dropping expired entries and adding the bulk-loaded entries in `stripe`. A negative word in
+   * `stripe` is `~place`, and gives the place of the fingerprint remainders that follow it.
+   */
   #rebuild(at: number, stripe = noStripe): FingerprintShard {
-    // Parts fill alike, and must not all be due at once.
+    // Shards fill at the same rate. Give each shard a different threshold so that they do not all need a rebuild at the same time.
     const shard = this.#shards[at] ?? new FingerprintShard(1 + at / shardCount / 3)
     this.#shards[at] = shard
     const [pairs, floor] = [this.#pairsFor(shard.size + stripe.length), this.#floor]

@@ -1,26 +1,33 @@
 /**
- * A 1,024th of the fingerprints of a home (fingerprint-index.ts): the *rest* of each, 30 bits, with its place.
+ * One of the 1,024 shards of the fingerprint index (fingerprint-index.ts). For each id, the shard stores 30 bits of the
+ * fingerprint (the *remainder*) and the number of the *place* on disk that holds the id.
  *
- * The first bits of a rest choose a bucket of 8 to 16 entries. An entry is 32 bits: the other
- * bits of the rest, and the place. When the part has grown to twice the buckets, each entry
- * needs a bit less for the rest, and has one more for the place: 4 bytes at every size.
+ * The leading bits of a remainder select a bucket of 8 to 16 entries. An entry has 32 bits: the other bits of the
+ * remainder, and the place. When the number of buckets doubles, each entry needs one bit less for the remainder and
+ * gains one bit for the place. So an entry takes 4 bytes at every shard size.
  *
- * Buckets have no gaps. So new entries wait in a small hash table behind them until the part
- * is rebuilt, which also drops the places that are forgotten. All is in one array:
+ * Buckets are packed without gaps. New entries therefore go into a small hash table after the buckets until the shard
+ * is rebuilt. A rebuild also drops the entries of expired places. Everything is stored in one array:
  *
- *   where each bucket begins, and the last one ends | entries | slots: rest + 1, place
+ *   start offset of each bucket, and end of the last bucket | entries | hash slots: remainder + 1, place
  */
 export const remainderBits = 30
 const remainderEnd = 2 ** remainderBits
 const spareBits = 32 - remainderBits
 const bucketEntriesMax = 16
-/** New entries that always fit, and their share of a large part at most. */
+/**
+ * The hash table for new entries holds at least `pendingMin` entries. In a large shard, it holds at most
+ * `pendingShareMax` of the shard's size.
+ */
 const pendingMin = 48
 const pendingShareMax = 1 / 12
 const slotsLoadMax = 3 / 4
-/** From this size on an array grows and shrinks in place, by whole pages: new ones would leave a hundred megabytes of holes in the heap. */
+/**
+ * Arrays of at least this many bytes are resized in place, by whole memory pages. Allocating new arrays instead would
+ * leave about 100 MB of fragmentation in the heap.
+ */
 const inPlaceBytesMin = 2 * 1024
-/** The addresses that such an array reserves, as a multiple of its first size. */
+/** The address space that a resizable array reserves, as a multiple of its initial size. */
 const inPlaceGrowthMax = 16
 
 const noPlaces: readonly number[] = []
@@ -28,7 +35,10 @@ const bitsFor = (count: number): number => (count <= 1 ? 0 : 32 - Math.clz32(Mat
 
 let scratch = new Uint32Array(0)
 
-/** For a loop over a whole part: in an array that can grow in place, each access takes several times as long. Valid until the next call. */
+/**
+ * Returns a shared fixed-size buffer for loops over a whole shard, because each access to a resizable array is several
+ * times slower. The buffer is valid until the next call.
+ */
 function scratchWords(length: number): Uint32Array {
   if (scratch.length < length) scratch = new Uint32Array(Math.ceil(length * 1.25))
   return scratch.subarray(0, length)
@@ -39,14 +49,17 @@ export class FingerprintShard {
   #words = new Uint32Array(0)
   #bucketBits = 0
   #count = 0
-  /** Entries have their place less the lowest. */
+  /** The lowest place number in the buckets. Entries store their place as an offset from this number. */
   #lowest = 0
   #highest = 0
   #slotsAt = 0
   #slots = 0
   #pending = 0
 
-  /** `rebuildFactor`, from 1 on: it is full so many times sooner. It takes entries after its first `fill`. */
+  /**
+   * `rebuildFactor` is at least 1 and divides the capacity for new entries, so a higher factor causes earlier rebuilds.
+   * Call `fill` once before adding entries.
+   */
   constructor(rebuildFactor: number) {
     this.#rebuildFactor = rebuildFactor
   }
@@ -63,7 +76,7 @@ export class FingerprintShard {
     return this.#pending >= this.#slots * slotsLoadMax
   }
 
-  /** Whether so many of its places are forgotten that a rebuild pays. */
+  /** Returns true if enough of the shard's entries have expired that a rebuild is worthwhile. Places below `floor` are expired. */
   isStale(floor: number): boolean {
     return this.#count > pendingMin && floor - this.#lowest > (this.#highest + 1 - this.#lowest) * pendingShareMax
   }
@@ -91,7 +104,7 @@ export class FingerprintShard {
     return found
   }
 
-  /** Writes rest and place of each entry that is not forgotten, and returns how many words these are. */
+  /** Copies the fingerprint remainder and place number of each unexpired entry to `pairs`. Returns the number of words written. */
   copyTo(pairs: Uint32Array, floor: number): number {
     const [words, lowest, slotsAt] = [scratchWords(this.#words.length), this.#lowest, this.#slotsAt]
     words.set(this.#words)
@@ -116,7 +129,7 @@ export class FingerprintShard {
     return next
   }
 
-  /** Has the entries in the first `length` words from now on, and no others: a counting sort by bucket. */
+  /** Replaces the shard's contents with the entries in the first `length` words of `pairs`. Uses a counting sort by bucket. */
   fill(pairs: Uint32Array, length: number): void {
     let lowest = length === 0 ? 0 : (pairs[1] as number)
     let highest = lowest
@@ -132,7 +145,7 @@ export class FingerprintShard {
     const words = scratchWords(entriesAt + count).fill(0, 0, entriesAt)
     const shift = remainderBits - bucketBits
     for (let at = 0; at < length; at += 2) (words[(pairs[at] as number) >>> shift] as number) += 1
-    // Each is the end of its bucket first, and goes back to the beginning as that is filled.
+    // Set each bucket's offset to the end of the bucket. The next loop moves the offset back to the start as it fills the bucket.
     for (let bucket = 0, end = entriesAt; bucket < entriesAt; bucket++) {
       end += words[bucket] as number
       words[bucket] = end
@@ -158,7 +171,7 @@ export class FingerprintShard {
     if (fits) before.resize(bytes)
     const buffer = fits ? before : new ArrayBuffer(bytes, bytes < inPlaceBytesMin ? {} : { maxByteLength: bytes * inPlaceGrowthMax })
     this.#words = new Uint32Array(buffer, 0, length).fill(0)
-    // Its pages go back now, and not with the next garbage collection.
+    // Release the old buffer's memory immediately instead of at the next garbage collection.
     if (!fits && before.resizable) before.resize(0)
     return this.#words
   }

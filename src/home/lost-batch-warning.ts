@@ -1,4 +1,7 @@
-/** Tells of lost batches. A loss is found only once, so it is told even when no log listens, as at a plain `app.start()`. */
+/**
+ * Reports that a database has lost committed batches. A loss is detected only once, so this emits a process warning if
+ * no logger is subscribed, as with a plain `app.start()`.
+ */
 import { hasSubscribers, publish } from '../std/diagnostics.ts'
 import { escapeForDisplay } from '../std/text/escape.ts'
 

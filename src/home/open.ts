@@ -1,4 +1,4 @@
-/** Opens home, wherever the app has it. */
+/** Finds and opens an app's home, which is either a SQLite file or a PostgreSQL database. */
 import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { publish } from '../std/diagnostics.ts'
@@ -11,26 +11,30 @@ import { openSqliteHome } from './sqlite/start.ts'
 import { withServers } from './servers/two-phase-batch.ts'
 
 export interface FindHomeOptions {
-  /** Whether the app names its home. */
+  /** True if the app's definition specifies its home explicitly. */
   readonly named: boolean
-  /** The names of its commands. */
+  /** The names of the app's commands. */
   readonly commands: readonly string[]
   readonly outcomesMax: number
 }
 
-/** Before a start: finds the home of an app, and gives it what the first release has left in the data directory. Answers as `HomeOptions.home`. */
+/**
+ * Finds the app's home before startup, and imports any journal that version 0.1.0 left in the data directory. Returns
+ * the name of the home database, or null if home is a separate file (see `HomeOptions.home`).
+ */
 export async function findHome(options: HomeOptions, { named, commands, outcomesMax }: FindHomeOptions): Promise<string | null> {
   const path = resolve(options.dataDir, 'journal.sqlite')
   const mayHaveJournal = (existsSync(path) || existsSync(`${path}-wal`)) && !filesOf(options).some((file) => file.path === path)
   const hasJournal = mayHaveJournal && (await (await import('./journal/ownership.ts')).hasJournal(options, commands))
-  // A journal stays in a file. In PostgreSQL the app could have no further database, and the database no other app.
+  // By default, import a 0.1.0 journal into a SQLite file. With a home in PostgreSQL, the app could not use any other database,
+  // and no other app could use that database.
   const defaultHome = hasJournal && homeServerOf(options) !== undefined ? null : options.home
   const home = named ? options.home : await chooseHome({ ...options, home: defaultHome })
   if (hasJournal) await (await import('./journal/import.ts')).importJournal({ ...options, home }, outcomesMax)
   return home
 }
 
-/** The `outcomesMax` that the app had when its home took a journal over; null when it has not. */
+/** Returns the `outcomesMax` that the app had when its home imported a 0.1.0 journal, or null if home has not imported a journal. */
 export function firstOutcomesMax(options: HomeOptions): number | null {
   return homeServerOf(options) === undefined ? (readHomeSummary(homeFileOf(options).path)?.firstOutcomesMax ?? null) : null
 }
@@ -39,7 +43,7 @@ export const openHome: OpenHome = async (options) => {
   const startedAt = performance.now()
   const handle = homeServerOf(options)
   if (handle !== undefined) {
-    // Who has no PostgreSQL does not load this.
+    // Import lazily, so that apps without PostgreSQL do not load this module.
     const { openPostgresHome } = await import('./postgres/start.ts')
     return reportRecovery(await openPostgresHome(options, handle), options.app, startedAt)
   }
@@ -49,7 +53,7 @@ export const openHome: OpenHome = async (options) => {
   return servers.length === 0 ? home : withServers(home, servers, options)
 }
 
-/** The nodes of a home that several can share; null for a home in files, which has one. */
+/** Connects to a home that several nodes can share. Returns null if home is a SQLite file, which supports only one node. */
 export async function shareHome(options: HomeOptions, identity: NodeIdentity, lastBatchStore?: LastBatchStore): Promise<SharedHome | null> {
   const handle = homeServerOf(options)
   if (handle === undefined) return null
@@ -59,7 +63,8 @@ export async function shareHome(options: HomeOptions, identity: NodeIdentity, la
 
 async function reportRecovery<T extends Home>(home: T, app: string, startedAt: number): Promise<T> {
   const { waiting } = await home.counts().catch(async (error: unknown) => {
-    // Nobody else could close it. What kept it from counting says more than a close that fails.
+    // Close home here, because the caller never gets a reference to it. Ignore errors from closing, because the original error is
+    // more informative.
     await home.close().catch(() => undefined)
     throw error
   })
@@ -67,7 +72,7 @@ async function reportRecovery<T extends Home>(home: T, app: string, startedAt: n
   return home
 }
 
-/** Home and the SQLite files of an app, without its databases on servers. */
+/** Opens home and the app's SQLite files, but not the app's databases on servers. */
 export function openHomeWithoutServers(options: Omit<HomeOptions, 'databaseWaitMs' | 'statementTimeoutMs'>): Promise<DecidingHome> {
   return openSqliteHome({ ...options, ...appFilesOf(options), servers: serverNamesOf(options) })
 }

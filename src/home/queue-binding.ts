@@ -1,8 +1,12 @@
-/** The queue that an app takes its commands from, as home remembers it. */
+/** Checks that an app still reads its commands from the queue that is recorded in home. */
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { HomeOptions } from './contract.ts'
 
-/** Accepted commands may wait in the queue that was used before: another one is refused, unless the user leaves them. `home` says where home is. */
+/**
+ * Throws 'queue-differs' if the app has switched queues, because accepted commands may still be waiting in the previous
+ * queue. The user can choose to leave these commands behind with `queue.leave`. `home` describes home's location for
+ * the error message.
+ */
 export function refuseOtherQueue(home: string, before: string | null, queue: HomeOptions['queue']): void {
   if (queue === null) return
   const { name, leave } = queue

@@ -1,4 +1,4 @@
-/** Opens the read-only connections on which queries read the databases of an app. */
+/** Opens the read-only connections that queries use to read an app's databases. */
 import type { ReadDatabase } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { OpenReaders } from './contract.ts'
@@ -15,7 +15,7 @@ export const openReaders: OpenReaders = async ({ dataDir, databases }) => {
     for (const handle of databases) {
       if (!isOnServer(handle)) readers.set(handle.name, openFileReader(fileOf(handle, dataDir)))
       else {
-        // It connects with the first query: a database that is away keeps nobody from reading the others.
+        // The connection is opened by the first query, so an unavailable database does not prevent reads from the other databases.
         const participant = await handle.connect()
         readers.set(handle.name, {
           database: participant.reader,

@@ -1,14 +1,17 @@
-/** What every home does alike with the commands that it keeps. */
+/** The logic for storing and redriving commands that all home implementations share. */
 import type { DeadLetter, Entry, KnownId, RedriveResult, StoredOutcome } from './contract.ts'
 
 export interface Lookup {
-  /** The outcome under an id, if it has one. */
+  /** Returns the stored outcome for an id, or undefined if the id has no outcome. */
   readonly decided: (id: string) => { readonly digest: string } | undefined
-  /** The command that home keeps under an id. */
+  /** Returns the waiting command that home stores under an id, or undefined if no such command exists. */
   readonly waiting: (id: string) => Pick<Entry, 'position' | 'digest'> | undefined
 }
 
-/** Which of the commands that home is asked to keep are new to it. An id counts once: the first of several is kept, and home says of the others what it knows. */
+/**
+ * Splits the commands that home is asked to store into new commands and commands whose id is already known. If several
+ * of the commands have the same id, only the first is new, and the others are reported as known.
+ */
 export function splitNewAndKnown(
   entries: readonly Entry[],
   { decided, waiting }: Lookup,
@@ -27,8 +30,8 @@ export function splitNewAndKnown(
 }
 
 /**
- * What home knows of a newer command under the id of a dead letter; undefined when
- * the letter may be tried again. A newer one that failed has changed nothing.
+ * Returns the state of a newer command that has reused a dead letter's id, or undefined if the dead letter may be
+ * redriven. A newer command that failed has changed no data, so it does not prevent the redrive.
  */
 function newerCommandState(
   { position }: DeadLetter,
@@ -39,29 +42,32 @@ function newerCommandState(
   return outcome === undefined || outcome.position === position || outcome.status === 'failed' ? undefined : 'decided'
 }
 
-/** The command of a dead letter, which is tried anew. */
+/** Converts a dead letter back to a waiting command, and resets its failure counters. */
 function redrivenEntry(deadLetter: DeadLetter): Entry {
   const { code: _code, message: _message, diedAt: _diedAt, blocks: _blocks, ...entry } = deadLetter
   return { ...entry, attempts: 0, kills: 0, suspect: false }
 }
 
-/** What home knows of the ids and keys of dead letters. */
+/** The stored state that `planRedrive` needs about the ids and keys of the dead letters. */
 export interface RedriveContext {
   readonly outcomes: ReadonlyMap<string, Pick<StoredOutcome, 'position' | 'status'>>
   readonly waits: (id: string) => boolean
-  /** The dead letters that block their keys. */
+  /** The dead letters that currently block their keys. */
   readonly blocking: readonly Pick<DeadLetter, 'position' | 'key'>[]
 }
 
 export interface RedrivePlan {
   readonly results: RedriveResult[]
-  /** The commands that wait again. */
+  /** The commands that the redrive queues again. */
   readonly parked: Entry[]
-  /** The keys that go on. */
+  /** The blocked keys whose commands can run again after the redrive. */
   readonly resumedKeys: string[]
 }
 
-/** What a redrive makes of dead letters, given in order of position. An id applies once: of two letters under one id the first waits again. */
+/**
+ * Computes the changes that a redrive makes. `deadLetters` must be in order of position. An id is applied only once, so
+ * if two dead letters have the same id, only the first is queued again.
+ */
 export function planRedrive(deadLetters: readonly DeadLetter[], { outcomes, waits, blocking }: RedriveContext): RedrivePlan {
   const leaving = new Set(deadLetters.map(({ position }) => position))
   const stillBlocked = new Set(blocking.flatMap(({ position, key }) => (leaving.has(position) ? [] : [key])))

@@ -1,14 +1,15 @@
 /**
- * The link of an edge to an owner in another process.
+ * The client end of the link, which connects an edge to an owner in another process.
  *
  *   starting ──connected──> owned ──connection lost──> away ──connected──> owned
  *                                                       └──unavailableMsMax──> lost ──connected──> owned
  *
- * What was sent is kept until its answer. When the owner has gone, all of it is
- * sent again to the next one, in its old order and under its old numbers, from
- * which the next owner tells those that were in the batch of the last one.
- * Callers only wait a little longer. When no owner comes within `unavailableMsMax`,
- * they hear 'outcome-unknown', and new ones 'not-ready', until one comes.
+ * The client stores every call until the reply arrives. If the owner disconnects, the client resends these calls to the
+ * next owner, in their original order and with their original call numbers. The next owner uses the numbers to
+ * recognize the commands that were in the previous owner's batch. Callers notice only a short delay.
+ *
+ * If no owner connects within `unavailableMsMax`, waiting callers get 'outcome-unknown'. New callers get 'not-ready'
+ * until an owner connects.
  */
 import type { Socket } from 'node:net'
 import type { Limits } from '../app/options.ts'
@@ -42,29 +43,33 @@ import { ownerExitedError, type OutboundCall, OutboundCommand, OutboundRequest }
 import { withTracing } from './tracing.ts'
 
 export interface LinkClientOptions {
-  /** Connects to the owner; each owner is found there after the last. Null while nobody knows where. */
+  /** Opens a connection to the current owner. Called again for each new owner. Returns null while the owner's address is unknown. */
   readonly connect: () => Socket | null
-  /** Longest time without an owner for which callers wait, in milliseconds. */
+  /** How long callers wait while no owner is connected, in milliseconds. */
   readonly unavailableMsMax: number
-  /** Commands and requests that wait for an answer; past it 'overloaded'. */
+  /** The maximum number of commands and requests that may wait for a reply. Further calls are refused with 'overloaded'. */
   readonly waitingMax: number
-  /** UTF-16 units of their texts; past it 'overloaded'. */
+  /** The maximum total size of the calls that wait for a reply, in UTF-16 code units. Further calls are refused with 'overloaded'. */
   readonly waitingUnitsMax: number
-  /** An owner is on its way: callers wait for the first one, too. */
+  /** True if an owner is about to start. Callers then wait for the first owner instead of being refused. */
   readonly expectsOwner?: boolean
-  /** By the name of a request that runs code of the app: the processes that may end while they have it, since it may be what ends them. */
+  /**
+   * Maps the name of a request that runs app code to its maximum number of attempts. The request fails after this many
+   * processes have exited while handling it, because the request may be causing the crashes.
+   */
   readonly requestAttemptsMax?: Readonly<Record<string, number>>
-  /** Asks for signs of life also while nothing waits. */
+  /** If true, the client pings the owner even while no call is waiting for a reply. */
   readonly pingsWhenIdle?: boolean
-  /** The owner has gone. */
+  /** Called when the connection to the owner is lost. */
   readonly onDisconnect?: () => void
 }
 
-/** What was sent may not have been read when a sign of life takes longer, in milliseconds. */
+/** If the owner takes longer than this to reply to a ping, it may not have read the calls that were sent to it. In milliseconds. */
 const unreadMsMax = 200
 /**
- * An owner checks the input of a query itself. Who is calling, it asks the authenticator: that cannot end it.
- * A query has to outlast a command that ends its owners: five of them, with the default of `retries`.
+ * Queries have an attempt limit, because the owner validates a query's input itself and could crash on it. `identify`
+ * needs no limit, because the owner forwards it to the authenticator. The limit must be high enough for a query to
+ * survive a command that repeatedly crashes the owner, which happens five times with the default `retries`.
  */
 const requestAttemptsDefault: Readonly<Record<string, number>> = { ask: 8 }
 
@@ -72,33 +77,39 @@ type LinkState = 'starting' | 'owned' | 'away' | 'lost' | 'closed'
 
 export class LinkClient implements Link {
   readonly operations: Operations = createOperations(operationNames, (name, args) => this.#request(name, args))
-  /** What this process adds to the metrics of the node, as a JSON list. */
+  /** Returns the metrics that this process contributes to the node's metrics, as a JSON array. */
   metrics: () => Promise<string> = async () => '[]'
   readonly #options: LinkClientOptions
   readonly #socket: ReconnectingSocket
-  /** By number, in the order in which they were given. */
+  /** The calls that await a reply, indexed by call number, in the order in which they were submitted. */
   readonly #inFlight = new SequenceMap<OutboundCall>()
   #frames = new FrameWriter()
-  /** Outcomes that came in this turn of the event loop, and are told at its end. */
+  /** Outcomes that arrived during this event loop turn. They are delivered to their callers at the end of the turn. */
   readonly #pendingOutcomes: { readonly caller: Caller; readonly outcome: Settled }[] = []
   #units = 0
   #lastNumber = 0
   #state: LinkState = 'starting'
   #closeReason: HeadraceError | null = null
   #lostMessage = ''
-  /** What was given up may still be on its way, until the next connection has taken the place of the last. */
+  /**
+   * True if the client has given up on calls that may still reach the owner. Reset when a new connection has replaced
+   * the previous connection.
+   */
   #hasAbandonedCalls = false
   #lostTimer: NodeJS.Timeout | undefined
   #flushing = false
   #lastMetrics = '[]'
-  /** The first question for a sign of life that has no answer, and when it was asked. The owner reads in order. */
+  /**
+   * The oldest ping that has no reply yet, and the time when it was sent. The owner reads messages in order, so a reply
+   * proves that it has read all earlier calls.
+   */
   #pendingPing: { readonly number: number; readonly at: number } | null = null
   #described: Deferred<AppDescription> = deferred()
   #description: AppDescription | null = null
 
   constructor(options: LinkClientOptions) {
     this.#options = options
-    // Whoever asks hears it; nobody has to.
+    // Prevents an unhandled rejection if `describe()` is never called. Callers of `describe()` still receive the error.
     this.#described.promise.catch(() => undefined)
     this.#socket = new ReconnectingSocket({
       connect: options.connect,
@@ -121,7 +132,7 @@ export class LinkClient implements Link {
     return this.#description.identity
   }
 
-  /** The limits of the app; null until an owner has told. */
+  /** The app's limits, or null until an owner has sent the app's description. */
   get limits(): Limits | null {
     return this.#description?.limits ?? null
   }
@@ -152,7 +163,10 @@ export class LinkClient implements Link {
     return this.#request('ask', [message], signal)
   }
 
-  /** Refuses everybody who still waits, and whoever comes. The next owner, if that is the reason, is sent what this one may have applied. */
+  /**
+   * Closes the link, and refuses all waiting and future calls. If `reason` is 'owner-changed', commands that this owner
+   * may have applied also fail with that error, so that they are resent to the next owner.
+   */
   close(reason: HeadraceError = new HeadraceError('stopping')): void {
     if (this.#state === 'closed') return
     this.#state = 'closed'
@@ -164,7 +178,7 @@ export class LinkClient implements Link {
     this.#failAll(reason.code === 'owner-changed' ? reason : new HeadraceError('outcome-unknown'), reason)
   }
 
-  /** No owner will come soon: callers hear it now. One that comes all the same is welcome. */
+  /** Fails the waiting calls immediately, because no owner is expected soon. The link still recovers if an owner connects later. */
   markLost(reason: HeadraceError, summary = 'The process that handles this request is down and is being restarted.'): void {
     if (this.#state !== 'away') return
     clearTimeout(this.#lostTimer)
@@ -174,12 +188,12 @@ export class LinkClient implements Link {
     this.#failAll(new HeadraceError('outcome-unknown'), this.#refusal() ?? reason)
   }
 
-  /** Looks for another owner. What this one has not answered is sent there. */
+  /** Drops the connection and connects to the current owner. Calls without a reply are resent on the new connection. */
   reconnect(): void {
     this.#socket.reconnect()
   }
 
-  /** Gives commands back to their callers by 'owner-changed', instead of sending them to the next owner. */
+  /** Fails the matching commands with 'owner-changed', which returns them to their callers instead of resending them to the next owner. */
   returnCommands(shouldReturn: (command: string) => boolean): void {
     for (const call of [...this.#inFlight])
       if (call instanceof OutboundCommand && shouldReturn(call.command)) this.#remove(call.number)?.fail(new HeadraceError('owner-changed'))
@@ -189,18 +203,21 @@ export class LinkClient implements Link {
     return this.#state
   }
 
-  /** Whether something waits here for longer than a moment that the owner may not have read. */
+  /**
+   * True if the owner may not have read some calls: either calls are in flight and the owner is unresponsive, or
+   * abandoned calls may still reach it.
+   */
   get hasUnreadCalls(): boolean {
     if (this.#inFlight.size === 0) return this.#hasAbandonedCalls
     return this.isUnresponsive
   }
 
-  /** Whether there is no owner, or it has not given a sign of life that was asked for more than a moment ago. */
+  /** True if no owner is connected, or if a ping has had no reply for more than `unreadMsMax`. */
   get isUnresponsive(): boolean {
     return this.#state !== 'owned' || (this.#pendingPing !== null && performance.now() - this.#pendingPing.at > unreadMsMax)
   }
 
-  /** For a command whose caller waits no more for its outcome. */
+  /** Asks the owner to persist a command, because its caller has stopped waiting for the outcome. */
   requestPersist(number: number): void {
     if (this.#inFlight.get(number) === undefined || this.#state !== 'owned') return
     this.#frames.begin(toOwner.persist)
@@ -220,7 +237,7 @@ export class LinkClient implements Link {
     )
   }
 
-  /** Nothing waits as long as it takes to use up 2^32 numbers. */
+  /** Call numbers wrap around at 2^32. This is safe, because no call waits long enough for its number to be reused. */
   #nextNumber(): number {
     this.#lastNumber = (this.#lastNumber + 1) >>> 0 || noCallNumber + 1
     return this.#lastNumber
@@ -268,8 +285,9 @@ export class LinkClient implements Link {
   }
 
   /**
-   * Writes once a turn of the event loop: what one turn has read from many callers goes out together.
-   * Outcomes are told after that, so that the owner has its next batch while a socket is written for each.
+   * Schedules one socket write per event loop turn, so that the calls from many callers are sent together. Outcomes are
+   * delivered after that write. The owner can then work on its next batch while the edge writes a response for each
+   * outcome.
    */
   #scheduleFlush(): void {
     if (this.#flushing) return
@@ -292,7 +310,7 @@ export class LinkClient implements Link {
   }
 
   #sendPing(at = performance.now()): boolean {
-    // The greeting is a question, too.
+    // The handshake also awaits a reply, so it counts as a ping.
     if (this.#state !== 'owned') return true
     if (this.#inFlight.size === 0 && this.#options.pingsWhenIdle !== true) return false
     const number = this.#nextNumber()
@@ -323,7 +341,7 @@ export class LinkClient implements Link {
     }
   }
 
-  /** `uncertainError`: for commands that an owner may have applied. */
+  /** Fails all calls in flight. Commands that an owner may already have applied fail with `uncertainError`. */
   #failAll(uncertainError: HeadraceError, reason: HeadraceError): void {
     const all = [...this.#inFlight]
     this.#inFlight.clear()
@@ -334,7 +352,10 @@ export class LinkClient implements Link {
     }
   }
 
-  /** Reads a message whole before anybody hears of it: what breaks off in the middle is sent again by the next owner. */
+  /**
+   * Handles one message from the owner. The message is parsed completely before any caller is notified. If the message
+   * is truncated, its call stays in flight, and the next owner replies to it again.
+   */
   #onMessage(frame: Frame, socket: Socket): void {
     const kind = frame.number()
     if (kind === toEdge.settled) {
@@ -367,7 +388,7 @@ export class LinkClient implements Link {
   #onWelcome(description: AppDescription): void {
     this.#description = description
     this.#described.resolve(description)
-    // An owner that was started anew may have read another version of the app.
+    // Replace the promise, because a restarted owner may have loaded a different version of the app.
     this.#described = deferred()
     this.#described.resolve(description)
     this.#state = 'owned'
@@ -384,7 +405,7 @@ export class LinkClient implements Link {
     try {
       this.#lastMetrics = await this.metrics()
     } catch {
-      // The owner asks no more until it has an answer, so it gets the last one again.
+      // Reply with the previous metrics, because the owner sends no further metrics request until it gets a reply.
     }
     const frames = new FrameWriter()
     frames.begin(toOwner.metrics)
@@ -393,7 +414,7 @@ export class LinkClient implements Link {
   }
 }
 
-/** The owner would take its frame for garbage, each time that it is sent. */
+/** Returns an error if the text is too large for a frame. The owner would reject such a frame as invalid every time it was resent. */
 function sizeErrorOf(text: string): HeadraceError | null {
   return fitsFrame(text) ? null : new HeadraceError('body-too-large', `The input has more than ${textBytesMax} bytes.`)
 }

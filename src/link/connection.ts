@@ -1,4 +1,4 @@
-/** The owner's end of the link to one edge. */
+/** The owner's side of the connection to a single edge. */
 import type { Socket } from 'node:net'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -12,18 +12,18 @@ import { ReplyWriter } from './reply-writer.ts'
 import { callOperation, callRequest } from './forward.ts'
 import { linkVersion, noCallNumber, pingMethod, statuses, toEdge, toOwner } from './protocol.ts'
 
-/** Longest wait for the newest figures of another edge, in milliseconds. */
+/** How long to wait for fresh metrics from another edge, in milliseconds. */
 const metricsWaitMsMax = 500
-/** An edge that sends hears something in return after so long, in milliseconds. */
+/** While an edge is sending data, the owner sends it some reply at least this often, in milliseconds. */
 const replyGapMsMax = 400
 
 export interface ConnectionDependencies {
   readonly link: Link
-  /** What the app is, as JSON. */
+  /** The app's description (`AppDescription`), as JSON. */
   readonly description: string
   readonly watch?: ValidationTracker
   readonly past?: PreviousOwnerMessages
-  /** The other ends are nodes, not edges of this one. */
+  /** True if the clients are other nodes instead of this node's edges. */
   readonly toNodes?: boolean
 }
 
@@ -33,14 +33,14 @@ export class Connection implements ReplyChannel {
   readonly #dependencies: ConnectionDependencies
   readonly #reader = new FrameReader()
   readonly #frames = new FrameWriter()
-  /** What the owner has and has not answered, for those that may still say something about it. */
+  /** The calls that the owner has received and not yet replied to. The edge may still cancel such a call, or ask to persist it. */
   readonly #openCalls = new SequenceMap<RemoteCaller | AbortController>()
   readonly #nodeMetrics: () => Promise<string>
   readonly #onHandshake: () => void
   #client: number | null = null
   #flushing = false
   #lastWriteAt = performance.now()
-  /** What this edge told last of what it counts, and what it is asked for. */
+  /** The metrics that this edge last reported, and the pending request for fresh metrics. */
   #lastMetrics = '[]'
   #pendingMetrics: Deferred<string> | null = null
   #paused = false
@@ -58,7 +58,7 @@ export class Connection implements ReplyChannel {
       } catch {
         socket.destroy()
       }
-      // Over a slow way, one input may take longer than an edge waits for a sign of life.
+      // Send an empty reply as a heartbeat. On a slow network, receiving one large input may take longer than the edge's keepalive timeout.
       if (this.#frames.empty && performance.now() - this.#lastWriteAt >= replyGapMsMax) this.sendReply(noCallNumber, toEdge.result, '')
     })
     socket.on('close', () => {
@@ -66,7 +66,8 @@ export class Connection implements ReplyChannel {
       this.#openCalls.clear()
       for (const each of open) {
         if (each instanceof AbortController) each.abort()
-        // Else it counts as a caller for as long as its command waits.
+        // Release the caller by persisting its command. Otherwise the disconnected caller would count as waiting until the
+        // command is applied.
         else each.handle?.keep()
       }
     })
@@ -83,7 +84,7 @@ export class Connection implements ReplyChannel {
         if (remoteRequest.method === pingMethod) this.sendReply(remoteRequest.number, toEdge.result, '')
         else calls.push(remoteRequest)
       } else {
-        // What follows may speak of what came before it.
+        // Start the earlier calls first, because a control message may refer to one of them.
         this.#start(calls.splice(0))
         this.#onControlMessage(kind, frame)
       }
@@ -125,7 +126,7 @@ export class Connection implements ReplyChannel {
       else if (verdict === 'guilty')
         each.refused(new HeadraceError('handler-failed', "The app's process died while it validated this input."))
       else {
-        // Alone, so that it is known by its name if it ends this process, too; and after those before it.
+        // Start this call alone, after all earlier calls. If it crashes this process too, the next owner can then identify it.
         this.#startAll(together.splice(0), watch, false)
         this.#startAll([each], each.isFromCaller ? watch : undefined, verdict === 'suspect')
       }
@@ -188,7 +189,10 @@ export class Connection implements ReplyChannel {
     return method === 'metrics' ? this.#nodeMetrics() : callOperation(link, method, args)
   }
 
-  /** What this edge counts, as a JSON list: as it told last when it is busy, since counters that go back look like a new start. */
+  /**
+   * Requests this edge's metrics as a JSON array. If the edge does not reply in time, returns the metrics that it last
+   * reported. Omitting them would make counters decrease, which looks like a restart.
+   */
   requestMetrics(): Promise<string> {
     if (this.#pendingMetrics === null) {
       this.#pendingMetrics = deferred()
@@ -211,7 +215,7 @@ export class Connection implements ReplyChannel {
     this.#writer.write(this.#frames.take())
   }
 
-  /** Takes nothing more, and refuses nothing: what has no answer is left to the next owner. */
+  /** Stops starting new calls and stops sending refusals. The edge resends all calls without a reply to the next owner. */
   pause(): void {
     this.#paused = true
   }
@@ -221,7 +225,7 @@ export class Connection implements ReplyChannel {
     this.#writer.end()
   }
 
-  /** Tells nothing more: the next owner is asked again. */
+  /** Destroys the connection without sending further replies. The edge resends its calls to the next owner. */
   drop(): void {
     this.#socket.destroy()
   }

@@ -1,17 +1,17 @@
 /**
- * The link: what edges ask of the owner, and what they hear from it.
+ * Defines the link: the calls that edges make to the owner, and the replies that they receive.
  *
- * The owner is one (`src/owner`), and so is `client.ts`, which asks an owner in
- * another process over a socket, where `server.ts` answers. An edge never knows
- * which it has: a call, or a socket.
+ * The link has two implementations. The owner (`src/owner`) implements it directly. `client.ts` implements it over a
+ * socket to an owner in another process, where `server.ts` handles the calls. An edge does not know which
+ * implementation it uses.
  *
- * What both promise:
+ * Both implementations guarantee the following:
  * - Commands reach the owner in the order in which `take` was called.
- * - A command has its id and caller before it is first sent, so it may be sent
- *   again to the next owner: an id applies once.
- * - Every caller hears once: the outcome, that the command is kept, or an error.
- *   When an owner may have applied the command, and no answer comes, the error is
- *   'outcome-unknown', never that nothing was written.
+ * - A command has its id and its caller's identity before it is first sent. So it can be resent to the next owner,
+ *   because each id is applied only once.
+ * - Every caller is notified exactly once: of the outcome, that the command is persisted, or of an error. If an owner
+ *   may have applied the command but did not reply, the error is 'outcome-unknown'. In that case, the error never
+ *   claims that nothing was written.
  */
 import type { Limits } from '../app/options.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
@@ -20,70 +20,94 @@ import type { DeadItem } from '../queue/outbox/feed-contract.ts'
 import type { Finding } from './finding-contract.ts'
 import type { HealthMetrics } from './health-contract.ts'
 
-/** Longest time without an owner for which edges and nodes keep what they sent to the last one, in milliseconds. */
+/** How long edges and nodes wait for a new owner before they give up on the calls that they sent to the previous owner, in milliseconds. */
 export const unavailableMsMax = 30_000
 
-/** Who sends a command or asks a query, as `identify` of the app told. No client can set it. */
+/** The identity of the sender of a command or query, as determined by the app's `identify`. A client cannot set it. */
 export interface Sender {
-  /** Whose ids and outcomes these are. */
+  /** The tenant that the sender's command ids and outcomes belong to. */
   readonly tenant: string
-  /** What handlers get, as JSON text; empty for nothing. */
+  /** The caller's identity that handlers receive, as JSON text. An empty string means no identity. */
   readonly caller: string
 }
 
-/** What an edge has to know to ask who is calling. */
+/** The settings that an edge needs to have the app identify a caller. */
 export interface IdentityRule {
-  /** Header fields that are sent on, in lower case. */
+  /** The names of the request headers that are forwarded to `identify`, in lower case. */
   readonly headers: readonly string[]
-  /** How long the answer may be kept for the same headers, in milliseconds. */
+  /** How long the result of `identify` may be cached for the same header values, in milliseconds. */
   readonly keepMs: number
 }
 
-/** A command on its way. Everything is text: the edge knows nothing of the app. */
+/** A command as it is sent to the owner. Its data is unparsed text, because the edge does not know the app's schemas. */
 export interface CommandMessage extends Sender {
   readonly command: string
-  /** The caller's id: the Idempotency-Key. */
+  /** The command id that the caller chose. Over HTTP, this is the Idempotency-Key. */
   readonly id: string
-  /** The input as JSON text, as `jsonText` writes it. Form, depth and forbidden keys are checked; the schema is not. */
+  /**
+   * The input as JSON text, in the format of `jsonText`. Its syntax, depth and forbidden keys have been checked, but it
+   * has not been validated against the schema.
+   */
   readonly input: string
-  /** The trace that it belongs to, if any (`parseTraceparent`). */
+  /** The trace that the command belongs to, if any (see `parseTraceparent`). */
   readonly traceparent?: string | undefined
-  /** Waits for room instead of being refused while the node is full: a line of a bulk request. */
+  /** If true, the command waits for capacity instead of being refused while the node is full. Set for the lines of a bulk request. */
   readonly patient: boolean
-  /** Is refused at once while more comes than can be written, instead of waiting long: a single request whose client waits for the outcome. */
+  /**
+   * If true, an overloaded owner refuses the command immediately instead of queueing it for a long time. Set for a
+   * single request whose client waits for the outcome.
+   */
   readonly prompt: boolean
-  /** It was sent to an owner that is gone, and may have been applied: it is looked up by its id before anything may refuse it. Only carriers set it. */
+  /**
+   * True if the command was already sent to a previous owner, which may have applied it. The owner must then look up
+   * the id before it refuses the command for any reason. Only the code that resends commands sets this flag.
+   */
   readonly again: boolean
-  /** It was also in the batch that was under way when that owner died or hung: it runs alone. */
+  /** True if the command was in the running batch when the previous owner crashed or hung. Such a command is applied alone. */
   readonly suspect: boolean
 }
 
-/** The outcome of a command as it is stored: `body` is the document, byte for byte. */
+/** The stored outcome of a command. `body` is the outcome document, exactly as it is stored. */
 export interface Settled {
   readonly status: OutcomeStatus
   readonly body: string
 }
 
-/** Who waits for a command. One of the three is called, once, perhaps before `take` returns. None of them may throw. */
+/**
+ * The callbacks of a caller that waits for a command. Exactly one of the three methods is called, once, possibly before
+ * `take` returns. The methods must not throw.
+ */
 export interface Caller {
-  /** For a caller behind a socket: the edge that has it, and the number that it has there. Both stay the same when the command is sent again. */
+  /**
+   * For a remote caller: the id of the edge that sent the command, and the command's call number on that edge. Both
+   * stay the same when the command is resent.
+   */
   readonly sent?: readonly [client: number, number: number] | undefined
-  /** Another node. When it finds a new owner, it sends the command there as well, which this one may not have heard of yet. */
+  /**
+   * True if the caller is another node. That node resends the command when it finds a new owner, possibly before this
+   * owner learns that it has been replaced.
+   */
   readonly isNode?: boolean | undefined
-  /** The outcome is on disk, and every database shows it. */
+  /** Called when the outcome is on disk and the command's changes are visible in every database. */
   settled(outcome: Settled): void
-  /** The command is in home, and would survive a crash: only now may a caller be told 202. Comes only after `Taken.keep`; who wants the outcome as well asks for it by id. */
+  /**
+   * Called when the command is persisted in home and would survive a crash. Only then may the client get a 202
+   * response. This happens only after `Taken.keep` was called. To get the outcome later, look it up by id.
+   */
   kept(): void
-  /** The command was refused, and nothing of it is kept, unless the error says otherwise. */
+  /** Called if the command was refused. Nothing was stored for the command, unless the error says otherwise. */
   refused(error: HeadraceError): void
 }
 
 export interface Taken {
-  /** The caller waits no more for the outcome: `kept` is enough. (If the outcome comes first, `settled` is called.) */
+  /**
+   * Stops waiting for the outcome, and asks to be notified through `kept` once the command is persisted. If the outcome
+   * is ready first, `settled` is called instead.
+   */
   keep(): void
 }
 
-/** What is known of an id. */
+/** The state of a command id: done with an outcome, pending, or unknown. */
 export type OutcomeState = ({ readonly state: 'done' } & Settled) | { readonly state: 'pending' } | { readonly state: 'unknown' }
 
 export interface CommandAddress {
@@ -96,161 +120,196 @@ export interface QueryMessage extends Sender {
   readonly query: string
   /** The input as JSON text. */
   readonly input: string
-  /** From a node to its reader: as `silences` of a shared home. */
+  /**
+   * The number of times that the node's shared home has timed out (`SharedHome.timeoutCount`). A node sends it to its
+   * reader, which uses new database connections when the number changes.
+   */
   readonly silences?: number | undefined
 }
 
-/** What an edge has to know of an app that it does not load. */
+/** The facts about an app that an edge needs, because the edge does not load the app itself. */
 export interface AppDescription {
   readonly name: string
   readonly commands: readonly string[]
   readonly queries: readonly string[]
-  /** Null when the app does not ask who is calling. */
+  /** The settings for identifying callers, or null if the app has no `identify`. */
   readonly identity: IdentityRule | null
-  /** Every limit of the app, by name. */
+  /** The values of all of the app's limits, by option name. */
   readonly limits: Limits
-  /** The data directory. */
+  /** The path of the app's data directory. */
   readonly dataDir: string
-  /** What the start found of an earlier life: commands that wait, and batches that a crash had left half-way. */
+  /**
+   * The work recovered at startup. `waiting` counts the stored commands that were still waiting, and `redone` counts
+   * the batches that a crash had left half-applied.
+   */
   readonly recovered: { readonly waiting: number; readonly redone: number }
-  /** What rate this machine carries, in words; absent when its disk and memory are large enough. */
+  /** A message that states which command rate this machine can sustain. Absent if the machine has enough disk space and memory. */
   readonly room?: string
 }
 
 export interface OwnerStatus {
   readonly state: 'starting' | 'ready' | 'stopping' | 'stopped' | 'failed'
-  /** Why a write would not go through, in words; null when it would. A node in the state 'ready' may have one, such as a full disk. */
+  /**
+   * A message that explains why a write would fail, or null if writes would succeed. It can be set even in the state
+   * 'ready', for example if the disk is full.
+   */
   readonly reason: string | null
-  /** Commands that callers wait for. */
+  /** The number of commands that callers are waiting for. */
   readonly inFlight: number
-  /** The wait that a new command would meet, as far as the last seconds tell, in milliseconds. */
+  /** How long a new command is expected to wait, in milliseconds. Estimated from the last few seconds. */
   readonly expectedWaitMs: number
   readonly counts: HomeCounts
-  /** What the cache of the queries counts of itself. */
+  /** The statistics of the query cache. */
   readonly cache: Readonly<Record<string, unknown>> | null
 }
 
-/** The part of the status that is known without asking a database. */
+/** The part of the owner's status that is available without querying a database. */
 export type Readiness = Pick<OwnerStatus, 'state' | 'reason'>
 
-/** The urls of a node, as in its status. The host 0.0.0.0 stands for every address of its machine. */
+/** The URLs of a node, with the same meaning as in `NodeStatus`. The host 0.0.0.0 means every address of the node's machine. */
 export type NodeAddress = readonly [url: string, operationsUrl?: string | null, ownServer?: true]
 
-/** A node, as operators and balancers are told of it. */
+/** The status of a node, as reported to operators and load balancers. */
 export interface NodeStatus {
   readonly name: string
-  /** Where clients reach it, with the prefix of its routes; null while it listens for none, or has not shown that it uses this database. */
+  /**
+   * The URL at which clients reach the node, including the route prefix. Null while the node is not listening for
+   * clients, or has not yet proved that it uses this home database.
+   */
   readonly url: string | null
-  /** Its port for /readyz and /admin, where that is another one. Null inside the server of a user that has none. */
+  /**
+   * The URL of the node's separate port for /readyz and /admin, if it has one. Null if the node runs inside the user's
+   * own server and has no such port.
+   */
   readonly operationsUrl?: string | null
-  /** Beside `operationsUrl`: the server is that of Headrace, and not that of a user. */
+  /** Set together with `operationsUrl` if Headrace created the HTTP server, instead of running inside the user's server. */
   readonly ownServer?: true
-  /** 'draining': it wants no new requests, and answers those that come. 'gone': it gives no sign of life. */
+  /** A 'draining' node should get no new requests, but still handles any that arrive. A 'gone' node has stopped sending heartbeats. */
   readonly state: 'ready' | 'draining' | 'gone'
-  /** Whether it applies the commands. */
+  /** True if this node is the owner, which applies the commands. */
   readonly owner: boolean
-  /** Grows with every owner; null for a node that stands by. */
+  /** A number that increases with every new owner. Null for a standby node. */
   readonly epoch: number | null
-  /** How many batches its cached answers are behind; 0 when it has none. It catches up before it answers from there. */
+  /**
+   * The number of batches by which the node's query cache is behind, or 0 if it has no cached results. The node catches
+   * up before it returns a cached result.
+   */
   readonly lag: number
-  /** Of Headrace. */
+  /** The version of Headrace that the node runs. */
   readonly version: string
-  /** Since its last sign of life, in milliseconds. */
+  /** The time since the node's last heartbeat, in milliseconds. */
   readonly silentMs: number
 }
 
-/** A dead letter as it was listed. One that is redriven and fails again keeps its position, and has another `diedAt`. */
+/**
+ * Identifies a dead letter as it was when it was listed. A dead letter that is redriven and fails again has the same
+ * `position`, but a new `diedAt`.
+ */
 export type ListedDeadLetter = Pick<DeadLetter, 'position' | 'diedAt'> & {
-  /** The letter that blocks its key will be redriven too: this one is taken whatever the limits say. */
+  /** True if the dead letter that blocks this letter's key will also be redriven. This letter is then redriven regardless of the limits. */
   readonly frees?: boolean
 }
 
 export interface RedrivePage {
   /**
-   * What became of the first letters; the rest did not fit into this step. 'dropped': its id was used again since.
-   * 'gone': it was redriven or dropped before. 'later': it has no room now, and no later letter of its key may pass it.
+   * The result for each dead letter at the start of the list. The remaining letters did not fit into this page.
+   * - 'dropped': the letter's id has been reused, so the letter was dropped.
+   * - 'gone': the letter had already been redriven or dropped.
+   * - 'later': there is no capacity for the letter yet, and later letters of the same key must not be redriven before
+   *   it.
    */
   readonly ends: readonly ('queued' | 'dropped' | 'gone' | 'later')[]
-  /** Why a letter has no room, in words; null when all had. */
+  /** A message that explains why there was no capacity for a dead letter, or null if there was capacity for all of them. */
   readonly reason: string | null
-  /** How long the commands of the step before were waited for, in milliseconds. */
+  /** How long this call waited for the commands of the previous page to be applied, in milliseconds. */
   readonly waitedMs: number
 }
 
 /**
- * What operators ask. Arguments and answers are plain data, so that they cross a socket as JSON. Each has a row in `operationTable`.
- * A link that was written for a release lacks the optional ones; every link of Headrace has them.
+ * The operations that operators can call. Arguments and results are plain data, so that they can be sent over a socket
+ * as JSON. Each operation has an entry in `operationTable`. A custom link written for an earlier release may lack the
+ * optional operations, but all of Headrace's own links implement them.
  */
 export interface Operations {
   status(): Promise<OwnerStatus>
   readiness?(): Promise<Readiness>
-  /** What the other processes of the node count: a JSON list of metrics, as `registry.getMetricsAsJSON()` of prom-client gives them. */
+  /** Returns the metrics of the node's other processes as a JSON array, in the format of prom-client's `registry.getMetricsAsJSON()`. */
   metrics(): Promise<string>
   vitals?(): Promise<HealthMetrics>
-  /** The OpenAPI document of the app for routes under this prefix, as JSON text. */
+  /** Returns the app's OpenAPI document for routes under the given prefix, as JSON text. */
   openapi(prefix: string): Promise<string>
   deadLetters(page: DeadLetterPage): Promise<DeadLetter[]>
-  /** Throws 'dead-letter-unknown'. */
+  /** Returns the dead letter at the given position. Throws 'dead-letter-unknown'. */
   deadLetter(position: number): Promise<DeadLetter>
   /**
-   * Puts a dead letter back in front of its key, and answers nothing. Where its id was used again since, the letter is
-   * only dropped, and the answer says what home knows of the newer command. Throws 'dead-letter-unknown'.
+   * Queues a dead letter again, ahead of the other commands of its key, and resolves with undefined. If the id has been
+   * reused in the meantime, drops the letter instead, and resolves with the state of the newer command. Throws
+   * 'dead-letter-unknown'.
    */
   redrive(position: number): Promise<KnownId['known'] | undefined>
-  /** Redrives as many of these as there is room for, in one commit. They are given in order of position. To ask again redrives none twice. */
+  /**
+   * Redrives as many of the given dead letters as capacity allows, in one commit. The letters must be sorted by
+   * position. Repeating the call does not redrive any letter twice.
+   */
   redriveMany?(deadLetters: readonly ListedDeadLetter[]): Promise<RedrivePage>
-  /** Gives a dead letter up and lets its key go on. Throws 'dead-letter-unknown'. */
+  /** Discards a dead letter and unblocks its key. Throws 'dead-letter-unknown'. */
   drop(position: number): Promise<void>
   blockedKeys(): Promise<BlockedKey[]>
-  /** The events that are set aside. */
+  /** Lists the dead events, which are the events that could not be published and were set aside. */
   deadEvents?(options: { readonly after: number; readonly limit: number }): Promise<DeadItem[]>
-  /** Lets an event that is set aside be published again. Throws 'dead-letter-unknown'. */
+  /** Queues a dead event to be published again. Throws 'dead-letter-unknown'. */
   redriveEvent?(position: number): Promise<void>
-  /** Gives up an event that is set aside. Throws 'dead-letter-unknown'. */
+  /** Discards a dead event. Throws 'dead-letter-unknown'. */
   dropEvent?(position: number): Promise<void>
-  /** What is wrong in the owner, and what is well. Answers within seconds, also while home does not. */
+  /** Returns the results of the owner's health checks, both failed and passed. Responds within seconds, even if home is unresponsive. */
   troubles?(): Promise<Finding[]>
-  /** Whether this node reaches each database on a server, by a new connection. Answers within seconds. */
+  /** Checks whether this node can open a new connection to each database server. Responds within seconds. */
   databases?(): Promise<Finding[]>
-  /** The nodes on this home. */
+  /** Lists the nodes that share this home. */
   nodes(): Promise<readonly NodeStatus[]>
-  /** Lets a node drain, or take requests again. Throws 'node-unknown', and 'node-alone' where nobody could take over. */
+  /** Starts or stops draining a node. Throws 'node-unknown', or 'node-alone' if no other node could take over. */
   drain(node: string, draining: boolean): Promise<void>
-  /** This node listens there. */
+  /** Records the address on which this node listens. */
   reached(...address: NodeAddress): Promise<void>
 }
 
 export interface Link {
-  /** What the app is. Resolves when an owner has told; rejects when the app cannot start. */
+  /** Resolves with the app's description once an owner has provided it. Rejects if the app cannot start. */
   describe(): Promise<AppDescription>
-  /** As in the description. Throws 'not-ready' until it is known: no request passes whose caller the app wants to know. */
+  /**
+   * The `identity` field of the app's description. Throws 'not-ready' until the description is known, so that no
+   * request can skip an identification that the app requires.
+   */
   readonly identity: IdentityRule | null
   /**
-   * Asks the app who is calling. `request` is that of the user's own server, and
-   * reaches only an app in this process. Throws 'caller-unknown',
-   * 'caller-refused', 'identify-failed' and 'overloaded'.
+   * Calls the app's `identify` to determine the caller. `request` is the request object of the user's own server, and
+   * is passed on only if the app runs in this process. Throws 'caller-unknown', 'caller-refused', 'identify-failed' or
+   * 'overloaded'.
    */
   identify(headers: Readonly<Record<string, string>>, request?: unknown): Promise<Sender>
-  /** Takes commands in the order of the calls. Never throws: what is wrong is told to the caller. */
+  /** Submits a command. Commands are accepted in the order of the calls. Never throws, but reports errors through `caller.refused`. */
   take(message: CommandMessage, caller: Caller): Taken
-  /** What is known of an id now. Throws 'command-unknown'. */
+  /** Returns the current state of a command id. Throws 'command-unknown'. */
   outcome(address: CommandAddress): Promise<OutcomeState>
-  /** Waits until the id has an outcome. Throws 'wait-aborted', and 'outcome-missing' for an id that nobody knows. */
+  /** Waits until the command has an outcome. Throws 'wait-aborted', or 'outcome-missing' if the id is unknown. */
   awaitOutcome(address: CommandAddress, signal: AbortSignal): Promise<Settled>
-  /** The answer of a query, as JSON text. */
+  /** Runs a query and returns its result as JSON text. */
   ask(message: QueryMessage, signal?: AbortSignal): Promise<string>
   readonly operations: Operations
 }
 
-/** How an operation or a request is carried. Its name goes over the wire, also to nodes of other versions. */
+/**
+ * Describes how an operation or request is forwarded. Its name is part of the wire protocol, and is also sent to nodes
+ * of other versions.
+ */
 interface RoutingRule {
-  /** Who answers an operation: the node that is asked, or the owner of home, which may be another node. */
+  /** Which node handles the operation: the node that received it, or the owner of home, which may be another node. */
   readonly by?: 'node' | 'owner'
-  /** The answer is a text, and is sent as it is instead of as JSON. */
+  /** True if the result is a string that is sent unchanged instead of being encoded as JSON. */
   readonly text?: true
-  /** To ask again would not be the same: when an owner ends before it has answered, the next one is not asked. */
+  /** True if the operation is not idempotent. If the owner exits before replying, the operation is not resent to the next owner. */
   readonly once?: true
-  /** It takes a signal, which aborts when nobody waits for the answer any more. */
+  /** True if the request takes an `AbortSignal`, which aborts when the caller stops waiting for the result. */
   readonly abortable?: true
 }
 
@@ -282,7 +341,7 @@ export type OwnerOperationName = {
   [Name in OperationName]: (typeof operationTable)[Name]['by'] extends 'owner' ? Name : never
 }[OperationName]
 
-/** What callers ask between their commands, each with one argument that is plain data. */
+/** The names of the requests, other than commands, that callers can send over the link. Each request has one argument of plain data. */
 export type RequestName = Exclude<keyof Link, 'describe' | 'identity' | 'take' | 'operations'>
 
 const requestTable: Record<RequestName, RoutingRule> = {
@@ -300,35 +359,46 @@ export const routingRules: Readonly<Record<OperationName | RequestName, RoutingR
 export const isOperation = (name: string): name is OperationName => Object.hasOwn(operationTable, name)
 export const isRequest = (name: string): name is RequestName => Object.hasOwn(requestTable, name)
 
-/** Loads the answers of queries that no cache has, outside of the owner's thread: in the reader, a process of its own. */
+/** Loads query results that are not cached. Loading runs in the separate reader process, so that it does not block the owner's thread. */
 export interface QueryLoader {
-  /** The answer as JSON text. Throws 'query-timeout' and 'query-failed'. */
+  /** Runs the query and returns its result as JSON text. Throws 'query-timeout' or 'query-failed'. */
   load(message: QueryMessage, timeoutMs: number): Promise<string>
 }
 
-/** How the last owner of this node ended, for the next one. */
+/** Information for a new owner process about how the previous owner process of this node terminated. */
 export interface PreviousOwner {
-  /** Positions in home of the commands that were in its batch and had no caller; null when nobody knows, since the whole node had died. */
+  /**
+   * The positions of the persisted commands that were in the previous owner's batch. Null if this is unknown because
+   * the whole node died.
+   */
   readonly suspects: readonly number[] | null
-  /** Whether its process was killed from outside, or ended in the check of an input. Else its batch may be the cause: it exited, aborted, hung, or ran out of memory. */
+  /**
+   * True if the process was killed externally, or died while validating an input. If false, its batch may be the cause:
+   * the process exited, aborted, hung or ran out of memory.
+   */
   readonly killed: boolean
 }
 
 /**
- * What the owner tells of its batches, so that whoever watches its process
- * knows a hang from a slow disk, and knows the suspects after a death. Each
- * call must have left the process when it returns: the next thing may be a
- * handler that never gives the thread back.
+ * Receives the owner's progress reports about its batches. The supervisor of the owner process uses them to distinguish
+ * a hang from a slow disk, and to identify the suspects after a crash. Each method must have written its report out of
+ * the process before it returns, because the next handler may block the thread forever.
  */
 export interface BatchObserver {
-  /** A batch is applied now. Its commands are those of `callers`, and those at `positions` in home that no caller waits for. The next sign is due within `ms`. */
+  /**
+   * Called when a batch starts. The batch contains the commands of `callers`, and the commands that are persisted in
+   * home at `positions`. The next heartbeat must follow within `ms` milliseconds.
+   */
   batchStarted(callers: readonly Caller[], positions: readonly number[], ms: number): void
-  /** A long batch is alive; the next sign is due within `ms`. */
+  /** Reports that a long batch is still making progress. The next heartbeat must follow within `ms` milliseconds. */
   heartbeat(ms: number): void
-  /** The commit is under way, or the begin on files: that takes as long as the disk needs. */
+  /**
+   * Called when the commit starts, or when a transaction begins on SQLite files. No heartbeat deadline applies, because
+   * this takes as long as the disk needs.
+   */
   commitStarted(): void
-  /** Between batches, commands are put into a home in files, until `batchEnded`. */
+  /** Called between batches when the owner starts to persist commands in a SQLite home. `batchEnded` is called when that has finished. */
   persistStarted?(): void
-  /** The batch has ended, well or not. */
+  /** Called when the batch has finished, whether it succeeded or failed. */
   batchEnded(): void
 }

@@ -1,9 +1,8 @@
 /**
- * What is wrong with a running app, cause first: the answer of `headrace doctor --url`.
+ * Diagnoses the problems of a running app for `headrace doctor --url`, and lists causes before their effects.
  *
- * It is asked when things are bad. So the questions go out side by side, none needs the
- * answer of another, and all have one time limit. A question without an answer is a
- * finding itself.
+ * The diagnosis typically runs when the app is unhealthy. So all probes run concurrently, no probe depends on another,
+ * and they share one timeout. A probe that gets no response is itself reported as a finding.
  */
 import type { DeadLetter } from '../home/contract.ts'
 import { pluralize } from '../std/text/format.ts'
@@ -23,14 +22,14 @@ import {
 } from './finding-contract.ts'
 import { nodeFindings } from './node-findings.ts'
 
-/** Longest wait for the answers, in milliseconds. The owner and the looks at databases give up earlier, and say why. */
+/** The timeout for all probes, in milliseconds. The owner and the database probes time out earlier, so that they can report the reason. */
 const responseMsMax = 4_000
-/** Dead letters that are read from an owner of an earlier release. */
+/** The maximum number of dead letters to read from an owner that runs an earlier release. */
 const legacyDeadLettersMax = 100
 
 export type DiagnosedNode = Pick<Required<Operations>, 'status' | 'nodes' | 'databases' | 'troubles' | 'blockedKeys' | 'deadLetters'>
 
-/** A check that stands earlier may be the cause of those behind it. */
+/** The order of the findings in the report. A problem found by an earlier check may be the cause of the problems found by later checks. */
 const checkOrder = [
   ...['process', 'database', 'owner', 'disk', 'held-row', 'home', 'in-doubt', 'nodes', 'events', 'blocked-keys', 'dead-letters'],
   ...['dead-events', 'commands', 'slow-command', 'tenants', 'draining', 'troubles', 'ready'],
@@ -45,11 +44,11 @@ export async function diagnose(node: DiagnosedNode): Promise<Report> {
     probe(() => node.databases()),
     probe(() => node.troubles().catch((error: unknown) => (isUnknownCall(error) ? legacyOwnerFindings(node) : Promise.reject(error)))),
   ])
-  // A process that runs tells the list of nodes from its memory.
+  // A running process serves the list of nodes from memory. So if not even that probe gets a response, the process is down or hanging.
   if (!('answer' in status || 'answer' in nodes || 'answer' in problems)) return reportOf(noProcessFindings(nodes))
   const databaseFindings =
     'answer' in databases ? databases.answer : isUnknownCall(databases.error) ? [] : [databasesUnknownFinding(databases.reason)]
-  // A look of now says more of a database than what the owner remembers.
+  // Prefer the error from a fresh database probe over the database finding that the owner recorded earlier.
   const isNew = ({ check }: Finding): boolean => check !== 'database' || databaseFindings.every(({ level }) => level !== 'error')
   const findings = [
     ...databaseFindings,
@@ -61,7 +60,7 @@ export async function diagnose(node: DiagnosedNode): Promise<Report> {
   return reportOf(findings.sort((a, b) => urgency[a.level] - urgency[b.level] || rank(a) - rank(b)))
 }
 
-/** How a link, and a server, of an earlier release refuse what they do not have. */
+/** Recognizes the errors with which a link or an HTTP server of an earlier release refuses an operation that it does not support. */
 const isUnknownCall = (error: unknown): boolean => ['link-broken', 'route-unknown'].includes(fieldOf(error, 'code') as string)
 
 async function legacyOwnerFindings(node: DiagnosedNode): Promise<Finding[]> {

@@ -1,20 +1,20 @@
-/** What a check of `headrace doctor` says, of a machine or of a running node. */
+/** The results that the checks of `headrace doctor` report about a machine or a running node. */
 import { formatElapsed } from '../std/text/format.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 import { timedOut, withTimeout } from '../std/async/timeout.ts'
 
-/** 'unknown': the check could not find out. That never counts as well. */
+/** The severity of a finding. 'unknown' means that the check could not determine a result, which never counts as healthy. */
 export type Level = 'ok' | 'info' | 'warn' | 'error' | 'unknown'
 
 export interface Finding {
-  /** A stable name, for programs. */
+  /** The name of the check. It is stable, so programs can rely on it. */
   readonly check: string
   readonly level: Level
-  /** What was found, in figures. */
+  /** A description of what the check found, including the measured values. */
   readonly found: string
-  /** What to do about it. Absent for 'ok'. For 'info', it is only a suggestion. */
+  /** The recommended action. Absent for the level 'ok'. For 'info', the action is only a suggestion. */
   readonly remedy?: string
-  /** Figures for programs. */
+  /** The measured values in machine-readable form. */
   readonly details?: Readonly<Record<string, unknown>>
 }
 
@@ -23,7 +23,7 @@ export function finding(check: string, level: Level, found: string, remedy?: str
 }
 
 export interface Report {
-  /** Nothing must be put right, and every check has found out. */
+  /** True if no finding has the level 'error' or 'unknown'. */
   readonly ok: boolean
   readonly errors: number
   readonly warnings: number
@@ -37,13 +37,13 @@ export function reportOf(findings: readonly Finding[]): Report {
   return { ok: errors + unknown === 0, errors, warnings, unknown, findings }
 }
 
-/** An answer, or why there is none. */
+/** The response to a probe, or the reason why the probe got no response. */
 export type ProbeResult<T> = { readonly answer: T } | { readonly reason: string; readonly error: unknown }
 
-/** Characters of an error that a finding quotes. */
+/** The maximum number of characters that a finding quotes from an error message. */
 export const quotedCharactersMax = 300
 
-/** Never rejects. `error` is `timedOut` when the time was up. */
+/** Runs a probe with a timeout of `ms`. Never rejects. If the timeout expires, the result's `error` is `timedOut`. */
 export async function runProbe<T>(request: () => Promise<T>, ms: number): Promise<ProbeResult<T>> {
   try {
     const result = await withTimeout(request(), ms)

@@ -1,10 +1,13 @@
-/** Passes a link on, by the tables of `contract.ts`: whoever stands between an edge and the owner names only what it answers itself. */
+/**
+ * Forwards calls to another link, using the routing tables in `contract.ts`. A layer between an edge and the owner then
+ * needs to implement only the calls that it handles itself.
+ */
 import { HeadraceError } from '../std/errors/errors.ts'
 import { type Link, type OperationName, type Operations, operationNames, type RequestName, requestNames } from './contract.ts'
 
 type Call = (...args: readonly unknown[]) => Promise<unknown>
 
-/** These operations, all answered by one function. */
+/** Creates an object with the named operations, each of which delegates to `handle`. */
 export function createOperations<Name extends OperationName>(
   names: readonly Name[],
   handle: (name: Name, args: readonly unknown[]) => Promise<unknown>,
@@ -18,15 +21,18 @@ export function callOperation(link: Link, name: OperationName, args: readonly un
   return (link.operations[name] as Call)(...args)
 }
 
-/** `context` is what follows the plain data: a signal, or the request of the user's own server. */
+/** `context` is the request's second argument: an `AbortSignal`, or the request object of the user's own server. */
 export function callRequest(link: Link, name: RequestName, argument: unknown, context: unknown): Promise<unknown> {
   return (link[name] as Call)(argument, context)
 }
 
-/** The link that `getLink` gives at each call. What `getLink` throws refuses that call. */
+/**
+ * Returns a link that forwards each call to the link that `getLink` returns at that time. If `getLink` throws, the call
+ * fails with that error.
+ */
 export function forward(getLink: () => Link): Omit<Link, 'identity'> & { readonly operations: Required<Operations> } {
   const forwardRequest = (name: RequestName): Call => {
-    // Not `async`: that would cost each query a promise.
+    // This function is not `async`, because that would allocate an extra promise for every query.
     return (argument, context) => {
       try {
         return callRequest(getLink(), name, argument, context)

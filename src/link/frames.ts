@@ -1,28 +1,30 @@
 /**
- * Frames: many messages in one write.
+ * Encodes and decodes frames. A frame packs many messages into one socket write.
  *
- *   u32 bytes of the frame | u32 how many numbers | the numbers, u32 each | one UTF-8 text
+ *   u32 frame size in bytes | u32 count of numbers | the numbers, u32 each | one UTF-8 text
  *
- * All integers are little-endian. A message is a row of numbers and texts; a
- * text stands among the numbers as its length in UTF-16 units, and its
- * characters in the one text of the frame. So a frame is encoded and decoded by
- * one native call, whatever it holds: 0.2 µs a command, there and back, where a
- * call for each text took 1.1 µs, and JSON 0.7 µs.
+ * All integers are little-endian. A message is a sequence of numbers and strings. For each string, its length in UTF-16
+ * code units is stored among the numbers, and its characters are appended to the frame's single text. So one native
+ * call encodes or decodes all strings of a frame. Encoding plus decoding takes 0.2 µs per command, compared with 1.1 µs
+ * for one call per string, and 0.7 µs for JSON.
  *
- * Texts that were cut out of a frame keep the whole frame in memory; writers
- * therefore begin a new one after `frameUnits`.
+ * A string sliced from a frame keeps the whole frame in memory. So writers start a new frame after `frameUnits` code
+ * units.
  */
 import { HeadraceError } from '../std/errors/errors.ts'
 
 const headBytes = 8
-/** Bytes of one frame; a longer one is taken for garbage. */
+/** The maximum size of a frame, in bytes. A larger frame is rejected as invalid. */
 const frameBytesMax = 256 * 1024 * 1024
-/** Bytes of one text, so that its frame has room for the messages before it. */
+/** The maximum size of one string, in bytes. It leaves space in the frame for the messages that precede the string. */
 export const textBytesMax = frameBytesMax - 1024 * 1024
-/** UTF-16 units after which a frame ends and the next begins. */
+/** A writer starts a new frame once the current frame's text has this many UTF-16 code units. */
 const frameUnits = 64 * 1024
 
-/** A UTF-16 unit takes three bytes at most, so few texts have to be measured. */
+/**
+ * Returns true if the string fits in a frame. A UTF-16 code unit takes at most three bytes in UTF-8, so only very long
+ * strings need to be measured.
+ */
 export const fitsFrame = (text: string): boolean => text.length * 3 <= textBytesMax || Buffer.byteLength(text) <= textBytesMax
 
 export class FrameWriter {
@@ -30,13 +32,13 @@ export class FrameWriter {
   #text = ''
   #completeFrames: Buffer[] = []
 
-  /** Begins a message. */
+  /** Starts a new message of the given kind. */
   begin(kind: number): void {
     if (this.#text.length >= frameUnits) this.#close()
     this.#numbers.push(kind)
   }
 
-  /** A whole number up to 2^32 - 1. */
+  /** Appends an integer from 0 to 2^32 - 1. */
   number(value: number): void {
     this.#numbers.push(value)
   }
@@ -50,7 +52,7 @@ export class FrameWriter {
     return this.#numbers.length === 0 && this.#completeFrames.length === 0
   }
 
-  /** Everything since the last call, as bytes. */
+  /** Returns all messages written since the previous call, encoded as frames. */
   take(): Buffer {
     this.#close()
     const frames = this.#completeFrames
@@ -75,7 +77,7 @@ export class FrameWriter {
   }
 }
 
-/** The messages of one frame, read in the order in which they were written. Every read throws 'link-broken' past the end. */
+/** A decoded frame. Its values must be read in the order in which they were written. Reading past the end throws 'link-broken'. */
 export class Frame {
   readonly #numbers: DataView
   readonly #text: string
@@ -109,19 +111,19 @@ export class Frame {
   }
 }
 
-/** Cuts a stream of bytes into frames, and copies only what arrived in pieces. */
+/** Splits a byte stream into frames. Data is copied only if a frame spans several chunks. */
 export class FrameReader {
   readonly #bytesMax: number
   #pieces: Buffer[] = []
   #bytes = 0
-  /** Bytes without which nothing more can be read. */
+  /** The number of bytes that must be buffered before parsing can continue. */
   #needed = headBytes
 
   constructor(bytesMax: number = frameBytesMax) {
     this.#bytesMax = bytesMax
   }
 
-  /** The frames that are complete with this chunk. Throws 'link-broken'. */
+  /** Yields the frames that this chunk completes. Throws 'link-broken'. */
   *read(chunk: Buffer): Generator<Frame> {
     let bytes = chunk
     if (this.#bytes > 0) {

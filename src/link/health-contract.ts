@@ -1,67 +1,79 @@
-/** What a node knows of its own health and of the other nodes, as figures for alerts. It is told in time, whatever a database does. */
+/**
+ * The metrics for alerts that a node reports about its own health and about the other nodes. They are reported promptly
+ * even if a database is unresponsive.
+ */
 
-/** Why writes fail: a disk is full, a server has no connection left or is away, or another program has a file locked. */
+/**
+ * The reasons why writes can fail:
+ * - 'full': a disk is full.
+ * - 'crowded': a database server has no connections left.
+ * - 'away': a database server is unavailable.
+ * - 'locked': another program has locked a database file.
+ */
 export const storageFaults = ['full', 'crowded', 'away', 'locked'] as const
 export type StorageFault = (typeof storageFaults)[number]
 
-/** How near the owner is to a limit of the app, or to the end of its disk or memory. */
+/** How close the owner is to reaching one of the app's limits, or to running out of disk space or memory. */
 export interface LimitMetrics {
-  /** The option, 'disk' or 'memory'. */
+  /** The name of the option that sets the limit, or 'disk' or 'memory'. */
   readonly limit: string
-  /** Of the limit that is used, from 0 to about 1. */
+  /** The fraction of the limit that is in use, from 0 to about 1. */
   readonly share: number
-  /** When outcomes will have used it up at the recent rate, in milliseconds; null when they will not. */
+  /** The time until stored outcomes will reach the limit at the recent rate, in milliseconds. Null if they will not reach it. */
   readonly reachedInMs: number | null
-  /** The owner warns of it. */
+  /** True if the limit is close enough that the owner warns about it. */
   readonly isNear: boolean
 }
 
-/** Of the log that commands come from. */
+/** Health metrics of the Kafka or RocketMQ log from which the app reads commands. */
 export interface LogHealthMetrics {
-  /** Messages that wait there; null while that is not known, and where the log does not tell. */
+  /** The number of messages waiting in the log. Null if the number is not known yet, or if the log does not report it. */
   readonly behind: number | null
-  /** For how long they cannot be read, in milliseconds; 0 while they can. */
+  /** How long reading from the log has been failing, in milliseconds. 0 while reading succeeds. */
   readonly troubleMs: number
 }
 
 export interface OwnerHealthMetrics {
-  /** For how long the work in hand has not come to a commit, all tries counted, in milliseconds; 0 while there is none. */
+  /** How long the current batch has been running without a commit, including all attempts, in milliseconds. 0 if no batch is running. */
   readonly batchMs: number
-  /** For how long the commit under way has run, in milliseconds; 0 while there is none. */
+  /** How long the current commit has been running, in milliseconds. 0 if no commit is running. */
   readonly commitMs: number
-  /** The tables with a row that another transaction holds, and for how long commands have waited for it. */
+  /** The tables in which another transaction has locked a row, and how long commands have been waiting for that lock. */
   readonly held: readonly { readonly database: string; readonly table: string | null; readonly ms: number }[]
-  /** Age of the oldest command whose key is not blocked, in milliseconds; 0 while there is none. */
+  /** The age of the oldest waiting command whose key is not blocked, in milliseconds. 0 if there is no such command. */
   readonly unparkedMs: number
-  /** Commands a second that were lately refused since the app had no room. */
+  /** The recent number of commands per second that were refused because the app was out of capacity. */
   readonly refusedPerSecond: number
-  /** Commands a second that a rate limit has lately refused. */
+  /** The recent number of commands per second that were refused by a rate limit. */
   readonly limitedPerSecond: number
-  /** The tenants that have lately sent most. */
+  /** The tenants that recently sent the most commands. */
   readonly greediest: readonly { readonly tenant: string; readonly takenPerSecond: number; readonly refusedPerSecond: number }[]
-  /** An owner of an earlier release does not tell them. */
+  /** The usage of each limit. Absent if the owner runs an earlier release. */
   readonly limits?: readonly LimitMetrics[]
-  /** Only with a log beside the path. */
+  /** Present only if the app reads commands from a Kafka or RocketMQ log. */
   readonly log?: LogHealthMetrics
 }
 
-/** Of a node among those that share a home. */
+/** Health metrics of a node that shares its home with other nodes. */
 export interface ClusterHealthMetrics {
   readonly name: string
-  /** Since home last answered this node, in milliseconds. */
+  /** The time since this node last got a response from home, in milliseconds. */
   readonly homeSilentMs: number
-  /** Connections that the server of home would still give to the app; null when it did not tell in time. */
+  /**
+   * The number of additional connections that home's database server would accept from the app. Null if the server did
+   * not respond in time.
+   */
   readonly connectionsLeft: number | null
-  /** The nodes that live, and those that are missed. A node that has left in order is not among them. */
+  /** The live nodes and the missing nodes. A node that shut down cleanly is not listed. */
   readonly nodes: readonly { readonly name: string; readonly isUp: boolean }[]
 }
 
 export interface HealthMetrics {
-  /** This node applies the commands, or is connected to the node that does. */
+  /** True if this node is the owner, or is connected to the owner. */
   readonly hasOwner: boolean
   readonly troubles: readonly StorageFault[]
-  /** Null while this node stands by. */
+  /** The owner's metrics, or null while this node is a standby. */
   readonly owner: OwnerHealthMetrics | null
-  /** Null with a home in files. */
+  /** The cluster's metrics, or null if home is a SQLite file. */
   readonly shared: ClusterHealthMetrics | null
 }

@@ -1,37 +1,40 @@
-/** What the owner has heard from an edge and has not answered: the other end of `outbound-calls.ts`. */
+/** The calls that the owner has received from an edge and has not yet replied to. `outbound-calls.ts` is the edge's counterpart. */
 import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage, isInstance } from '../std/errors/thrown.ts'
 import { type Caller, type CommandMessage, routingRules, isRequest, type Link, type Settled, type Taken } from './contract.ts'
 import { protocolError, fitsFrame, type Frame, textBytesMax } from './frames.ts'
 import { commandFlags, serializeError, toEdge } from './protocol.ts'
 
-/** Something that an edge sent, and waits for. */
+/** A command or request for which an edge awaits a reply. */
 export interface InboundCall {
   readonly number: number
-  /** Its name, if it is one. */
+  /** The command name, or null if this call is not a command. */
   readonly command: string | null
-  /** Whether it may have been checked by the last owner. */
+  /** True if this call may have been resent after the previous owner started to validate it. */
   readonly mayBeResent: boolean
-  /** Else an operator asks, which may take longer than a schema. */
+  /**
+   * True if the call comes from a client of the app. False for an operator's call, which may take longer than a schema
+   * validation is allowed to.
+   */
   readonly isFromCaller: boolean
   start(suspect: boolean): void
   refused(error: HeadraceError): void
 }
 
-/** The connection that it came by. */
+/** The connection on which a call arrived, and on which its reply is sent. */
 export interface ReplyChannel {
   readonly client: number
   readonly isToNode: boolean
-  /** Remembers what the edge may still speak of. */
+  /** Registers a call, so that the edge can later cancel it or ask to persist it. */
   trackCall(number: number, open: RemoteCaller | AbortController): void
-  /** Finds the answer to a request. Throws 'link-broken' for a method that this version does not know. */
+  /** Executes a request and returns its result. Throws 'link-broken' if this version does not know the method. */
   call(method: string, args: readonly unknown[], signal: AbortSignal): Promise<unknown>
   sendOutcome(number: number, outcome: Settled): void
   sendPersisted(number: number): void
   sendReply(number: number, kind: typeof toEdge.result | typeof toEdge.refused, text: string): void
 }
 
-/** A caller of an edge, as the owner sees it. */
+/** Represents, in the owner's process, a caller whose command arrived from an edge. */
 export class RemoteCaller implements Caller, InboundCall {
   readonly number: number
   handle: Taken | null = null
@@ -129,7 +132,10 @@ export class RemoteRequest implements InboundCall {
     )
   }
 
-  /** An answer that the edge would take for garbage is refused, or the edge would ask for it again. */
+  /**
+   * Sends the result, or an error if the result is too large for a frame. The edge would reject an oversized frame as
+   * invalid and then repeat the request.
+   */
   #sendResult(result: unknown): void {
     let text: string
     try {

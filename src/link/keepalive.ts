@@ -1,22 +1,24 @@
 /**
- * Notices that a connection to another machine has fallen silent, as when a
- * firewall has forgotten it. TCP needs a quarter of an hour for that, and behind a
- * proxy it never does.
+ * Detects that a connection to another machine has stopped responding, for example because a firewall has dropped its
+ * state. TCP takes about 15 minutes to detect this, and never detects it behind a proxy.
  */
 import type { Socket } from 'node:net'
 import { Lifetime } from '../std/async/lifetime.ts'
 
-/** Between two questions, and how long they may be without any answer, in milliseconds. */
+/** The interval between pings, and how long pings may go without any reply, in milliseconds. */
 const pingEveryMs = 200
 const silentMsMax = 5_000
 
-/** Ends the connection when it is silent. `sendPing` is false when nobody waits for an answer, also not for that one. */
+/**
+ * Pings the peer, and destroys the socket if no data arrives. `sendPing` returns false if no reply is expected, which
+ * means that no call is waiting and no ping was sent.
+ */
 export function startKeepalive(socket: Socket, sendPing: () => boolean): void {
-  /** Counted, not timed: this process may have stood still. */
+  /** Count missed pings instead of measuring elapsed time, because this process itself may have been paused. */
   let missedPings = 0
   const lifetime = new Lifetime()
   lifetime.every(pingEveryMs, 'idle', () => {
-    // Within one machine nothing is lost on the way.
+    // A local socket cannot lose data, so it needs no keepalive.
     if (!socket.connecting && socket.remoteAddress === undefined) lifetime.end()
     else if (missedPings * pingEveryMs >= silentMsMax) socket.destroy()
     else missedPings = sendPing() ? missedPings + 1 : 0

@@ -1,9 +1,12 @@
-/** What the list of nodes tells a doctor, and the log: whether home has an owner, and which nodes are gone. */
+/**
+ * Derives findings for `headrace doctor` and for the log from the list of nodes: whether home has an owner, and which
+ * nodes have stopped sending heartbeats.
+ */
 import { formatElapsed, pluralize } from '../std/text/format.ts'
 import type { NodeStatus } from './contract.ts'
 import { type Finding, finding } from './finding-contract.ts'
 
-/** Nodes that one finding names. */
+/** The maximum number of nodes that one finding lists by name. */
 const namedMax = 5
 
 export function nodeFindings(nodes: readonly NodeStatus[]): Finding[] {

@@ -1,18 +1,18 @@
-/** What an edge has sent and has no answer for: it can be sent again to the next owner. */
+/** The calls that an edge has sent and that have no reply yet. The edge stores them so that it can resend them to the next owner. */
 import type { Deferred } from '../std/async/deferred.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { type Caller, type CommandMessage, routingRules, type OperationName, type RequestName, type Taken } from './contract.ts'
 import type { FrameWriter } from './frames.ts'
 import { commandFlags, toOwner } from './protocol.ts'
 
-/** The answer to a request that is asked only once, when its owner has gone. */
+/** The error for a non-idempotent request whose owner exited before replying. Such a request is never resent. */
 export const ownerExitedError = (): HeadraceError =>
   new HeadraceError('not-ready', 'The owner exited before it replied. Check whether the operation was carried out.')
 
 export interface OutboundCall {
-  /** UTF-16 units of its text. */
+  /** The size of the call's payload, in UTF-16 code units. */
   readonly units: number
-  /** An owner may have done what must not be done twice. */
+  /** True if an owner may already have executed this call, and the call must not take effect twice. */
   readonly mayHaveRun: boolean
   write(frames: FrameWriter): void
   fail(error: HeadraceError): void
@@ -45,7 +45,7 @@ export class OutboundCommand implements OutboundCall, Taken {
     return this.#message.command
   }
 
-  /** An owner has it, or had it. */
+  /** True if the command has been sent to the current owner or to a previous owner. */
   get mayHaveRun(): boolean {
     return this.#wasSent || this.#message.again
   }
@@ -87,7 +87,7 @@ export class OutboundRequest implements OutboundCall {
   readonly method: OperationName | RequestName
   readonly reply: Deferred<string>
   readonly #argsJson: string
-  /** How often it was sent. */
+  /** The number of times that the request has been sent. */
   attempts = 0
 
   constructor(number: number, method: OperationName | RequestName, argsJson: string, reply: Deferred<string>) {

@@ -1,50 +1,59 @@
 /**
- * The messages of the link, in both directions. Each begins with its kind; those
- * about a command or a request go on with the number that the edge gave it.
+ * Defines the messages of the link, in both directions. Each message starts with its kind. In a message about a command
+ * or request, the kind is followed by the call number that the edge assigned.
  */
 import { type ErrorCode, errorTable } from '../std/errors/error-table.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 
-/** Changes with every change of a message: an edge and an owner of different versions do not understand each other. */
+/**
+ * The protocol version, which must change whenever a message format changes. An edge and an owner with different
+ * protocol versions cannot communicate.
+ */
 export const linkVersion = 5
 
-/** The number of no message: an answer to it says only that the owner reads what the edge sends. */
+/** A call number that is never assigned. A reply with this number only shows that the owner is still reading from the edge. */
 export const noCallNumber = 0
 
 export const toOwner = {
-  /** version, client: a number that stays the same when the edge connects again */
+  /** The handshake. Fields: protocol version, client id. The client id stays the same when the edge reconnects. */
   hello: 1,
-  /** number, flags, command, id, tenant, caller, input, traceparent (empty for none) */
+  /** Submits a command. Fields: call number, flags, command name, id, tenant, caller, input, traceparent (empty if there is none). */
   command: 2,
-  /** number */
+  /** Asks the owner to persist a command. Field: the command's call number. */
   persist: 3,
-  /** number, method, arguments as JSON */
+  /** Sends a request or operation. Fields: call number, method name, arguments as JSON. */
   request: 4,
-  /** number: nobody waits for this request any more */
+  /** Cancels a request whose caller has stopped waiting. Field: the request's call number. */
   cancel: 5,
-  /** the figures that `requestMetrics` asked for, as JSON */
+  /** The reply to `requestMetrics`. Field: the edge's metrics as JSON. */
   metrics: 6,
 } as const
 
 export const commandFlags = { patient: 1, again: 2, suspect: 4, prompt: 8 } as const
 
 export const toEdge = {
-  /** what the app is, as JSON */
+  /** The reply to the handshake. Field: the app's description as JSON. */
   welcome: 1,
-  /** number, index of the status, outcome document */
+  /** Delivers a command's outcome. Fields: call number, index into `statuses`, outcome document. */
   settled: 2,
-  /** number */
+  /** Confirms that a command is persisted. Field: the command's call number. */
   persisted: 3,
-  /** number, error as JSON: of a command or a request */
+  /** Reports that a command or request was refused. Fields: call number, error as JSON. */
   refused: 4,
-  /** number, answer as JSON, or as it is (`text` in the tables of `contract.ts`) */
+  /**
+   * Delivers a request's result. Fields: call number, result as JSON. The result is plain text instead if its routing
+   * rule in `contract.ts` sets `text`.
+   */
   result: 5,
-  /** another edge wants the figures of the whole node */
+  /** Asks the edge for its metrics, because another edge has requested the metrics of the whole node. */
   requestMetrics: 6,
 } as const
 
-/** A request for nothing but an answer. An owner of an earlier version refuses it, which says as much. */
+/**
+ * The method name of a ping, a request that only asks for a reply. An owner of an earlier version refuses the request,
+ * which also proves that it is alive.
+ */
 export const pingMethod = 'alive'
 
 export const statuses = ['committed', 'rejected', 'failed'] as const
@@ -55,7 +64,7 @@ export function serializeError(error: unknown): string {
   try {
     return JSON.stringify({ code, message, details, retryAfterMs })
   } catch {
-    // The app may have put anything into the details, and its caller waits for an answer.
+    // The app may have put values into `details` that cannot be serialized. The caller still needs a reply, so omit the details.
     return JSON.stringify({ code, message, retryAfterMs })
   }
 }

@@ -1,4 +1,4 @@
-/** The connections of an edge to its owners, one after the other: when one ends, the next one is made. */
+/** Maintains an edge's connection to the owner. Whenever the connection closes, a new connection is opened. */
 import { randomInt } from 'node:crypto'
 import type { Socket } from 'node:net'
 import { Lifetime } from '../std/async/lifetime.ts'
@@ -6,32 +6,33 @@ import { type Frame, FrameReader, FrameWriter } from './frames.ts'
 import { linkVersion, toOwner } from './protocol.ts'
 import { startKeepalive } from './keepalive.ts'
 
-/** Pause between two tries to reach an owner, in milliseconds. */
+/** The delay between two attempts to connect to an owner, in milliseconds. */
 const reconnectMs = 10
 /**
- * Whoever takes connections and greets none may be about to own home, or of another
- * version for good. So the pause grows by a tenth with each such try, up to this.
+ * The maximum delay between connection attempts, in milliseconds. The delay grows by 10% each time a peer accepts the
+ * connection but does not complete the handshake. Such a peer may be about to become the owner, or may run an
+ * incompatible version and never complete it.
  */
 const reconnectMsMax = 250
 
 export interface ReconnectingSocketDependencies {
-  /** Null while nobody knows where the owner is. */
+  /** Opens a socket to the owner. Returns null while the owner's address is unknown. */
   readonly connect: () => Socket | null
-  /** Reads one message. When it throws, the connection ends. */
+  /** Reads one message from the frame. If this callback throws, the connection is closed. */
   readonly onMessage: (frame: Frame, socket: Socket) => void
-  /** As `startKeepalive` takes it. */
+  /** The `sendPing` callback that is passed to `startKeepalive`. */
   readonly sendPing: () => boolean
-  /** A connection has ended. */
+  /** Called each time a connection closes. */
   readonly onClose: () => void
 }
 
 export class ReconnectingSocket {
   readonly #dependencies: ReconnectingSocketDependencies
   readonly #lifetime = new Lifetime()
-  /** Stays the same when this edge connects again. */
+  /** The client id of this edge. It stays the same across reconnects. */
   readonly #id = randomInt(2 ** 32)
   #socket: Socket | null = null
-  /** Connections in a row that were taken, and not greeted. */
+  /** The number of consecutive connections that the peer accepted without completing the handshake. */
   #failedHandshakes = 0
 
   constructor(dependencies: ReconnectingSocketDependencies) {
@@ -52,7 +53,7 @@ export class ReconnectingSocket {
       try {
         for (const frame of reader.read(chunk)) while (!frame.ended) onMessage(frame, socket)
       } catch {
-        // Whatever this is, it is no owner that can be understood.
+        // The peer sent invalid data, so it is not a compatible owner.
         socket.destroy()
       }
     })
@@ -73,7 +74,7 @@ export class ReconnectingSocket {
     startKeepalive(socket, sendPing)
   }
 
-  /** An owner has answered the greeting. */
+  /** Records that an owner has completed the handshake, which resets the reconnect delay. */
   markHandshakeDone(): void {
     this.#failedHandshakes = 0
   }
@@ -82,7 +83,7 @@ export class ReconnectingSocket {
     this.#socket?.write(bytes)
   }
 
-  /** Ends this connection, and makes the next one soon. */
+  /** Closes the current connection, and reconnects after the minimum delay. */
   reconnect(): void {
     this.#failedHandshakes = 0
     this.#socket?.destroy()

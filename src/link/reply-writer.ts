@@ -1,30 +1,33 @@
 /**
- * Writes answers to an edge, and bounds what the edge has not read.
+ * Writes replies to an edge, and limits the amount of reply data that the edge has not read yet.
  *
- * An edge that is far behind is not listened to until it has caught up, so it can
- * ask for nothing more. It loses its connection only when it reads nothing: after a
- * cut for the size of an answer, it would ask for that answer again, for ever.
+ * If an edge falls too far behind, the owner stops reading from it until it catches up, so the edge cannot request
+ * more. The connection is closed only if the edge stops reading altogether. If a large reply were enough to close the
+ * connection, the edge would reconnect and request that reply again forever.
  */
 import type { Socket } from 'node:net'
 import { Lifetime } from '../std/async/lifetime.ts'
 
-/** Bytes of one write. A socket tells only when a whole write has left. */
+/** The maximum size of one socket write, in bytes. A socket reports progress only when a whole write has completed. */
 const chunkBytesMax = 1024 * 1024
-/** Bytes of answers that one edge has not read; past it the edge is far behind. */
+/** If an edge has more than this many bytes of unread replies, the owner stops reading from that edge. */
 const unreadBytesMax = 64 * 1024 * 1024
-/** Between two looks at an edge that is far behind, and how long it may take for a piece, in milliseconds. */
+/**
+ * While backpressure is applied to an edge: how often its progress is checked, and how long it may take to read one
+ * chunk, in milliseconds.
+ */
 const pollEveryMs = 1_000
 const chunkMsMax = 10_000
 
 export class ReplyWriter {
   readonly #socket: Socket
-  /** What the socket has not been given yet. */
+  /** Reply data that has not been passed to the socket yet. */
   #chunks: Buffer[] = []
-  /** Of those pieces, and of the write that is under way. */
+  /** The total size of the queued chunks and of the write in progress, in bytes. */
   #bytes = 0
-  /** Lasts while the edge is far behind. */
+  /** Set while reading from the edge is paused because the edge has too many unread replies. */
   #backpressure: Lifetime | null = null
-  /** Counted, not timed: this process may have stood still. */
+  /** Count polls without progress instead of measuring elapsed time, because this process itself may have been paused. */
   #stalledPolls = 0
 
   constructor(socket: Socket) {
@@ -46,7 +49,7 @@ export class ReplyWriter {
     if (this.#bytes > unreadBytesMax) this.#backpressure ??= this.#startBackpressure()
   }
 
-  /** Ends the connection behind all that was written. */
+  /** Sends all queued data, and then closes the connection. */
   end(): void {
     for (const chunk of this.#chunks) this.#socket.write(chunk)
     this.#clear()
@@ -54,7 +57,7 @@ export class ReplyWriter {
   }
 
   #writeNext(): void {
-    // Small answers go together, or each of them would take a turn of the event loop.
+    // Combine small replies into one write. Otherwise each reply would take a separate event loop turn.
     let [count, size] = [0, 0]
     for (; count < this.#chunks.length && size < chunkBytesMax; count++) size += (this.#chunks[count] as Buffer).length
     this.#socket.write(Buffer.concat(this.#chunks.splice(0, count), size), (error) => {

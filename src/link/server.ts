@@ -1,12 +1,12 @@
 /**
- * The owner's end of the link: hands what edges send to the owner, and its
- * answers back to the edge that asked.
+ * The owner's end of the link. It passes calls from the edges to the owner, and sends each reply to the edge that made
+ * the call.
  *
- * An edge that sends garbage, or reads none of its answers (`reply-writer.ts`), loses its
- * connection, and nothing else: it connects again, and asks again.
+ * If an edge sends invalid data or stops reading its replies (see `reply-writer.ts`), the server only closes that
+ * connection. The edge then reconnects and resends its calls.
  *
- * Answers go out once a turn of the event loop, and before a batch is applied
- * (`flush`), since handlers may hold the thread for long.
+ * Replies are sent once per event loop turn. They are also sent before a batch is applied (`flush`), because handlers
+ * may block the thread for a long time.
  */
 import { createServer, type ListenOptions, type Server, type Socket } from 'node:net'
 import { Connection, type ConnectionDependencies } from './connection.ts'
@@ -15,13 +15,13 @@ import { inheritPermissions } from '../std/os/private-files.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import type { Link } from './contract.ts'
 
-/** How long an edge has to read its last answers, in milliseconds: one that stands still never does. */
+/** How long an edge may take to read its final replies when the server closes, in milliseconds. A paused edge would never read them. */
 const endMsMax = 2_000
 
 export interface LinkServerOptions extends Pick<ConnectionDependencies, 'watch' | 'past' | 'toNodes'> {
-  /** The path of a socket or the name of a pipe, or a host and a port. */
+  /** The address to listen on: a Unix socket path, a pipe name, or a host and port. */
   readonly at: Pick<ListenOptions, 'path' | 'host' | 'port'>
-  /** Makes the server that accepts connections. Default: one that takes everybody who can reach it. */
+  /** Creates the server that accepts connections. Default: a plain server that accepts any client that can reach it. */
   readonly make?: (accept: (socket: Socket) => void) => Server
 }
 
@@ -31,10 +31,11 @@ export class LinkServer {
   readonly #connections = new Set<Connection>()
   readonly #lifetime = new Lifetime()
 
-  /** Resolves when edges can connect. */
+  /** Starts the server, and resolves when edges can connect. */
   static async open(link: Link, options: LinkServerOptions): Promise<LinkServer> {
     const server = new LinkServer({ ...options, link, description: JSON.stringify(await link.describe()) })
-    // The listener stays: a connection that cannot be accepted is an error, too, and its edge tries again.
+    // Keep the 'error' listener after startup, because a failure to accept a connection also emits 'error'. That error can be
+    // ignored, since the edge retries.
     await new Promise<void>((resolve, reject) => server.#server.on('error', reject).listen(options.at, resolve))
     if (options.at.path !== undefined) inheritPermissions(options.at.path)
     return server
@@ -54,28 +55,28 @@ export class LinkServer {
     })
   }
 
-  /** The port, where it listens on one. */
+  /** The TCP port, or 0 if the server does not listen on a TCP port. */
   get port(): number {
     const address = this.#server.address()
     return typeof address === 'object' && address !== null ? address.port : 0
   }
 
-  /** Sends what was answered. It has left the process when this returns, unless an edge does not read. */
+  /** Sends all pending replies. They have left the process when this method returns, unless an edge is not reading. */
   flush(): void {
     for (const connection of this.#connections) connection.flush()
   }
 
-  /** Takes nothing more from those who are connected. */
+  /** Stops accepting new calls on the existing connections. */
   pause(): void {
     for (const connection of this.#connections) connection.pause()
   }
 
-  /** Lets everybody look for another owner, and ask that one again. */
+  /** Destroys all connections, so that the clients find the next owner and resend their calls to it. */
   drop(): void {
     for (const connection of this.#connections) connection.drop()
   }
 
-  /** Sends what was answered, and ends the connections. */
+  /** Sends all pending replies, and then closes the connections and the server. */
   close(): Promise<void> {
     return this.#lifetime.close(() => {
       const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()))
@@ -84,7 +85,10 @@ export class LinkServer {
     })
   }
 
-  /** A node that connects again has given its last connection up: what that still brings, nobody counts on any more. */
+  /**
+   * Closes the earlier connections of a node that has reconnected. The node has abandoned those connections, so calls
+   * that still arrive on them are obsolete.
+   */
   #dropEarlier(newest: Connection): void {
     if (this.#dependencies.toNodes !== true) return
     for (const connection of this.#connections) {
@@ -93,7 +97,7 @@ export class LinkServer {
     }
   }
 
-  /** What the owner and all other edges count. */
+  /** Collects the metrics of the owner and of all edges except the requester. */
   async #collectMetrics(requester: Connection): Promise<string> {
     const others = [...this.#connections].filter((connection) => connection !== requester)
     return joinMetrics(
@@ -102,7 +106,7 @@ export class LinkServer {
   }
 }
 
-/** The metrics of several processes, each a JSON list, as one list. */
+/** Merges the metrics of several processes, each a JSON array, into one JSON array. */
 export function joinMetrics(lists: readonly string[]): string {
   const items = lists.map((list) => list.slice(1, -1)).filter((text) => text !== '')
   return `[${items.join()}]`

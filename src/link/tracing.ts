@@ -1,8 +1,8 @@
-/** Where traces of commands begin: at whoever sends them to the owner. */
+/** Starts the trace of a command in the process that sends the command to the owner. */
 import { hasSubscribers, publish } from '../std/diagnostics.ts'
 import type { Link } from './contract.ts'
 
-/** Lets whoever traces see a command before it is taken. */
+/** Wraps `take` so that tracing subscribers see each command before it is submitted. */
 export function withTracing(take: Link['take']): Link['take'] {
   return (message, caller) => {
     if (!hasSubscribers('headrace:request')) return take(message, caller)

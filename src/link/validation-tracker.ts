@@ -1,22 +1,31 @@
-/** Names what the app checks at each moment, so that the next owner knows which input ended this one. */
+/**
+ * Records which inputs the app is currently validating. If this owner process dies, the next owner can then identify
+ * the input that caused the crash.
+ */
 
 /**
- * Sees what is handed to the owner: schemas and keys of the app run then, and
- * may never return. `client` names an edge, and `number` what it sent; both are
- * the same when the edge sends it again to the next owner.
+ * Observes the validation of calls that are passed to the owner. Validation runs the app's schemas and key functions,
+ * which may never return. `client` identifies an edge, and `number` identifies a call of that edge. Both stay the same
+ * when the edge resends the call to the next owner.
  */
 export interface ValidationTracker {
   validationStarted(client: number, numbers: readonly number[]): void
-  /** The next of them has its turn, and all of its time: that of a command, if it is one. */
+  /**
+   * Called before each input of a group is validated, so that each input gets its full timeout. For a command, the
+   * timeout of that command applies.
+   */
   nextInput?(command: string | null): void
   validationEnded(): void
-  /** Whether what is checked alone keeps its name after an `await`. */
+  /** True if an input that is validated alone is still tracked after its validation code passes an `await`. */
   readonly tracksAsync?: boolean
 }
 
 let currentValidation: readonly [client: number, numbers: readonly number[]] | null = null
 
-/** Names to the watch what is checked, and then again what was: a check may need the keys of commands that wait in front. */
+/**
+ * Runs `validate` and reports its calls to the tracker, then restores the previously tracked calls. Validations can
+ * nest, because validating a command may require computing the keys of commands queued before it.
+ */
 export function trackValidation<T>(
   tracker: ValidationTracker | undefined,
   client: number,
@@ -24,7 +33,7 @@ export function trackValidation<T>(
   validate: () => T,
 ): T {
   const before = currentValidation
-  // Those of one message have their names already.
+  // Skip the tracker if the enclosing validation already covers these calls, as it does for calls that arrived together.
   if (before?.[0] === client && numbers.every((number) => before[1].includes(number))) return validate()
   currentValidation = [client, numbers]
   tracker?.validationStarted(client, numbers)
@@ -37,8 +46,13 @@ export function trackValidation<T>(
   }
 }
 
-/** What was under way when the last owner ended. */
+/** The calls that the previous owner was processing when it terminated. */
 export interface PreviousOwnerMessages {
-  /** In its batch: 'suspect'. Handed to it at that moment: 'doubted' among others, and 'guilty' alone. */
+  /**
+   * Returns the call's role in the previous owner's crash, or null if it had none.
+   * - 'suspect': the call was in the running batch.
+   * - 'doubted': the call was being validated, but is not proven to be the cause.
+   * - 'guilty': the call was being validated alone, so it caused the crash.
+   */
   verdict(client: number, number: number): 'suspect' | 'doubted' | 'guilty' | null
 }

@@ -1,4 +1,4 @@
-/** The errors of a caller who does not get a lock. */
+/** The errors that a caller receives when a lock cannot be acquired. */
 import { HeadraceError } from '../std/errors/errors.ts'
 import { fieldOf } from '../std/errors/thrown.ts'
 import type { LockAnswer, LockRequest } from './contract.ts'
@@ -27,5 +27,5 @@ export function limitMismatchError(request: LockRequest, limit: number): Headrac
 
 const refusedCodes: ReadonlySet<unknown> = new Set(['engine-refused', 'engine-failed', 'sql-busy'])
 
-/** Whether the engine has answered a call with an error. After any other failure it may still carry the call out. */
+/** Returns true if the engine responded to a call with an error. After any other failure, the engine may still execute the call. */
 export const wasRefused = (error: unknown): boolean => refusedCodes.has(fieldOf(error, 'code'))

@@ -1,25 +1,29 @@
 /**
- * The clock and the timers that leases run on. It only ever goes forward:
- * a lease on the wall clock would end early or late when somebody sets that.
- * It counts the time for which the machine slept, since the clock of the engine has gone on.
+ * The clock and the timers that measure leases. The clock is monotonic, because setting the wall clock would make a
+ * lease expire early or late. The clock includes the time that the machine was suspended, because the engine's clock
+ * keeps running during that time.
  */
 import { uptime } from 'node:os'
 import { ioTimeout } from '../std/async/io-timeout.ts'
 
 export interface LockClock {
-  /** Milliseconds since some moment in the past; monotonic. */
+  /** Returns the monotonic time in milliseconds since an arbitrary moment in the past. */
   now(): number
-  /** Calls back once after `ms`; a `limit` when what has come is read, too. A timer that is `idle` does not keep the process alive. */
+  /**
+   * Calls `callback` once after `ms` milliseconds. A `limit` timer fires only after I/O that has already arrived has
+   * been read. An `idle` timer does not keep the process alive.
+   */
   set(callback: () => void, ms: number, kind: 'busy' | 'idle' | 'limit'): unknown
   clear(timer: unknown): void
 }
 
-/** Clocks that differ by less have not jumped: some systems tell their uptime in whole seconds. */
+/** The smallest change in the offset between two clocks that counts as a jump. Some systems report their uptime in whole seconds. */
 const jumpMsMin = 1_500
 
 /**
- * The monotonic clock stands still while Linux sleeps, and the uptime does not. That
- * is slow to read, so it is asked only when the wall clock has jumped. All in milliseconds.
+ * Returns a monotonic clock that includes the time that the machine was suspended. On Linux, the monotonic clock stops
+ * during a suspend, but the uptime does not. Reading the uptime is slow, so it is read only when the wall clock has
+ * jumped. All times are in milliseconds.
  */
 export function sleepAwareClock(monotonic: () => number, wall: () => number, sinceBoot: () => number): () => number {
   let last: { readonly wallOffset: number; readonly bootOffset: number } | null = null
@@ -43,7 +47,7 @@ export const monotonicClock: LockClock = {
     () => uptime() * 1_000,
   ),
   set(callback, ms, kind) {
-    // Who waits may have the lock already: a push that came while the process stood still.
+    // Read pending I/O before timing out. A notification that grants the lock may have arrived while the process was paused.
     if (kind === 'limit') return ioTimeout(ms, callback)
     const timer = setTimeout(callback, Math.max(0, ms))
     if (kind === 'idle') timer.unref()

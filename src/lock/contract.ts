@@ -1,34 +1,33 @@
 /**
- * What the lock part asks of an engine: for each key who holds it, who waits,
- * and the last token.
+ * The interface that a lock engine implements. For each key, the engine stores the holders, the waiters and the last
+ * fencing token.
  *
- * One model serves every kind of lock: a key has a *limit*, and each holder
- * takes some *permits* of it. A mutex takes all of them, a reader one, a writer
- * all, a semaphore as many as it asks for. What must hold on every engine:
+ * All kinds of lock share one model: a key has a *limit*, and each holder takes some *permits* of that limit. A mutex
+ * or a writer takes all permits, a reader takes one, and a semaphore takes as many as the caller requests. To *serve* a
+ * waiter is to grant it the lock. Invariants on every engine:
  *
- * - The permits of the live holders never exceed the limit. A holder is live
- *   until it is released or its lease has run out on the engine's clock.
- * - Waiters are served first come, first served: nobody overtakes, not even
- *   a call that would fit, while an earlier live waiter waits. A waiter whose
- *   client does not listen, or whose deadline is past, is skipped at once.
- * - Whoever releases, extends, asks or gives up makes the engine serve
- *   the waiters that now fit; each one is woken by a push to its client alone.
- * - Tokens of a key strictly grow: max(last + 1, tokenFloor + 1, microseconds
- *   since 1970 on the engine's clock), so they grow over a loss of the data too.
- * - Every call is idempotent by `id`, which names one acquisition: a repeated
- *   call changes nothing and answers what is true now.
- * - No call waits without a bound, and no error carries a password.
+ * - The permits of the live holders never exceed the limit. A holder is live until it is released or its lease has
+ *   expired on the engine's clock.
+ * - Waiters are served in order of arrival. No call overtakes an earlier live waiter, even if enough permits are free
+ *   for that call. A waiter is skipped immediately if its client is not listening or its deadline has passed.
+ * - Every call to `acquire`, `release` or `break` makes the engine serve the waiters for which enough permits are free.
+ *   Each of these waiters is woken by a notification that goes only to its own client.
+ * - The tokens of a key strictly increase. The next token is max(last + 1, tokenFloor + 1, microseconds since 1970 on
+ *   the engine's clock), so tokens increase even after the engine has lost its data.
+ * - Every call is idempotent by `id`, which identifies one acquisition. A repeated call changes nothing and returns the
+ *   current state.
+ * - No call waits indefinitely, and no error contains a password.
  */
 import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 
-/** The limit of locks that are exclusive or shared: exclusive takes all of it, shared takes one. */
+/** The number of permits of a read-write lock. An exclusive holder takes all permits, and a shared holder takes one. */
 export const readWriteLimit = 1_048_576
-/** Highest limit of a semaphore. */
+/** The highest limit that a semaphore may have. */
 export const semaphoreLimitMax = 1_000_000
-/** Highest token that a caller may set as the floor: 2^52, the microseconds of the year 2112. */
+/** The highest `tokenFloor` that a caller may set. 2^52 microseconds after 1970 is in the year 2112. */
 export const tokenFloorMax = 2 ** 52
-/** Longest key, in bytes of UTF-8. */
+/** The maximum length of a lock key, in UTF-8 bytes. */
 export const lockKeyBytesMax = 512
 export const ttlMsMin = 50
 export const ttlMsMax = 86_400_000
@@ -36,46 +35,52 @@ export const waitMsMax = 86_400_000
 
 export interface LockRequest {
   readonly key: string
-  /** Names this acquisition: the client of the engine, a slash, and a number. */
+  /** Identifies this acquisition. Consists of the name of the engine's client, a slash and a number. */
   readonly id: string
   readonly permits: number
   readonly limit: number
   /** How long the lease lasts unless it is extended. */
   readonly ttlMs: number
-  /** How long to queue; 0 never queues. */
+  /** How long to wait in the lock's queue. With 0, the request is never queued. */
   readonly waitMs: number
-  /** The token given must be higher than this. */
+  /** The granted fencing token must be higher than this value. */
   readonly tokenFloor: number
 }
 
 /**
- * `tokenBefore` is the last token of the key before the call did anything, so
- * a grant with a higher token was made after the call was sent.
+ * The result of a request to acquire a lock. `tokenBefore` is the key's last token before the call took effect, so any
+ * grant with a higher token happened after the call was sent.
  */
 export type LockAnswer =
   | { readonly state: 'granted'; readonly token: number; readonly remainingMs: number }
-  /** In the queue. `endsInMs` is when the earliest lease ends that stands in the way, unless it is extended. */
+  /**
+   * The request is waiting in the queue. `endsInMs` is the time until the earliest blocking lease expires, unless that
+   * lease is extended.
+   */
   | { readonly state: 'queued'; readonly endsInMs: number; readonly tokenBefore: number }
-  /** Not free, and not queued. */
+  /** The lock is not free, and the request was not queued. */
   | { readonly state: 'refused'; readonly endsInMs: number; readonly tokenBefore: number }
-  /** The queue of the key has `waitersMax` waiters. */
+  /** The key's queue is full: it already has `waitersMax` waiters. */
   | { readonly state: 'full' }
-  /** The key is in use with another limit. */
+  /** The key is already in use with a different permit limit. */
   | { readonly state: 'limit-differs'; readonly limit: number }
 
 export interface LockEnd {
-  /** True when the call changed something: the lease or the place in the queue was still there. */
+  /** True if the call had an effect, because the lease or the queue entry still existed. */
   readonly held: boolean
-  /** Null when nobody waits, so that nobody needs it, or when the engine cannot vouch for it. */
+  /**
+   * The key's last token before the call. Null if the key has no waiters (only waiters need the value), or if the
+   * engine cannot guarantee the value.
+   */
   readonly tokenBefore: number | null
 }
 
-/** What an engine pushes to its client. */
+/** The notifications that a lock engine sends to its client. */
 export interface LockEvents {
   granted(id: string, token: number): void
-  /** The lease was broken by an operator. */
+  /** Called when an operator has broken the lease. */
   broken(id: string): void
-  /** Pushes may have been lost: whoever waits must ask again. */
+  /** Called when notifications may have been lost. Every waiter must then repeat its request. */
   gap(): void
 }
 
@@ -95,39 +100,51 @@ export interface LockStatus {
 }
 
 export interface LockEngine {
-  /** 'memory', 'sqlite', 'redis', 'postgres', 'etcd'. */
+  /** The name of the engine: 'memory', 'sqlite', 'redis', 'postgres' or 'etcd'. */
   readonly engine: string
-  /** Names this client among all clients of the engine: host, process and a random part; no slash. */
+  /**
+   * Identifies this client among all clients of the engine. Consists of the host, the process id and a random part, and
+   * contains no slash.
+   */
   readonly client: string
   /**
-   * True when `gap` is called whenever pushes may have been lost. When false,
-   * every waiter asks again once per lease.
+   * True if the engine calls `gap` whenever notifications may have been lost. If false, every waiter repeats its
+   * request once per lease period.
    */
   readonly tellsGaps: boolean
-  /** Sets where pushes go; once, before the first call. */
+  /** Registers the receiver of notifications. Call this method once, before any other call. */
   listen(events: LockEvents): void
-  /** Grants, queues or refuses; with an `id` that holds or waits already, answers how it stands. */
+  /**
+   * Grants, queues or refuses a request. If the `id` already holds the lock or waits for it, returns the current state
+   * of that acquisition.
+   */
   acquire(request: LockRequest): Promise<LockAnswer>
-  /** Lets the lease last `ttlMs` from now; `held` is false when it is over. */
+  /** Makes the lease expire `ttlMs` from now. In the result, `held` is false if the lease has already ended. */
   extend(key: string, id: string, token: number, ttlMs: number): Promise<LockEnd>
-  /** Ends a lease, or leaves the queue. */
+  /** Releases a lease, or removes a waiter from the queue. */
   release(key: string, id: string): Promise<LockEnd>
-  /** Keys that are held or waited for, at most `max`. With `scan`, an engine that keeps an index of them does without it. */
+  /**
+   * Returns up to `max` keys that have holders or waiters. With `scan`, an engine that maintains an index of these keys
+   * bypasses the index.
+   */
   list(max: number, scan?: boolean): Promise<LockStatus[]>
-  /** One key, null when it is free. Of an engine whose `list` may miss a key. */
+  /** Returns the status of one key, or null if the key is free. An engine must implement this method if its `list` can miss a key. */
   status?(key: string): Promise<LockStatus | null>
-  /** Takes the lock away from its holders (or from one of them), tells them, and serves the waiters. Returns how many. */
+  /**
+   * Revokes the lock from all holders, or only from the holder `id`. Notifies those holders, and serves the waiters.
+   * Returns the number of broken leases.
+   */
   break(key: string, id?: string): Promise<number>
-  /** Closes the client. Its leases run out by themselves. */
+  /** Closes the client. Leases that the client still holds are left to expire. */
   close(): Promise<void>
 }
 
-/** Something with fencing tokens: a lease, or `{ tokens: new Map([[key, token]]) }`. */
+/** An object that carries fencing tokens: a lease, or `{ tokens: new Map([[key, token]]) }`. */
 export interface Fenceable {
   readonly tokens: ReadonlyMap<string, number>
 }
 
-/** The answer to the commit of a fenced write on a server was lost. */
+/** Creates the error for a fenced transaction whose COMMIT got no response from the database server. */
 export const commitUnknownError = (server: string, cause: unknown): HeadraceError =>
   new HeadraceError(
     'transaction-unknown',
@@ -135,12 +152,15 @@ export const commitUnknownError = (server: string, cause: unknown): HeadraceErro
     { cause },
   )
 
-/** A write under a token that is older than the store has seen; nothing was written. */
+/** Thrown when a write uses a fencing token that is older than one that the database has seen. Nothing was written. */
 export class FencedError extends HeadraceError {
-  /** The key whose token is too old. */
+  /** The lock key whose fencing token is too old. */
   readonly key: string
   readonly token: number
-  /** The highest token that the store has seen: pass it as `tokenFloor` when the engine of the locks lost its data and its clock. */
+  /**
+   * The highest token that the database has seen. Pass it as `tokenFloor` if the lock engine has lost its data and its
+   * clock was set back.
+   */
   readonly highest: number | undefined
 
   constructor(key: string, token: number, highest?: number) {

@@ -1,19 +1,21 @@
 /**
- * One key that is held: extends its lease, and knows when it may be over.
+ * One held lock key. Extends the key's lease, and detects when the lease may have expired.
  *
- * States: held → released, or held → lost. Lost means: the engine said that the
- * lease is over, or an operator broke it, or the locks were closed, or the last
- * extension that is known to have worked is nearly `ttlMs` ago. That moment is counted on the
- * monotonic clock from when the call was *sent*, less a margin for clocks that
- * run at different rates, so it comes before the engine can give the lock to
- * somebody else. (Gray and Cheriton, "Leases", 1989, section 3.)
+ * The state changes from held to released, or from held to lost. A lock is lost in these cases:
+ * - The engine reports that the lease has ended.
+ * - An operator breaks the lease.
+ * - The locks are closed.
+ * - Nearly `ttlMs` has passed since the last confirmed extension. This time is measured on the monotonic clock from
+ *   when the call was *sent*, minus a margin for clock drift. So the holder gives up before the engine can grant the
+ *   lock to another caller. (Gray and Cheriton, "Leases", 1989, section 3.)
  *
- * The engine may come to extensions in any order, and the last one counts. So every
- * extension that may still arrive bounds the later ones: one that is on its way, and for
- * the rest of the lease one that had no answer. Only one that the engine has refused does not.
+ * The engine may execute extensions in any order, and the last one executed determines the expiry. So every extension
+ * that may still reach the engine limits how long later extensions can be trusted. This applies to an extension in
+ * flight, and, for the rest of the lease, to an extension that got no response. It does not apply to an extension that
+ * the engine has refused.
  *
- * A process that was stopped for longer than that cannot know it until it runs
- * again: only the fence in the database stops its writes.
+ * A process that is paused beyond its lease cannot notice the loss until it resumes. Only the fence in the database
+ * stops the writes of such a process.
  */
 import { checkInteger } from '../std/options/bounds.ts'
 import { detach } from '../std/async/detach.ts'
@@ -23,26 +25,26 @@ import type { LockClock } from './clock.ts'
 import type { ReleaseRetrier } from './release-retry.ts'
 import { wasRefused } from './acquire-errors.ts'
 
-/** An extension is sent when this part of the lease is over. */
+/** An extension is sent when this fraction of the lease has elapsed. */
 const extendShare = 1 / 3
-/** Clocks of two machines may differ in rate by this much. */
+/** The largest assumed difference between the clock rates of two machines, as a fraction. */
 const driftShare = 0.01
-/** What a timer may be late, in milliseconds. */
+/** The safety margin for a timer that fires late, in milliseconds. */
 const marginMs = 4
 
 export interface Grant {
   readonly token: number
-  /** When the engine may end the lease, on our clock. */
+  /** The earliest time at which the engine may expire the lease, on this process's clock. */
   readonly endsAt: number
-  /** Whether a request may still be on its way. */
+  /** Returns true if a request to acquire this lock may still be in flight. */
   readonly mayHavePendingRequest: () => boolean
-  /** Whether an extension by the `ttlMs` of the request may still arrive. */
+  /** True if an extension with the request's `ttlMs` may still reach the engine. */
   readonly mayHavePendingExtension: boolean
 }
 
-/** The time that a lease is sure to have. */
+/** The period for which a lease is guaranteed to be valid. */
 interface LeaseTerm {
-  /** When the engine may end it, on our clock. */
+  /** The earliest time at which the engine may expire the lease, on this process's clock. */
   readonly endsAt: number
   readonly ms: number
 }
@@ -54,7 +56,7 @@ export interface HeldLockOwner {
   readonly engine: LockEngine
   readonly clock: LockClock
   readonly releases: ReleaseRetrier
-  /** A call on this key was sent at `sentAt`, when its last token was `tokenBefore`. */
+  /** Records that the key's last token was `tokenBefore` when the engine executed a call that was sent at `sentAt`. */
   observeToken(key: string, tokenBefore: number | null, sentAt: number): void
   onLockLost(lock: HeldLock): void
   onLockReleased(lock: HeldLock): void
@@ -70,14 +72,14 @@ export class HeldLock {
   readonly #autoExtends: boolean
   readonly #mayHavePendingRequest: () => boolean
   #state: 'held' | 'lost' | 'released' = 'held'
-  /** Why it was lost. */
+  /** The error that explains why the lease was lost. */
   #reason: HeadraceError | null = null
   #term: LeaseTerm
-  /** Extensions that wait for their answers, each with what its answer will prove. */
+  /** The extensions in flight, each with the lease term that a successful response will guarantee. */
   readonly #pendingExtensions: { readonly ttlMs: number; guaranteed: LeaseTerm }[] = []
-  /** The shortest extension that had no answer: the engine may still come to it, after any other. */
+  /** The shortest `ttlMs` of all extensions that got no response. The engine may still execute such an extension after any later one. */
   #unconfirmedTtlMs: number
-  /** The latest end that was asked for: until then a release is worth another try. */
+  /** The latest expiry that was requested for this lease. A failed release is retried until this time. */
   #releaseRetryUntil: number
   #extendAt: number
   #extending = false
@@ -101,12 +103,12 @@ export class HeldLock {
     this.#arm()
   }
 
-  /** False as soon as the lease may be over, even when no timer could run. */
+  /** False as soon as the lease may have expired, even if no timer has had a chance to run. */
   get held(): boolean {
     return this.#state === 'held' && this.#owner.clock.now() < this.#lostAt
   }
 
-  /** What is left of the lease, in milliseconds, the margin taken off. */
+  /** The remaining time of the lease minus the safety margin, in milliseconds. */
   get remainingMs(): number {
     return this.#state === 'held' ? Math.max(0, this.#lostAt - this.#owner.clock.now()) : 0
   }
@@ -115,7 +117,10 @@ export class HeldLock {
     return this.#term.endsAt - this.#term.ms * driftShare - marginMs
   }
 
-  /** Extends now. Rejects with 'lease-lost', or with the error of the engine while the lease goes on. */
+  /**
+   * Extends the lease immediately. Rejects with 'lease-lost' if the lease has ended. If the call to the engine fails,
+   * rejects with the engine's error, and the lease remains held.
+   */
   async extend(ttlMs: number = this.ttlMs): Promise<void> {
     checkInteger('ttlMs', ttlMs, ttlMsMin, ttlMsMax)
     const { engine, clock } = this.#owner
@@ -128,7 +133,8 @@ export class HeldLock {
       call.guaranteed = earlier(call.guaranteed, termOf(sentAt, other.ttlMs))
     }
     this.#pendingExtensions.push(call)
-    // An extension can make the lease shorter, and the engine may carry it out without an answer.
+    // An extension can shorten the lease. Assume the shorter term immediately, because the engine may execute the extension even
+    // if no response arrives.
     if (requested.endsAt < this.#term.endsAt) this.#setTerm(requested)
     this.#releaseRetryUntil = Math.max(this.#releaseRetryUntil, requested.endsAt)
     let result: LockEnd
@@ -153,7 +159,7 @@ export class HeldLock {
     this.#arm()
   }
 
-  /** Ends it. True when it was held until now. */
+  /** Releases the lock. Returns true if the lock was held until this call. */
   async release(): Promise<boolean> {
     if (this.#state !== 'held') return false
     const { releases, clock } = this.#owner
@@ -169,12 +175,12 @@ export class HeldLock {
     return result.held && inTime
   }
 
-  /** An operator took it away. */
+  /** Marks the lock as lost because an operator has broken its lease. */
   markBroken(): void {
     if (this.#state === 'held') this.#markLost('an operator broke it')
   }
 
-  /** The locks are closed under its holder, who hears of it before the next one can have the key. */
+  /** Releases the lock because the `Locks` object is closing. The holder is notified before the next waiter can acquire the key. */
   close(): Promise<boolean> {
     if (this.#state === 'held') {
       this.#reason = this.#leaseLostError('the locks were closed')
@@ -199,7 +205,7 @@ export class HeldLock {
     this.#disarm()
     this.#owner.onLockLost(this)
     this.onLost?.(reason)
-    // Whatever the engine still has of it, or is yet to carry out, would only keep others waiting.
+    // Release the lock anyway. A lease that the engine still has, or has yet to grant or extend, would block other callers.
     detach(
       this.#owner.releases[this.#mayHavePendingRequest() ? 'releaseUnconfirmed' : 'release'](this.key, this.id, this.#releaseRetryUntil),
     )
@@ -212,7 +218,7 @@ export class HeldLock {
     if (this.#timer !== null && at === this.#timerAt) return
     this.#disarm()
     this.#timerAt = at
-    // Node rounds down: a lease must be given up before its end, an extension may be early.
+    // Round down, as Node.js does. A lease must be given up before it expires, and an early extension is harmless.
     this.#timer = this.#owner.clock.set(this.#tick, Math.max(1, Math.floor(at - this.#owner.clock.now())), 'idle')
   }
 
@@ -239,7 +245,7 @@ export class HeldLock {
     try {
       await this.extend()
     } catch {
-      // Lost, or the engine did not answer: then again soon, as long as the lease lasts.
+      // The lease is lost, or the call to the engine failed. Retry soon, for as long as the lease is held.
       this.#extendAt = this.#owner.clock.now() + Math.min(1_000, Math.max(10, this.#term.ms / 20))
     }
     this.#extending = false

@@ -1,4 +1,4 @@
-/** Distributed locks: `headrace/lock`. */
+/** The entry point `headrace/lock`, which provides distributed locks. */
 export { FencedError, type Fenceable, type LockEngine } from './contract.ts'
 export { type LockClock, monotonicClock } from './clock.ts'
 export { breakLock, listLocks, type ListLocksOptions, type LockListing } from './inspect.ts'

@@ -1,24 +1,24 @@
-/** What an operator sees and does: which locks are held and waited for, and taking one away. */
+/** Functions for operators: list the locks that have holders or waiters, and break a lock. */
 import { checkNames, checkInteger } from '../std/options/bounds.ts'
 import { type LockEngine, type LockStatus, readWriteLimit } from './contract.ts'
 import { checkKey } from './options.ts'
 
-/** Keys in one listing. */
+/** The maximum number of keys in one listing. */
 const listKeysMax = 100_000
 
 export interface LockListing {
   readonly key: string
   readonly kind: 'exclusive' | 'shared' | 'semaphore'
-  /** Of a semaphore: its limit. */
+  /** The number of permits of a semaphore. Null for other kinds of lock. */
   readonly limit: number | null
   readonly holders: readonly {
-    /** Names the acquisition: host, process, a random part and a number. */
+    /** Identifies the acquisition. Consists of the host, the process id, a random part and a number. */
     readonly id: string
-    /** The process that holds it: host and process number. */
+    /** The host and the process id of the process that holds the lock. */
     readonly owner: string
     readonly token: number
     readonly permits: number
-    /** When the lease ends unless it is extended. */
+    /** The time until the lease expires unless it is extended, in milliseconds. */
     readonly remainingMs: number
   }[]
   readonly waiting: number
@@ -26,13 +26,16 @@ export interface LockListing {
 }
 
 export interface ListLocksOptions {
-  /** Default: 1000. */
+  /** The maximum number of locks to list. Default: 1000. */
   readonly max?: number | undefined
-  /** On Redis: walks over all keys of the server, and so finds the locks that its index lacks, such as those of earlier releases. */
+  /**
+   * Redis only. If true, scans all keys of the server. This also finds locks that are missing from the lock index, such
+   * as locks acquired by earlier releases of Headrace.
+   */
   readonly scan?: boolean | undefined
 }
 
-/** The locks that are held or waited for, by key. */
+/** Returns the locks that have holders or waiters, sorted by key. */
 export async function listLocks(engine: LockEngine, options: ListLocksOptions = {}): Promise<LockListing[]> {
   checkNames('list', options, ['max', 'scan'])
   const { max = 1_000, scan } = options
@@ -41,16 +44,16 @@ export async function listLocks(engine: LockEngine, options: ListLocksOptions = 
   return found.map(toListing).sort((a, b) => (a.key < b.key ? -1 : 1))
 }
 
-/** The lock of one key; null when nobody holds it or waits for it. */
+/** Returns the lock of one key, or null if the key has no holders and no waiters. */
 export async function findLock(engine: LockEngine, key: string): Promise<LockListing | null> {
   const found = engine.status === undefined ? (await engine.list(listKeysMax)).find((each) => each.key === key) : await engine.status(key)
   return found ? toListing(found) : null
 }
 
 /**
- * Takes a lock away from whoever holds it (from one of them, by `id`), and lets the next waiter in.
- * The holder is told at once if it can be reached; only the fence in the
- * database stops what it still writes. Returns how many leases were broken.
+ * Revokes a lock from all of its holders, or only from the holder `id`, and grants the lock to the next waiter. A
+ * reachable holder is notified immediately, but only the fence in the database stops its further writes. Returns the
+ * number of broken leases.
  */
 export async function breakLock(engine: LockEngine, key: string, options: { readonly id?: string | undefined } = {}): Promise<number> {
   checkNames('break', options, ['id'])

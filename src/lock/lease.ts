@@ -1,26 +1,32 @@
-/** What a caller holds: one or several keys, together. */
+/** A time-limited lock on one key, or on several keys that are held together. */
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { Fenceable } from './contract.ts'
 import type { HeldLock } from './held-lock.ts'
 
 export interface Lease extends Fenceable, AsyncDisposable {
-  /** The keys, in the order in which they were taken. */
+  /** The locked keys, in the order in which they were acquired. */
   readonly keys: readonly string[]
-  /** The fencing token of the first key; of one key alone, in most uses. */
+  /** The fencing token of the first key. Most leases have only one key. */
   readonly token: number
-  /** The fencing token of each key: give it to the fence of every database that is written to under this lease. */
+  /** The fencing token of each key. Pass the tokens to the fence of every database that you write to under this lease. */
   readonly tokens: ReadonlyMap<string, number>
-  /** Aborts, with 'lease-lost' as its reason, before somebody else can hold a key. */
+  /** Aborts with a 'lease-lost' error when the lease is lost, before another caller can acquire one of its keys. */
   readonly signal: AbortSignal
-  /** False once it is released, lost, or may be over. Read before each step of long work. */
+  /** False once the lease is released, is lost, or may have expired. Check this property before each step of a long task. */
   readonly held: boolean
-  /** Milliseconds until it is over unless it is extended. */
+  /** The time until the lease expires unless it is extended, in milliseconds. */
   readonly remainingMs: number
-  /** Throws 'lease-lost' unless it is held. */
+  /** Throws 'lease-lost' unless the lease is held. */
   assertHeld(): void
-  /** Extends it now, by ttlMs; it does so by itself as well. Rejects with 'lease-lost'. */
+  /**
+   * Extends the lease immediately, so that it lasts `ttlMs` from now. By default, the lease is also extended
+   * automatically. Rejects with 'lease-lost' if the lease has ended.
+   */
   extend(ttlMs?: number): Promise<void>
-  /** Gives all keys back. True when they were held until now. Does not reject: what the engine does not hear runs out by itself. */
+  /**
+   * Releases all keys. Resolves to true if they were held until this call. Never rejects: if the engine cannot be
+   * reached, the lease is left to expire.
+   */
   release(): Promise<boolean>
 }
 
@@ -97,7 +103,10 @@ export class MultiKeyLease implements Lease {
   }
 }
 
-/** A key taken again by the one who holds it: the same lease, given back only by the outer one. */
+/**
+ * The lease that a holder receives when it acquires the same key again. It shares the outer lease, and only releasing
+ * the outer lease frees the key.
+ */
 export class NestedLease implements Lease {
   readonly #outer: MultiKeyLease
   #released = false

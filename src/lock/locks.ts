@@ -1,11 +1,11 @@
 /**
- * Locks over an engine.
+ * The lock API, which runs on top of a lock engine.
  *
  *   const locks = createLocks(redisLocks({ url }))
  *   await locks.using('sku:1', async (lease) => { … lease.token … })
  *
- * No lock alone is safe: a holder that was stopped past its lease writes when
- * it runs again. Give `lease` to the fence of each database that is written to.
+ * A lock alone is never safe: a holder that is paused beyond its lease continues to write when it resumes. Pass `lease`
+ * to the fence of each database that you write to.
  */
 import { Totals } from '../std/collections/totals.ts'
 import { detach } from '../std/async/detach.ts'
@@ -24,11 +24,11 @@ import { findHeldInScope, runHolding } from './reentrancy.ts'
 import { Waiters } from './waiters.ts'
 
 export interface SemaphoreOptions extends Omit<AcquireOptions, 'mode'> {
-  /** How many to take at once. Default: 1. */
+  /** The number of permits to acquire together. Default: 1. */
   readonly permits?: number | undefined
 }
 
-/** At most `limit` permits of a key are out at once. */
+/** A lock on a key of which at most `limit` permits can be held at the same time. */
 export interface Semaphore {
   acquire(options?: SemaphoreOptions): Promise<Lease>
   tryAcquire(options?: Omit<SemaphoreOptions, 'waitMs'>): Promise<Lease | null>
@@ -36,29 +36,38 @@ export interface Semaphore {
 }
 
 export interface Locks {
-  /** Takes one key, or several in sorted order, all or none; waits up to waitMs. Rejects with 'lock-timeout', or the reason of the signal. */
+  /**
+   * Acquires one key, or several keys in sorted order. Either all keys are acquired or none. Waits up to `waitMs`.
+   * Rejects with 'lock-timeout', or with the reason of the aborted signal.
+   */
   acquire(key: string | readonly string[], options?: AcquireOptions): Promise<Lease>
-  /** Takes it if it is free now; else null. */
+  /** Acquires the lock without waiting. Resolves to null if the lock is not free. */
   tryAcquire(key: string | readonly string[], options?: Omit<AcquireOptions, 'waitMs'>): Promise<Lease | null>
-  /** Runs `run` while the key is held, and gives it back. Rejects with 'lease-lost' when the lease did not last to the end of `run`. */
+  /** Acquires the lock, calls `run`, and releases the lock. Rejects with 'lease-lost' if the lease ended before `run` finished. */
   using<T>(key: string | readonly string[], run: (lease: Lease) => Promise<T> | T, options?: AcquireOptions): Promise<T>
-  /** A semaphore: at most `limit` permits of the key, 1 to 1000000, are out at once. Everybody must give the same limit. */
+  /**
+   * Returns a semaphore that allows at most `limit` permits of the key to be held at the same time. `limit` is 1 to
+   * 1000000, and all users of the key must pass the same limit.
+   */
   semaphore(key: string, limit: number): Semaphore
   list(options?: ListLocksOptions): Promise<LockListing[]>
-  /** Takes a lock away from its holders. Returns how many leases were broken. */
+  /** Revokes a lock from its holders. Returns the number of broken leases. */
   break(key: string, options?: { readonly id?: string | undefined }): Promise<number>
-  /** Leases that this process holds, and callers of it that wait. */
+  /** The number of leases that this process holds, and the number of its callers that are waiting for a lock. */
   readonly counts: { readonly held: number; readonly waiting: number }
-  /** Aborts the signals of the leases and gives them back, refuses whoever waits ('lock-closed'), and closes the engine. */
+  /** Aborts the signals of all leases and releases the leases, rejects all waiting callers with 'lock-closed', and closes the engine. */
   close(): Promise<void>
 }
 
-/** Makes locks over an engine: `redisLocks`, `postgresLocks`, `etcdLocks`, `sqliteLocks`, `memoryLocks`. The engine belongs to them from now on. */
+/**
+ * Creates locks on an engine: `redisLocks`, `postgresLocks`, `etcdLocks`, `sqliteLocks` or `memoryLocks`. The returned
+ * object takes ownership of the engine.
+ */
 export function createLocks(engine: LockEngine, options: LocksOptions = {}): Locks {
   return new EngineLocks(engine, options)
 }
 
-/** How a key is taken: how much of which limit. */
+/** The number of permits to acquire, and the permit limit of the key. */
 interface PermitRequest {
   readonly permits: number
   readonly limit: number
@@ -66,10 +75,13 @@ interface PermitRequest {
 
 const exclusive: PermitRequest = { permits: readWriteLimit, limit: readWriteLimit }
 const shared: PermitRequest = { permits: 1, limit: readWriteLimit }
-/** A token this far ahead of our wall clock, in microseconds, was set by a caller, and is no floor for other keys. */
+/**
+ * A token that is this many microseconds ahead of the local wall clock must come from a caller's `tokenFloor`. Such a
+ * token does not raise the minimum token of other keys.
+ */
 const tokenAheadMax = 86_400_000_000
 
-/** The counts of all Locks objects of this process, by the name of their engine. */
+/** The numbers of held leases and waiting callers across all `Locks` objects of this process, by engine name. */
 const totals = { held: new Totals(), waiting: new Totals() }
 
 class EngineLocks implements Locks, HeldLockOwner {
@@ -83,7 +95,7 @@ class EngineLocks implements Locks, HeldLockOwner {
   readonly #countHeld: (count: number) => number
   readonly #countWaiting: (count: number) => number
   #nextId = 0
-  /** The highest token that this process has seen: tokens of every key start above it, whatever the engine has lost. */
+  /** The highest token that this process has seen. New tokens of every key are higher than this value, even if the engine has lost data. */
   #highestToken = 0
 
   constructor(engine: LockEngine, options: LocksOptions) {
@@ -165,7 +177,7 @@ class EngineLocks implements Locks, HeldLockOwner {
 
   close(): Promise<void> {
     return this.#lifetime.close(async () => {
-      // What is on its way may still take a lock, or give one back. The holders keep theirs until then.
+      // Wait for the calls in flight, which may still acquire or release a lock. The current holders keep their locks until then.
       await this.#lifetime.settled()
       await Promise.all([...this.#heldLocks.values()].map((lock) => lock.close()))
       await this.#lifetime.settled()
@@ -198,7 +210,7 @@ class EngineLocks implements Locks, HeldLockOwner {
     )
   }
 
-  /** Null when it was not free and should not be waited for. */
+  /** Acquires the keys. Returns null if a key is not free and the caller does not want to wait. */
   async #tryAcquire(keys: readonly string[], share: PermitRequest, settings: AcquireSettings): Promise<Lease | null> {
     this.#lifetime.throwIfClosed()
     settings.signal?.throwIfAborted()
@@ -209,7 +221,8 @@ class EngineLocks implements Locks, HeldLockOwner {
       const locks = await this.#acquireKeys(missing, share, settings, deadline)
       if (locks === null) return null
       if (!this.#lifetime.isClosed && locks.every((lock) => lock.held)) return new MultiKeyLease(locks)
-      // This process stood still for so long that a lease was over when it came to it: once more, while there is time.
+      // This process was paused for so long that a lease expired before it could be returned. Release the keys, and retry until
+      // the deadline.
       await this.#releaseAll(locks)
       this.#lifetime.throwIfClosed()
       if (this.clock.now() >= deadline) {
@@ -222,7 +235,7 @@ class EngineLocks implements Locks, HeldLockOwner {
     }
   }
 
-  /** All of the keys in order, or none: null when one was not free and should not be waited for. */
+  /** Acquires all keys in order, or none of them. Returns null if a key is not free and the caller does not want to wait. */
   async #acquireKeys(
     keys: readonly string[],
     share: PermitRequest,
@@ -251,7 +264,7 @@ class EngineLocks implements Locks, HeldLockOwner {
     await Promise.all([...locks].reverse().map((lock) => lock.release()))
   }
 
-  /** The keys to take, or the lease that already has them all. */
+  /** Returns the keys to acquire, or a nested lease if the calling code already holds all of the keys. */
   #resolveReentry(keys: readonly string[], share: PermitRequest, settings: AcquireSettings): readonly string[] | NestedLease {
     for (const key of keys) {
       const held = findHeldInScope(this, key)
@@ -281,7 +294,7 @@ class EngineLocks implements Locks, HeldLockOwner {
   }
 
   async #acquireKey(key: string, share: PermitRequest, settings: AcquireSettings, waitMs: number): Promise<HeldLock | null> {
-    // Closed between two of several keys.
+    // The locks may have been closed since the previous key of this lease was acquired.
     this.#lifetime.throwIfClosed()
     const { ttlMs } = settings
     const request: LockRequest = {
@@ -356,7 +369,10 @@ class EngineLocks implements Locks, HeldLockOwner {
   }
 }
 
-/** A wait that ended for a lease of this very process is most often a lease that was not passed on, or not released. */
+/**
+ * Adds a hint to a lock timeout when this process itself holds the key. The usual cause is a lease that was not passed
+ * on, or not released.
+ */
 function withHeldHereHint(error: unknown, key: string): unknown {
   if (!HeadraceError.is(error) || error.code !== 'lock-timeout') return error
   return new HeadraceError('lock-timeout', `${error.message} A lease of this process holds it now.`, {

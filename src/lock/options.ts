@@ -1,39 +1,51 @@
-/** What a caller may ask for, and the check of it: bad input ends here, before an engine sees it. */
+/** The options of locks, and their validation. Invalid input is rejected here, before it reaches an engine. */
 import { checkBoolean, checkNames, checkInteger } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { lockKeyBytesMax, tokenFloorMax, ttlMsMax, ttlMsMin, waitMsMax } from './contract.ts'
 import type { LockClock } from './clock.ts'
 
-/** Keys in one lease. */
+/** The maximum number of keys in one lease. */
 const leaseKeysMax = 64
 
 export interface AcquireOptions {
-  /** How long the lease lasts if this process dies, in milliseconds. While the process lives it extends it. Default: the ttlMs of the locks. */
+  /**
+   * How long the lease lasts if this process dies, in milliseconds. While the process is alive, it extends the lease.
+   * Default: the `ttlMs` passed to `createLocks`.
+   */
   readonly ttlMs?: number | undefined
-  /** Longest wait, in milliseconds; 0 does not wait. Default: the waitMs of the locks. */
+  /**
+   * The longest time to wait for the lock, in milliseconds. With 0, the call does not wait. Default: the `waitMs`
+   * passed to `createLocks`.
+   */
   readonly waitMs?: number | undefined
-  /** Ends the waiting: acquire rejects with the reason of the signal. */
+  /** Cancels the wait for the lock. `acquire` then rejects with the signal's reason. */
   readonly signal?: AbortSignal | undefined
-  /** `exclusive` is alone; any number of `shared` go together. Default: 'exclusive'. */
+  /** An `exclusive` lock has a single holder. A `shared` lock can have any number of holders at the same time. Default: 'exclusive'. */
   readonly mode?: 'exclusive' | 'shared' | undefined
-  /** Lets code inside `using(key)` take the key again: it gets the lease that is held. Default: false, it is refused. */
+  /**
+   * If true, code inside `using(key)` can acquire the same key again, and receives the lease that is already held. If
+   * false, such a call is refused. Default: false.
+   */
   readonly reentrant?: boolean | undefined
-  /** The token must be higher than this: `FencedError.highest`, when the engine has lost its data and its clock. Default: 0. */
+  /**
+   * The granted fencing token will be higher than this value. Pass `FencedError.highest` if the engine has lost its
+   * data and its clock was set back. Default: 0.
+   */
   readonly tokenFloor?: number | undefined
-  /** Extends the lease while it is held. Default: true. */
+  /** If true, the lease is extended automatically while it is held. Default: true. */
   readonly extend?: boolean | undefined
 }
 
 export interface LocksOptions {
-  /** Default lease of these locks, in milliseconds: 50 to 86400000. Default: 10000. */
+  /** The default lease duration, in milliseconds: 50 to 86400000. Default: 10000. */
   readonly ttlMs?: number | undefined
-  /** Default wait of these locks, in milliseconds: 0 to 86400000. Default: 10000. */
+  /** The default time to wait for a lock, in milliseconds: 0 to 86400000. Default: 10000. */
   readonly waitMs?: number | undefined
-  /** How many callers of this process may wait at once. Default: 20000. */
+  /** The maximum number of callers in this process that may wait for locks at the same time. Default: 20000. */
   readonly waitersMax?: number | undefined
-  /** Monotonic time and timers. Default: those of the process. */
+  /** The source of monotonic time and timers. Default: the clock and the timers of the process. */
   readonly clock?: LockClock | undefined
-  /** Spreads the calls of several processes in time. Default: Math.random. */
+  /** The random number source for jitter, which spreads the calls of different processes over time. Default: `Math.random`. */
   readonly random?: (() => number) | undefined
 }
 
@@ -80,7 +92,10 @@ export function checkLocks(options: LocksOptions): { readonly defaults: AcquireS
   return { defaults: { ttlMs, waitMs, signal: undefined, shared: false, reentrant: false, tokenFloor: 0, extend: true }, waitersMax }
 }
 
-/** Keys in the order in which everybody takes them, so that two callers with the same keys cannot wait for each other. */
+/**
+ * Validates the keys and returns them sorted. All callers acquire keys in this order, so two callers with the same keys
+ * cannot deadlock.
+ */
 export function checkKeys(keys: string | readonly string[]): readonly string[] {
   if (typeof keys === 'string') {
     checkKey(keys)

@@ -1,8 +1,7 @@
 /**
- * Knows which keys the running code holds, so that taking one again is an
- * answer and not a wait for oneself. Code inside `using(key, …)` holds the key,
- * and so does everything that it calls and awaits. A bare `acquire` holds for
- * nobody in particular: its lease can be handed around.
+ * Tracks which lock keys the running code holds, so that acquiring a key again returns or fails immediately instead of
+ * deadlocking. Code inside `using(key, …)` holds the key, and so does everything that this code calls and awaits. A
+ * lease from a plain `acquire` is not tracked, because it can be passed to other code.
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import type { MultiKeyLease } from './lease.ts'
@@ -13,15 +12,21 @@ interface ScopedLease {
   readonly shared: boolean
 }
 
-/** Emptied when its work has ended: promises keep their context, so each turn of a job that plans the next one would keep all earlier leases. */
+/**
+ * The lease of one `using` call, cleared when that call ends. Promises retain their async context, so a job that
+ * schedules its own next run would otherwise retain the leases of all earlier runs.
+ */
 interface Scope {
   held: ScopedLease | null
 }
 
-/** The innermost first. */
+/** The `using` scopes that enclose the running code, innermost first. */
 const storage = new AsyncLocalStorage<readonly Scope[]>()
 
-/** The lease of `owner` under which the running code holds the key; work that outlived its lease holds nothing. */
+/**
+ * Returns the lease of `owner` under which the running code holds the key. Returns undefined if there is no such lease,
+ * or if the code has outlived the lease.
+ */
 export function findHeldInScope(owner: object, key: string): ScopedLease | undefined {
   for (const { held } of storage.getStore() ?? []) {
     if (held?.owner === owner && held.lease.held && held.lease.tokens.has(key)) return held

@@ -1,6 +1,6 @@
 /**
- * Tells the engine that an acquisition is over, until it has heard it, the lease has
- * run out by itself, or the locks are closed. `close()` waits for a call that is on its way.
+ * Retries the release of a lock until the engine confirms the release, the lease expires, or the locks are closed.
+ * `close()` waits for a release that is in flight.
  */
 import { backoffMs } from '../std/async/backoff.ts'
 import { detach } from '../std/async/detach.ts'
@@ -11,7 +11,7 @@ import type { LockEnd, LockEngine } from './contract.ts'
 
 const retryBaseMs = 20
 const retryMaxMs = 1_000
-/** How long a request is expected to be on its way at most, in milliseconds, after its caller has given up. */
+/** The longest time that a request is assumed to stay in flight after its caller has given up, in milliseconds. */
 const lateMsMax = 60_000
 const latePauseMsMin = 100
 const latePauseGrowth = 3
@@ -28,8 +28,8 @@ export class ReleaseRetrier {
   }
 
   /**
-   * Tries once and answers what the engine said; null when it did not answer.
-   * Then it goes on in the background, until `until` at most. Never rejects.
+   * Makes one attempt to release a lock, and returns the engine's result, or null if the attempt failed. A transient
+   * failure is retried in the background, up to the time `until`. Never rejects.
    */
   async release(key: string, id: string, until: number, attempt = 0): Promise<LockEnd | null> {
     try {
@@ -42,11 +42,9 @@ export class ReleaseRetrier {
   }
 
   /**
-   * For an acquisition whose request had no answer. The engine may carry the
-   * request out after the first release, and then nobody would know of the lease.
-   * So it is released again, in the background. The pauses grow with the time that has
-   * passed: the later a request, the rarer, and an engine that has too much to do gets
-   * few calls more. Never rejects.
+   * Releases an acquisition whose request got no response. The engine may execute that request after the first release,
+   * which would leave an orphaned lease. So the release is repeated in the background. The delays grow with the elapsed
+   * time, because very late requests are rare and an overloaded engine should receive few extra calls. Never rejects.
    */
   async releaseUnconfirmed(key: string, id: string, until: number, from = this.#clock.now()): Promise<void> {
     try {
@@ -60,7 +58,7 @@ export class ReleaseRetrier {
     if (pauseMs > 0) this.#schedule(pauseMs, () => this.releaseUnconfirmed(key, id, until, from))
   }
 
-  /** As `Lifetime.after`, on the clock of the locks. */
+  /** Like `Lifetime.after`, but uses the `LockClock` for the timer. */
   #schedule(ms: number, retry: () => Promise<unknown>): void {
     const onDue = (): void => {
       removeCloseListener()

@@ -1,25 +1,23 @@
 /**
- * The callers of this process that wait for locks.
+ * Tracks the callers in this process that are waiting for locks.
  *
- * A waiter: asking → queued → (pushed → confirming) → done. It asks the engine
- * once, is queued there, and is woken by a push. It asks again only when
+ * The states of a waiter are: requesting → queued → (notified → confirming) → done. A waiter sends one request, is
+ * queued in the engine, and is woken by a notification. It repeats the request only in these cases:
  *
- * - the lease in its way should be over, or two thirds of its own would be if
- *   its push was lost: one call per key and lease, by the oldest waiter of the
- *   key here. It also makes the engine serve the queue when the holder died;
- * - half of its time to wait is over: the key may have gone on to a holder with a
- *   shorter lease, who died;
- * - pushes may have been lost (a gap), or its own call failed in a way that
- *   passes.
+ * - The blocking lease should have expired, or two thirds of the waiter's own lease would have elapsed if its
+ *   notification was lost. Only this process's oldest waiter for the key sends this poll, so there is one call per key
+ *   and lease. The poll also makes the engine serve the queue if the holder has died.
+ * - Half of the waiter's wait time has elapsed. The key may have passed to a holder with a shorter lease, and that
+ *   holder may have died.
+ * - Notifications may have been lost (a *gap*), or the waiter's request failed with a transient error.
  *
- * Asking again is harmless: the engine knows the waiter by its id.
+ * Repeating a request is harmless, because the engine identifies the waiter by its id.
  *
- * When does a pushed lease end? The push says nothing about how long it was on
- * its way, or how long this process stood still before it read it. But tokens
- * grow: a token above the last one that the engine named in an answer was given
- * after that call was sent. So the lease is counted from the latest such moment,
- * on our own monotonic clock; when that is too long ago, the lease is extended
- * once before it is handed out.
+ * A notification does not show when its lease expires, because it is unknown how long the notification was in transit,
+ * or how long this process was paused before reading it. However, tokens increase. If a response reports the key's last
+ * token, any higher token was granted after that call was sent. So the lease is counted from the latest such send time,
+ * on this process's monotonic clock. If that time is too long ago, the lease is extended once (*confirmed*) before it
+ * is returned to the caller.
  */
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { LockAnswer, LockEngine, LockRequest } from './contract.ts'
@@ -33,20 +31,26 @@ import type { ReleaseRetrier } from './release-retry.ts'
 import type { Grant } from './held-lock.ts'
 import { limitMismatchError, refusalError, lockTimeoutError, wasRefused } from './acquire-errors.ts'
 
-/** A lease of which more than this part may be over is extended before it is handed out. */
+/** If more than this fraction of a granted lease may have elapsed, the lease is extended before it is returned to the caller. */
 const confirmShare = 1 / 3
-/** How long after the end of the lease in the way the oldest waiter asks, in milliseconds; the rest is spread at random over processes. */
+/**
+ * How long after the blocking lease expires the oldest waiter polls the engine, in milliseconds. `pollJitterMs` adds a
+ * random delay that spreads the polls of different processes.
+ */
 const pollSlackMs = 2
 const pollJitterMs = 20
-/** The part of its own lease after which a waiter asks: a lease that it has unknowingly is found before it is over. */
+/**
+ * A waiter polls the engine after this fraction of its own lease duration. So if a notification is lost, the waiter
+ * discovers its lease before the lease expires.
+ */
 const pollShare = 2 / 3
-/** Longest time without asking, in milliseconds. */
+/** The longest interval between two polls of the engine, in milliseconds. */
 const pollIntervalMsMax = 30_000
-/** Shortest time after which a waiter asks because half of its wait is over, in milliseconds. */
+/** A waiter polls the engine halfway through its remaining wait only if that moment is at least this many milliseconds from now. */
 const halfWaitMsMin = 100
 const retryBaseMs = 20
 const retryMaxMs = 500
-/** Calls at once after a gap. */
+/** The maximum number of requests that are resent concurrently after notifications may have been lost. */
 const concurrentRequestsMax = 64
 
 interface Waiter {
@@ -55,23 +59,23 @@ interface Waiter {
   readonly deadline: number
   settled: boolean
   isRequesting: boolean
-  /** There was a gap while it asked: the answer may be from before. */
+  /** True if notifications may have been lost while the waiter's request was in flight. The response may then be out of date. */
   mustRequestAgain: boolean
   confirming: boolean
-  /** The extension that was to confirm had no answer. */
+  /** True if the extension that was sent to confirm a granted lease got no response. */
   hasUnconfirmedExtension: boolean
-  /** Not granted yet at this moment, for sure. */
+  /** A time at which the lock had certainly not yet been granted to this waiter. */
   requestedAt: number
-  /** A push with a token up to this one is an old one. */
+  /** A notification whose token is not higher than this value is stale. */
   tokenBefore: number
   queued: boolean
   deadlineTimer: unknown
   retryTimer: unknown
   retries: number
   lastError: HeadraceError | null
-  /** A request had no answer: the engine may still carry it out. */
+  /** True if a request of this waiter got no response. The engine may still execute that request. */
   hasUnconfirmedRequest: boolean
-  /** The token that the caller was given; 0 when there is none. */
+  /** The fencing token that was returned to the caller, or 0 if the lock has not been granted. */
   token: number
 }
 
@@ -79,19 +83,19 @@ interface KeyQueue {
   readonly waiters: Set<Waiter>
   pollTimer: unknown
   pollAt: number
-  /** Tokens above `token` were given after `at`. */
+  /** Records that every token higher than `token` was granted after the time `at`. */
   mark: { readonly token: number; readonly at: number }
 }
 
 export interface WaitersDependencies {
   readonly engine: LockEngine
   readonly clock: LockClock
-  /** Keeps the calls after which something may have to be given back. */
+  /** Tracks the calls in flight after which a lock may have to be released. */
   readonly lifetime: Lifetime
   readonly releases: ReleaseRetrier
   readonly random: () => number
   readonly waitersMax: number
-  /** Called when the first answer was not a grant. */
+  /** Called when a request is first queued instead of granted. */
   readonly onQueued: (key: string) => void
 }
 
@@ -121,19 +125,19 @@ export class Waiters {
     })
   }
 
-  /** Callers that are in a queue of the engine. */
+  /** The number of callers that are queued in the engine. */
   get waiting(): number {
     return this.#waiting
   }
 
-  /** Takes the lock without waiting; null when it is not free. */
+  /** Acquires the lock without waiting. Returns null if the lock is not free. */
   async tryAcquire(request: LockRequest): Promise<Grant | null> {
     const sentAt = this.#clock.now()
     let result: LockAnswer
     try {
       result = await this.#engine.acquire(request)
     } catch (error) {
-      // The engine may grant the lock all the same.
+      // The engine may still grant the lock although the call failed.
       detach(this.#releases.releaseUnconfirmed(request.key, request.id, sentAt + request.ttlMs))
       throw error
     }
@@ -148,7 +152,7 @@ export class Waiters {
     return null
   }
 
-  /** Waits for the lock. Rejects with 'lock-timeout', the reason of the signal, or the error of the engine. */
+  /** Waits for the lock. Rejects with 'lock-timeout', the reason of the aborted signal, or the engine's error. */
   acquire(request: LockRequest, signal: AbortSignal | undefined): Promise<Grant> {
     if (signal?.aborted === true) return Promise.reject(signal.reason as Error)
     if (this.#waiters.size >= this.#waitersMax) {
@@ -176,7 +180,7 @@ export class Waiters {
       hasUnconfirmedRequest: false,
       token: 0,
     }
-    // Before the call: the push may overtake the answer.
+    // Register the waiter before sending its request, because the notification may arrive before the response.
     this.#waiters.set(request.id, waiter)
     detach(this.#request(waiter))
     if (signal === undefined) return waiter.done.promise
@@ -185,10 +189,10 @@ export class Waiters {
     return waiter.done.promise.finally(() => signal.removeEventListener('abort', abort))
   }
 
-  /** A push: this acquisition got the lock. */
+  /** Handles the engine's notification that the acquisition `id` was granted the lock. */
   onGranted(id: string, token: number): void {
     const waiter = this.#waiters.get(id)
-    // A waiter that gave up has told the engine so, or is about to.
+    // A waiter that has given up needs no release here. Its release has been sent, or is about to be sent.
     if (waiter === undefined || waiter.confirming || token <= waiter.tokenBefore) return
     const mark = this.#keys.get(waiter.request.key)?.mark
     const since = mark !== undefined && token > mark.token ? Math.max(waiter.requestedAt, mark.at) : waiter.requestedAt
@@ -197,7 +201,10 @@ export class Waiters {
     else detach(this.#confirm(waiter, token))
   }
 
-  /** Pushes may have been lost: everybody asks again, oldest first, not all at once. */
+  /**
+   * Resends the requests of all waiters, because notifications may have been lost. The oldest waiters go first, and
+   * concurrency is limited.
+   */
   async onGap(): Promise<void> {
     const open = [...this.#waiters.values()]
     for (const waiter of open) waiter.mustRequestAgain = true
@@ -206,7 +213,7 @@ export class Waiters {
     }
   }
 
-  /** A call on the key was sent at `at`, when its last token was `token`. */
+  /** Records that the key's last token was `token` when the engine executed a call that was sent at the time `at`. */
   mark(key: string, token: number, at: number): void {
     const queue = this.#keys.get(key)
     if (queue !== undefined && at > queue.mark.at) queue.mark = { token, at }
@@ -216,7 +223,7 @@ export class Waiters {
     return waiter.settled || waiter.isRequesting ? Promise.resolve() : this.#lifetime.track(this.#sendRequest(waiter))
   }
 
-  /** Never throws. */
+  /** Sends the waiter's request to the engine and handles the response. Never throws. */
   async #sendRequest(waiter: Waiter): Promise<void> {
     waiter.isRequesting = true
     waiter.mustRequestAgain = false
@@ -233,7 +240,7 @@ export class Waiters {
     }
     waiter.isRequesting = false
     if (result instanceof Error) waiter.hasUnconfirmedRequest = true
-    // Done by a push that overtook this answer, or given up.
+    // A notification granted the lock before this response arrived, or the waiter has given up.
     if (waiter.settled) {
       if (this.#abandoned.delete(waiter) || arrivedAfterLeaseEnded(waiter, result)) this.#releaseInEngine(waiter)
       return
@@ -246,7 +253,7 @@ export class Waiters {
     switch (result.state) {
       case 'granted':
         this.#settle(waiter, result.token, sentAt + result.remainingMs)
-        // The waiter was queued and no push came: other waiters may have missed their pushes, too.
+        // The waiter was queued, but was not notified of its grant. Other waiters may have missed their notifications too.
         if (waiter.queued) this.#requestAll(waiter.request.key)
         return
       case 'queued':
@@ -258,7 +265,7 @@ export class Waiters {
         return
       default:
         this.#reject(waiter, refusalError(waiter.request, result))
-        // An earlier request may still be carried out.
+        // The engine may still execute an earlier request that got no response.
         if (waiter.hasUnconfirmedRequest) this.#releaseInEngine(waiter)
     }
   }
@@ -311,7 +318,8 @@ export class Waiters {
       if (!this.#engine.tellsGaps) return this.#requestAll(key)
       const [oldest] = queue.waiters
       if (oldest === undefined) return
-      // Its own answer sets the next watch; when it is being asked already, that answer does.
+      // The response to this request schedules the next poll. If the waiter already has a request in flight, that request's
+      // response schedules the poll.
       detach(this.#request(oldest))
     }
     queue.pollAt = this.#clock.now() + ms
@@ -336,7 +344,7 @@ export class Waiters {
     waiter.confirming = false
     if (waiter.settled) return
     if (held) this.#settle(waiter, token, sentAt + ttlMs)
-    // The lease was over before we read the push, or the engine is away: asking tells.
+    // Either the lease expired before the notification was read, or the engine is unavailable. A new request shows which is the case.
     else detach(this.#request(waiter))
   }
 
@@ -365,7 +373,7 @@ export class Waiters {
     waiter.done.reject(reason)
   }
 
-  /** Waiters that gave up while their call was on its way: its answer is followed by a release. */
+  /** The waiters that gave up while their request was in flight. Their release is sent when that request completes. */
   readonly #abandoned = new Set<Waiter>()
 
   #abandon(waiter: Waiter, reason: unknown): void {
@@ -393,7 +401,7 @@ export class Waiters {
     queue?.waiters.delete(waiter)
     if (queue === undefined) return
     if (queue.waiters.size > 0) {
-      // It may have been the one who asks for all of them.
+      // The removed waiter may have been polling on behalf of all waiters of this key.
       this.#schedulePoll(key, queue, 0)
       return
     }
@@ -402,7 +410,10 @@ export class Waiters {
   }
 }
 
-/** The engine came to a repeated request when the lease of the waiter was over: what it gave or keeps for it now is nobody's. */
+/**
+ * Returns true if the engine executed a repeated request after the waiter's lease had ended. No caller owns the lease
+ * or the queue entry that such a request creates.
+ */
 function arrivedAfterLeaseEnded({ token }: Waiter, result: LockAnswer | HeadraceError): boolean {
   if (result instanceof Error) return false
   return result.state === 'granted' ? result.token > token : result.state === 'queued' && result.tokenBefore >= token

@@ -1,53 +1,54 @@
 /**
- * What the lanes of a node will do: batch, wait and depth from the rate of arrivals.
+ * A queueing model that predicts batch size, waiting time and queue depth from the arrival rate of commands.
  *
- * A lane takes what waits, up to a bound, and takes again when that is committed.
- * A batch of n commands takes S = a + b·n: a for its begin and commit, b for each
- * command. Commands that arrive at λ a second, at independent moments, fill the
- * next batch while one is on its way; when none has come by then, the lane waits
- * for the first one, 1/λ on average. So a round takes S + e^(-λS)/λ, and its batch
- * has λ times that:
+ * A *lane* is a loop that applies one batch at a time. It takes the waiting commands, up to the batch limit, commits
+ * them, and then takes the next batch. A batch of n commands lasts S = a + b·n, where a is the time to begin and
+ * commit, and b is the time per command.
+ *
+ * Commands arrive independently at a rate of λ per second, and fill the next batch while the current batch runs. If no
+ * command has arrived by the end of a batch, the lane waits for the next command, for 1/λ on average. So one cycle
+ * lasts S + e^(-λS)/λ, and the batch size is λ times that duration:
  *
  *   n = λ·S + e^(-λS)          busy = S / (S + e^(-λS)/λ)
  *
- * Who finds the lane busy waits for the rest of its batch, S·(1 + v²)/2 for times
- * that vary by v (their standard deviation over their mean), and is then applied
- * within one batch more. The oldest command of a batch has waited S - (1 - e^(-λS))/λ.
- * How many there are follows by Little's law, L = λ·W (J. D. C. Little, 1961).
+ * A command that arrives while the lane is busy waits for the rest of the current batch, and is then applied in the
+ * next batch. That wait is S·(1 + v²)/2, where v is the standard deviation of the batch durations divided by their
+ * mean. The oldest command of a batch has waited S - (1 - e^(-λS))/λ. The number of commands in the system follows from
+ * Little's law, L = λ·W (J. D. C. Little, 1961).
  *
- * Most that can be done is batches that are always full: max / (a + b·max). Past
- * that the queue grows, and nothing here holds.
+ * Throughput is highest when every batch is full: max / (a + b·max). Above that rate the queue keeps growing, and these
+ * formulas do not apply.
  */
 
-/** The time of a batch, in milliseconds, by its commands. */
+/** The duration of a batch in milliseconds, modelled as a fixed part plus a part per command. */
 export interface BatchTime {
   readonly fixedMs: number
   readonly commandMs: number
 }
 
 export interface LaneWorkload {
-  /** Commands per second, for all lanes. */
+  /** The number of commands that arrive per second, summed over all lanes. */
   readonly arrivalPerSecond: number
   readonly lanes: number
   readonly batchCommandsMax: number
   readonly time: BatchTime
-  /** Standard deviation of a batch's time over its mean. */
+  /** The standard deviation of the batch duration divided by its mean. */
   readonly variation: number
 }
 
 export interface LanePrediction {
   readonly capacityPerSecond: number
-  /** False when more arrives than can be done; then the rest is what full batches would give, or Infinity. */
+  /** False if commands arrive faster than they can be applied. The other fields then describe full batches, or are Infinity. */
   readonly stable: boolean
   readonly batchCommands: number
   readonly batchMs: number
-  /** Mean wait of the oldest command of a batch, until the batch begins. */
+  /** The mean time that the oldest command of a batch waits until the batch begins. */
   readonly oldestWaitMs: number
-  /** Mean time from arrival to commit. */
+  /** The mean time from the arrival of a command to its commit. */
   readonly totalMs: number
-  /** Commands that wait or are being applied, on average. */
+  /** The average number of commands that are waiting or being applied. */
   readonly inSystem: number
-  /** How fast the queue grows, per second; 0 when it is stable. */
+  /** The number of commands by which the queue grows per second, or 0 if the queue is stable. */
   readonly growthPerSecond: number
 }
 
@@ -98,9 +99,9 @@ export function predictLanes({ arrivalPerSecond, lanes, batchCommandsMax, time, 
 const kneeSteps = 1_000
 
 /**
- * The rate from which waiting times climb: past it, a percent more load costs more
- * than a percent more time. It is where the power of a queue, its rate over its
- * time, is greatest (L. Kleinrock, 1979).
+ * Returns the arrival rate at the knee of the latency curve. Above this rate, 1% more load adds more than 1% to the
+ * latency. The knee is where the *power* of the queue, its rate divided by its latency, is highest (L. Kleinrock,
+ * 1979).
  */
 export function kneeRatePerSecond(workload: Omit<LaneWorkload, 'arrivalPerSecond'>): number {
   const { capacityPerSecond } = predictLanes({ ...workload, arrivalPerSecond: 0 })
@@ -113,23 +114,26 @@ export function kneeRatePerSecond(workload: Omit<LaneWorkload, 'arrivalPerSecond
   return best.arrivalPerSecond
 }
 
-/** Some batches that were watched together. */
+/** The totals of the batches that were observed in one sampling interval. */
 export interface BatchSample {
   readonly batches: number
   readonly commands: number
   readonly ms: number
 }
 
-/** Fewer samples, or sizes that differ by less, tell the two parts of a batch's time not apart. */
+/**
+ * The minimum number of samples, and the minimum ratio of the largest to the smallest batch size. Below these limits,
+ * the fixed time of a batch cannot be separated from the time per command.
+ */
 const samplesMin = 4
 const spreadMin = 1.5
-/** Least share of the differences of time that the sizes must explain. */
+/** The minimum share of the variance in batch duration that the batch size must explain (R²). */
 const explainedMin = 0.5
 
 /**
- * The time of a batch by its size, from samples, by least squares, each batch
- * with the same weight; null when the sizes are too much alike, or do not
- * explain the times: something else made batches slow.
+ * Estimates the batch duration as a linear function of the batch size, by least squares with the same weight for every
+ * batch. Returns null if the sizes in the samples are too similar. Also returns null if the sizes do not explain the
+ * durations, which means that something else slowed the batches down.
  */
 export function fitBatchTime(samples: readonly BatchSample[]): BatchTime | null {
   const points = samples

@@ -1,47 +1,47 @@
 /**
- * What a cache hits in a run of some seconds, and what it leaves to the
- * database: to put beside what was measured.
+ * A model that predicts the hit ratio of a cache and the number of database loads during a run of a few seconds, for
+ * comparison with measurements.
  *
- * Of one key, λ reads and r falls a second, each at independent moments, a load
- * of s seconds: after a load it is there until it falls, for 1/r seconds on
- * average, in which λ/r reads hit; the next one loads, and the λ·s that come
- * meanwhile join it. So of the reads after the first
+ * Consider a key with λ reads and r invalidations per second, which occur independently, and a load time of s seconds.
+ * After a load, the value stays cached until it is invalidated, for 1/r seconds on average. During that time, λ/r reads
+ * are hits. The next read starts a load, and the λ·s reads that arrive meanwhile share that load. So the reads after
+ * the first have these shares of loads and misses:
  *
  *   loads  1 / (1 + λ·s + λ/r)      misses  (1 + λ·s) / (1 + λ·s + λ/r)
  *
- * and one load more for each time to live that ends within the run.
+ * Each time to live that expires during the run adds one more load.
  *
- * Where not all keys have room, a key with the share p of all reads is there for
- * the share 1 - e^(-pT) of the time, with T where these sum up to the room (Che,
- * Tung and Wang, 2002). That is what the least recently used policy keeps; the
- * cache here keeps the hot keys better, so it hits a few points more.
+ * If the cache cannot hold all keys, a key that receives the share p of all reads is cached for the share 1 - e^(-pT)
+ * of the time. T is chosen so that these time shares add up to the capacity (Che, Tung and Wang, 2002). This formula
+ * describes a least-recently-used policy. Headrace's cache retains hot keys better, so its hit ratio is a few
+ * percentage points higher.
  */
 
 export interface DrawnKey {
-  /** How often it was asked for. */
+  /** The number of times that the key was read. */
   readonly reads: number
-  /** How often a write made it old; may be a fraction, where only the sum is known. */
+  /** The number of times that a write invalidated the key. This may be a fraction if only the total for all keys is known. */
   readonly falls: number
 }
 
 export interface CacheRun {
   readonly keys: readonly DrawnKey[]
   readonly seconds: number
-  /** Mean time of a load, in milliseconds. */
+  /** The mean time to load a value from the database, in milliseconds. */
   readonly loadMs: number
-  /** Share of the keys that are there when the run begins. */
+  /** The share of the keys that are already cached when the run begins. */
   readonly warmShare: number
-  /** Entries that fit. */
+  /** The number of entries that the cache can hold. */
   readonly capacity: number
   readonly ttlMs: number
 }
 
 export interface CachePrediction {
-  /** From 0 to 1. */
+  /** The share of the reads that are cache hits, from 0 to 1. */
   readonly hitRatio: number
-  /** What is left to the database, in the whole run. */
+  /** The number of loads from the database during the whole run. */
   readonly loads: number
-  /** Reads that were answered without a load of their own. */
+  /** The number of reads that were served without starting a database load. */
   readonly loadsAvoided: number
 }
 
@@ -69,7 +69,7 @@ function predictKey(
   const joining = (perSecond * loadMs) / 1_000
   const hitsPerInvalidation = falls === 0 ? Infinity : reads / falls
   const reloaded = residentShare * (1 / (1 + joining + hitsPerInvalidation)) + (1 - residentShare) / (1 + joining)
-  // What falls often does not live long enough to end by its time.
+  // A key that is invalidated often rarely stays cached long enough for its time to live to expire.
   const ttlSeconds = ttlMs / 1_000
   const survivalShare = Math.exp(-(falls / seconds) * ttlSeconds)
   const expirations = Math.max(0, Math.floor((seconds - 1 / perSecond) / (ttlSeconds + 1 / perSecond))) * survivalShare * residentShare
@@ -78,7 +78,7 @@ function predictKey(
   return { loads, misses: Math.min(reads, loads * (1 + joining)) }
 }
 
-/** How much of the time a key is there, by how often it was read. */
+/** Returns a function that maps the read count of a key to the share of the time for which that key is cached. */
 function residencyByReads(keys: readonly DrawnKey[], capacity: number): (reads: number) => number {
   if (capacity >= keys.length) return () => 1
   const keysOf = new Map<number, number>()
@@ -88,7 +88,8 @@ function residencyByReads(keys: readonly DrawnKey[], capacity: number): (reads: 
     for (const [reads, count] of keysOf) sum -= count * Math.expm1(-reads * time)
     return sum
   }
-  // T by halving; in units of all reads, so that a key with one read is nearly always there at 64.
+  // Find T of Che's formula by bisection. T is measured in multiples of the total read count, so at the upper bound of 64 even a
+  // key with a single read is almost always cached.
   let [low, high] = [0, 64]
   for (let step = 0; step < 60; step++) {
     const middle = (low + high) / 2

@@ -1,27 +1,26 @@
 /**
- * Requests per node: N requests over M nodes are N / M for each, where they are
- * spread evenly.
+ * A model of how evenly a load balancer spreads requests over nodes. With a perfectly even spread, each of M nodes
+ * receives N / M of N requests.
  *
- * What a balancer places is single requests, connections, or keys. Let pieces of
- * the sizes w₁ … w_k come to M nodes by chance. Then a node gets Σw / M on
- * average, with the standard deviation √(Σw²·(M - 1)) / M. Thousands of requests
- * even out; a few connections do not, and neither does a key that everybody
- * wants, since Σw² is mostly the largest piece.
+ * A balancer assigns work in pieces: single requests, connections or keys. If pieces with the sizes w₁ … w_k are
+ * assigned to M nodes at random, a node receives Σw / M on average, with the standard deviation √(Σw²·(M - 1)) / M.
+ * Thousands of single requests spread evenly. A few connections do not, and neither does a load with one hot key,
+ * because the largest piece dominates Σw².
  */
 export interface Spread {
   readonly mean: number
-  /** Standard deviation of what one node gets. */
+  /** The standard deviation of the number of requests that one node receives. */
   readonly deviation: number
 }
 
-/** Of pieces by their sizes. */
+/** Returns the expected load per node when pieces of work with the given sizes are assigned to the nodes at random. */
 export function spreadOf(sizes: readonly number[], nodes: number): Spread {
   const sum = sizes.reduce((total, size) => total + size, 0)
   const squares = sizes.reduce((total, size) => total + size ** 2, 0)
   return { mean: sum / nodes, deviation: Math.sqrt(squares * (nodes - 1)) / nodes }
 }
 
-/** Of so many pieces of one size. */
+/** Returns the expected load per node when the requests are split into `pieces` equal parts, and each part is assigned to a random node. */
 export function evenSpread(requests: number, pieces: number, nodes: number): Spread {
   return { mean: requests / nodes, deviation: pieces === 0 ? 0 : (requests * Math.sqrt((nodes - 1) / pieces)) / nodes }
 }

@@ -1,36 +1,45 @@
 /**
- * The room that remembered outcomes take: disk, memory, the log of PostgreSQL, and the time of a start.
+ * Estimates the cost of storing outcomes: disk space, memory, PostgreSQL's write-ahead log (WAL), and startup time.
  *
- * At a steady rate, home holds rate × life outcomes (Little's law), and everything else
- * is that number times a cost. The start, the warnings of an owner, `headrace plan` and
- * the table in docs/operate/capacity.md all take their costs from here. The rows of the app,
- * and what waits, come on top.
+ * At a steady rate, the number of outcomes in home is the rate times the retention time (Little's law). Every other
+ * figure is that number times a cost per outcome. The checks at startup, the owner's warnings, `headrace plan` and the
+ * table in docs/operate/capacity.md all take their costs from this file. The estimates do not include the app's own
+ * rows or the waiting commands.
  */
 export const homeKinds = ['sqlite', 'postgres'] as const
 export type HomeKind = (typeof homeKinds)[number]
 
-/** Of one outcome with a small result, by `npm run bench -- day`. The ids are read from a disk, not from a cache. */
+/**
+ * The costs of one outcome with a small result, measured with `npm run bench -- day`. The rate of reading ids was
+ * measured from disk, not from a cache.
+ */
 export const outcomeCosts = {
   sqlite: { diskBytes: 330, retentionFactor: 1, idsReadPerSecond: 9e6 },
   postgres: { diskBytes: 380, retentionFactor: 1.25, idsReadPerSecond: 5e6, walBytes: 700, indexBytes: 41 },
 } as const
 
-/** A result up to this size, as JSON, is in those costs. */
+/** `outcomeCosts` already includes a result of up to this many bytes of JSON. */
 export const smallResultBytes = 40
-/** Memory of the owner for an id, and for a moment while it reads them. */
+/** The memory that the owner needs per stored command id: during normal operation, and briefly while it reads the ids at startup. */
 export const idBytes = 6
 export const idBytesAtStart = 10
-/** Memory of the processes of a node that remembers nothing: 270 MiB at 1,000 commands a second, and more at its limit. */
+/**
+ * The memory of all processes of a node that has no stored outcomes. A node uses 270 MiB at 1,000 commands per second,
+ * and more at its maximum rate.
+ */
 const emptyNodeBytes = 384 * 1024 ** 2
 
-/** Commands a second that the default options carry around the clock. */
+/** The number of commands per second that the default options can sustain around the clock. */
 export const defaultPerSecond = 1_000
-/** From this share of `outcomesMax` on, an owner warns. */
+/** The owner logs a warning when the stored outcomes reach this share of `outcomesMax`. */
 export const outcomesWarnShare = 0.8
-/** `outcomesMax` is advised at so many times the outcomes of the rate. */
+/** The recommended `outcomesMax` is this multiple of the number of outcomes that the command rate produces. */
 const outcomesMaxFactor = 1.5
 
-/** PostgreSQL keeps the log of about two checkpoints, and by default makes one each five minutes and allows a GiB. */
+/**
+ * PostgreSQL retains the WAL of about two checkpoint intervals. By default, it runs a checkpoint every five minutes and
+ * allows 1 GiB of WAL.
+ */
 const walRetentionSeconds = 2 * 300
 const walStepBytes = 1024 ** 3
 
@@ -38,34 +47,43 @@ export interface WriteLoad {
   readonly home: HomeKind
   readonly perSecond: number
   readonly retentionMs: number
-  /** Default: a small result. */
+  /** The size of a command's result as JSON. By default, the result is assumed to fit into `smallResultBytes`. */
   readonly resultBytes?: number
 }
 
 export interface Capacity {
-  /** Remembered at once, at most. */
+  /** The maximum number of outcomes that are stored at the same time. */
   readonly outcomes: number
   readonly diskBytes: number
-  /** Of a node that owns home, and its peak while it reads the ids. */
+  /** The memory that the owner's node needs: during normal operation, and at its peak while it reads the command ids at startup. */
   readonly memoryBytes: number
   readonly startMemoryBytes: number
-  /** Time to read the ids. On SQLite the start waits for it; on PostgreSQL commands go on. */
+  /**
+   * The time to read the stored command ids at startup. On SQLite, startup waits until the ids are read. On PostgreSQL,
+   * commands are applied in the meantime.
+   */
   readonly startMs: number
-  /** Null for a file, whose log does not grow with the rate. */
+  /** The requirements for a PostgreSQL server. Null for a SQLite file, whose WAL does not grow with the command rate. */
   readonly server: {
     readonly walBytesPerSecond: number
     readonly walBytesPerDay: number
-    /** A `max_wal_size` that forces no checkpoint before its time. */
+    /** A value for `max_wal_size` that is large enough not to force an early checkpoint. */
     readonly maxWalBytes: number
-    /** The segment of the index of outcomes that is written to, which the server should be able to cache. */
+    /**
+     * The size of the segment of the outcome index that is currently being written. The server should have enough
+     * memory to cache this segment.
+     */
     readonly cacheBytes: number
   } | null
 }
 
-/** Of the newest segment of the index in PostgreSQL at most (`home/postgres/table-rotation.ts`). */
+/**
+ * Returns the maximum number of outcomes in the newest segment of the outcome index in PostgreSQL (see
+ * `home/postgres/table-rotation.ts`).
+ */
 const segmentOutcomesOf = (outcomes: number): number => Math.min(outcomes, Math.max(2 ** 20, Math.ceil(outcomes / 32)))
 
-/** For how long an outcome is remembered at most, in milliseconds. */
+/** Returns the longest time for which an outcome stays stored, in milliseconds. */
 export const effectiveRetentionMs = (home: HomeKind, retentionMs: number): number => retentionMs * outcomeCosts[home].retentionFactor
 
 export function capacityFor({ home, perSecond, retentionMs, resultBytes = 0 }: WriteLoad): Capacity {
@@ -88,10 +106,10 @@ export function capacityFor({ home, perSecond, retentionMs, resultBytes = 0 }: W
   }
 }
 
-/** The ids that a node with this memory can start with. */
+/** Returns the number of stored command ids that a node with this much memory can load at startup. */
 export const idsThatFit = (memoryBytes: number): number => Math.max(0, memoryBytes - emptyNodeBytes) / idBytesAtStart
 
-/** An `outcomesMax` that leaves room above so many outcomes, with two digits that are not 0. */
+/** Returns a value for `outcomesMax` that leaves headroom above the given number of outcomes, rounded up to two significant digits. */
 export function outcomesMaxFor(outcomes: number): number {
   const wanted = Math.ceil(outcomes * outcomesMaxFactor)
   const step = 10 ** Math.max(0, Math.floor(Math.log10(wanted)) - 1)

@@ -1,24 +1,23 @@
 /**
- * How likely a transaction over several databases succeeds.
+ * Computes the probability that a transaction over several databases succeeds.
  *
- * With independent databases a try succeeds when each of them does: P = ∏ pᵢ.
- * With r retries of a failure that passes: 1 − (1 − P)^(r + 1). The product is
- * why each database added to a transaction costs availability, and why what
- * need not be in it should not be.
+ * If the databases fail independently, an attempt succeeds only if it succeeds on every database: P = ∏ pᵢ. With r
+ * retries after transient failures, the probability is 1 − (1 − P)^(r + 1). Because P is a product, each additional
+ * database lowers the availability. A transaction should therefore include only the databases that it needs.
  */
 
-/** P = ∏ pᵢ. */
+/** Returns the probability that one attempt succeeds on all databases: P = ∏ pᵢ. */
 export function successOfTry(probabilities: readonly number[]): number {
   return probabilities.reduce((product, each) => product * checkProbability(each), 1)
 }
 
-/** The success of a transaction that is tried again up to `retries` times. */
+/** Returns the probability that a transaction succeeds if it is retried up to `retries` times. */
 export function successWithRetries(probabilities: readonly number[], retries: number): number {
   if (!Number.isSafeInteger(retries) || retries < 0) throw new RangeError(`retries must be a whole number from 0, not ${retries}`)
   return 1 - (1 - successOfTry(probabilities)) ** (retries + 1)
 }
 
-/** The measured share, and the range that holds the true one with 95%: the score interval of Wilson (1927). */
+/** A measured proportion with its 95% confidence interval, computed as the Wilson score interval (Wilson, 1927). */
 export interface Share {
   readonly share: number
   readonly low: number

@@ -1,4 +1,4 @@
-/** The diagnostic events that tell which app they are of. */
+/** The names of the diagnostic events that have an `app` field. */
 import type { DiagnosticEvents, DiagnosticName } from '../std/diagnostics.ts'
 
 export type AppEventName = {

@@ -1,12 +1,15 @@
 /**
- * Metrics of the cache of an app's queries: what it counts of itself, taken
- * over at each scrape, and the time of its loads, told when they end.
+ * Metrics of an app's query cache. The cache's own counters are copied at each scrape. The duration of each load is
+ * recorded when the load finishes.
  */
 import { Gauge, type Registry } from 'prom-client'
 import { listen } from '../std/diagnostics.ts'
 import { Counters, Histograms } from './series.ts'
 
-/** What a cache counts of itself, as far as it is shown here. All but the last six only grow. */
+/**
+ * The cache statistics that are exported as metrics. The last six fields are gauges, and the other fields are counters
+ * that only increase.
+ */
 export interface CacheStats {
   readonly hits: number
   readonly misses: number
@@ -32,12 +35,12 @@ export interface CacheStats {
 }
 
 export interface CacheMetrics {
-  /** Takes over what the cache has counted; without figures, the gauges of the cache are left out. */
+  /** Copies the cache's statistics into the metrics. If `stats` is undefined, the cache's gauges are omitted from the scrape. */
   update(stats: CacheStats | undefined): void
   close(): void
 }
 
-/** A counter, its label if it has one, and what it counts. */
+/** A counter, its label value (null if it has no label), and a function that reads its value from the cache statistics. */
 type CounterMapping = readonly [Counters, string | null, (stats: CacheStats) => number]
 
 export function listenToCache(registry: Registry, app: string, durations: readonly number[]): CacheMetrics {
@@ -113,7 +116,7 @@ export function listenToCache(registry: Registry, app: string, durations: readon
       for (const [index, [metric, label, read]] of mappings.entries()) {
         const value = read(stats)
         const before = previous[index] ?? 0
-        // A cache that was made anew counts from 0.
+        // A smaller value means that the cache was recreated and has started counting from 0.
         metric.add(value >= before ? value - before : value, ...(label === null ? [] : [label]))
         previous[index] = value
       }

@@ -1,16 +1,20 @@
-/** What only an edge can tell for alerts: its connections, its failures, and how its owner stands while that does not answer. */
+/**
+ * The metrics for alerts that only an edge can provide: its connections, its failed requests, and the state of its
+ * owner while the owner does not respond.
+ */
 import type { Server } from 'node:net'
 import { Gauge, type Registry, type RegistryContentType } from 'prom-client'
 import { commitAgeGauge, hasOwnerGauge } from './health-metrics.ts'
 
-/** An owner whose last sign is younger is at work, and only too busy to answer, in milliseconds. */
+/** If the owner's last heartbeat is younger than this, the owner is running and is only too busy to respond. In milliseconds. */
 const heartbeatAgeMsMax = 2_000
-/** Failures with a longer gap between them do not belong together, in milliseconds. */
+/** Failures that are further apart than this belong to separate periods of failure, in milliseconds. */
 const gapMsMax = 15_000
 
 /**
- * Returns what to call at each failure. A counter would not do: it cannot tell one failure from many at every
- * interval of scrapes, and its sum falls when one of several edges answers late.
+ * Registers a gauge for how long commands have kept failing, and returns the function to call on each failure. A
+ * counter would not work. It cannot distinguish a single failure from continuous failures at every scrape interval, and
+ * its sum drops when one of several edges responds late.
  */
 export function createFailureTimer(registry: Registry, now: () => number = () => performance.now()): () => void {
   let first = Number.NEGATIVE_INFINITY
@@ -31,7 +35,10 @@ export function createFailureTimer(registry: Registry, now: () => number = () =>
   }
 }
 
-/** Of several edges the fullest counts: each refuses by itself. A server without `maxConnections` has no such metrics. */
+/**
+ * Registers the connection gauges. With several edges, the edge with the fewest free connections is reported, because
+ * each edge enforces its own limit. A server without `maxConnections` gets no such gauges.
+ */
 export function addConnectionGauges(registry: Registry, server: Server): void {
   if (!Number.isFinite(server.maxConnections)) return
   const common = { registers: [registry], aggregator: 'min' as const }
@@ -48,7 +55,10 @@ export function addConnectionGauges(registry: Registry, server: Server): void {
   })
 }
 
-/** `heartbeat` is the last that the owner gave of its batches; null when there is none. */
+/**
+ * Registers the gauges that an edge reports while the owner does not respond. `heartbeat` is the owner's last batch
+ * heartbeat, or null if there is none.
+ */
 export function addUnresponsiveOwnerGauges(
   registry: Registry<RegistryContentType>,
   heartbeat: { readonly ageMs: number; readonly waitsForDisk: boolean } | null,

@@ -1,24 +1,27 @@
 /**
- * The metrics that `docs/alerts.yml` is built on. They are gauges of how things stand
- * now: a counter would begin anew with each owner, and need two scrapes to tell.
+ * The metrics on which the alerts in `docs/alerts.yml` are based. They are gauges of the current state. A counter would
+ * restart with each new owner, and would need two scrapes to show a problem.
  *
- * The labels are `app_name` and `node_name`, since Prometheus often has `app` and
- * `node` for its targets. Names of tenants are shown only while commands are refused.
+ * The labels are named `app_name` and `node_name`, because Prometheus setups often use `app` and `node` as target
+ * labels. Tenant names are exported only while commands are being refused.
  */
 import { Gauge, type Registry } from 'prom-client'
 import { type LimitMetrics, storageFaults, type HealthMetrics } from '../link/health-contract.ts'
 import { listen } from '../std/diagnostics.ts'
 import { escapeForDisplay } from '../std/text/escape.ts'
 
-/** Commits that must all be slow for a disk to be, and for how long the last of them counts, in milliseconds. */
+/**
+ * A disk counts as slow only if the last `recentCommits` commits were all slow. The measurement expires `recentMs`
+ * milliseconds after the last commit.
+ */
 const recentCommits = 3
 const recentMs = 12_000
-/** Longest value of a label that a caller or a database has chosen, in UTF-16 units. */
+/** The maximum length of a label value that comes from a caller or a database, in UTF-16 code units. */
 const labelUnitsMax = 100
 
 const label = (text: string): string => escapeForDisplay(text.slice(0, labelUnitsMax))
 
-/** An edge tells these two itself while the owner does not answer. */
+/** The edge reports these two gauges itself while the owner does not respond. */
 export const hasOwnerGauge = { name: 'headrace_has_owner', help: '1 while this node applies the commands, or reaches the node that does.' }
 export const commitAgeGauge = {
   name: 'headrace_commit_age_seconds',
@@ -27,7 +30,7 @@ export const commitAgeGauge = {
 
 type Series = readonly [value: number, labels?: Readonly<Record<string, string>>]
 
-/** `update` takes null from an app that does not run: then all of these are left out. */
+/** Registers the health gauges. Pass null to `update` while the app is not running, to omit all of these gauges from the scrape. */
 export function createHealthGauges(registry: Registry, app: string): { update(health: HealthMetrics | null): void; close(): void } {
   const commits = { ms: [] as number[], at: 0 }
   const close = listen('headrace:batch', (event) => {
@@ -46,7 +49,7 @@ export function createHealthGauges(registry: Registry, app: string): { update(he
     const metric = new Gauge({ ...config, registers: [registry] })
     updaters.push((health) => {
       metric.reset()
-      // A gauge without labels would stay, at 0.
+      // After `reset`, a gauge without labels would still be exported with the value 0.
       metric.remove({})
       for (const [value, labels = {}] of health === null ? [] : read(health)) metric.set(labels, value)
     })

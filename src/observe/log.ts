@@ -1,11 +1,11 @@
 /**
- * Turns what the parts tell into log lines, for whatever logger is handed in.
+ * Writes diagnostic events as log lines to the given logger.
  *
- * A flood is cut: of each kind at most `linesMax` lines are written in
- * `windowMs`; the first line after it says how many were left out.
+ * Logging is rate-limited. At most `linesMax` lines of each kind are written per `windowMs`. The next line that is
+ * written reports how many lines were omitted.
  *
- * A logger at the level 'debug' gets a line for each command, too: its outcome,
- * or why it was refused. Others pay nothing for that.
+ * A logger at level 'debug' also gets one line for each command, with its outcome or the reason why it was refused. At
+ * higher levels, this feature costs nothing.
  */
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
 import { logThrown } from '../std/errors/thrown.ts'
@@ -14,7 +14,7 @@ import { isSameInput } from '../std/json/json-digest.ts'
 import { shellOperand } from '../std/text/shell-quoting.ts'
 import type { AppEventName } from './app-events.ts'
 
-/** The part of a pino logger that is used. */
+/** The subset of the pino logger interface that Headrace uses. */
 export interface Logger {
   readonly level?: string
   debug(fields: object, message: string): void
@@ -28,26 +28,35 @@ interface OmittedCount {
 }
 
 export interface LogOptions {
-  /** Lines of one kind per window. Default: 20. */
+  /** The maximum number of log lines of one kind per window. Default: 20. */
   readonly linesMax?: number
-  /** Milliseconds. Default: 1,000. */
+  /** The length of the rate-limit window, in milliseconds. Default: 1,000. */
   readonly windowMs?: number
-  /** Milliseconds that only grow. Default: the monotonic clock. */
+  /** Returns a time in milliseconds that never decreases. Default: the monotonic clock. */
   readonly now?: () => number
 }
 
-/** Lines about single commands per window, outcomes and refusals together. More would hold up the commands, and nobody reads them. */
+/**
+ * The maximum number of per-command log lines per window, for outcomes and refusals together. More lines would slow
+ * down the commands, and would be too many to read.
+ */
 const commandLinesMax = 1_000
 
-/** Whether a logger wants a line for each command. */
+/** Returns true if the logger's level is detailed enough for one line per command. */
 export function logsEachCommand({ level }: Logger): boolean {
   return level === 'debug' || level === 'trace'
 }
 
-/** Logs notices, dead letters, retries and recoveries of the app, and parked sagas of the process; returns the way to stop. */
+/**
+ * Logs the app's notices, dead letters, retries and recoveries, and the parked sagas of this process. Returns a
+ * function that stops the logging.
+ */
 export function logEvents(app: string, logger: Logger, options: LogOptions = {}): () => void {
   const { linesMax = 20, windowMs = 1_000, now = () => performance.now() } = options
-  /** Counts a line of one kind: null when it is left out, else the field that tells of those before it. */
+  /**
+   * Creates a rate limiter for one kind of log line. The returned function returns null if the line must be omitted.
+   * Otherwise it returns the log field that counts the previously omitted lines.
+   */
   const createLineBudget = (max: number): (() => OmittedCount | null) => {
     let windowStart = now()
     let lines = 0
@@ -106,7 +115,10 @@ export function logEvents(app: string, logger: Logger, options: LogOptions = {})
   }
 }
 
-/** The message is one word, what became of the command; what callers have chosen stands in fields. */
+/**
+ * Logs one line for each command. The message is a single word that says what happened to the command. Values that come
+ * from callers appear only in the log fields.
+ */
 function logCommands(app: string, logger: Logger, takeLine: () => OmittedCount | null): (() => void)[] {
   const write = (message: string, command: string, tenant: string, fields: () => object): void => {
     const leftOut = takeLine()

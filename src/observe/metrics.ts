@@ -1,10 +1,10 @@
 /**
- * Metrics for Prometheus, made of what the parts tell of themselves
- * (std/diagnostics.ts) and of the state of the app at the time of a scrape.
+ * Prometheus metrics. They are built from diagnostic events (see `std/diagnostics.ts`), and from the state of the app
+ * at the time of a scrape.
  *
- * Every app has a registry of its own. Names begin with `headrace_` and end
- * with the unit; label values are names of the app, never input of a caller
- * (but for the tenants of a flood: `health-metrics.ts`).
+ * Each app has a separate registry. Metric names begin with `headrace_` and end with the unit. Label values are names
+ * that the app defines, and never input from a caller. The only exception is tenant names while commands are being
+ * refused (see `health-metrics.ts`).
  */
 import { Gauge, Registry } from 'prom-client'
 import { addOldMetrics } from '../deprecated/observe/metrics.ts'
@@ -29,14 +29,17 @@ export interface MetricsSource {
 }
 
 export interface Metrics {
-  /** For metrics of the user, beside ours. */
+  /** The app's registry. Users can register their own metrics in it, next to Headrace's metrics. */
   readonly registry: Registry
-  /** What a scrape finds now, as a JSON list that can be added to that of other processes. Queues are asked while the state is on its way. */
+  /**
+   * Returns the current metrics as a JSON list that can be merged with the lists of other processes. Queue depths are
+   * polled concurrently with the wait for `status` and `health`.
+   */
   collectJson(
     status: OwnerStatus | Promise<OwnerStatus>,
     health?: HealthMetrics | Promise<HealthMetrics | undefined> | undefined,
   ): Promise<string>
-  /** Listens no more. */
+  /** Unsubscribes from all diagnostic events. */
   close(): void
 }
 
@@ -64,7 +67,7 @@ export function createMetrics(source: MetricsSource): Metrics {
   new Gauge({ name: 'headrace_batch_commands_max', help: 'Maximum number of commands in one batch.', registers: [registry] }).set(
     source.options.batchCommandsMax,
   )
-  // Whoever reads the counters of a node sees from it that they began anew.
+  // This gauge lets a consumer of the metrics detect that the node's counters have been reset.
   new Gauge({ name: 'headrace_start_time_seconds', help: 'When the owner was started, in seconds since 1970.', registers: [registry] }).set(
     Date.now() / 1_000,
   )
@@ -87,7 +90,7 @@ export function createMetrics(source: MetricsSource): Metrics {
 function listenToEvents(registry: Registry, source: MetricsSource): (() => void)[] {
   const commands = new Set(source.commands.keys())
   const queries = new Set(source.queries.keys())
-  // A name that the app does not have comes from a caller: it gets no series of its own.
+  // A name that the app does not define is caller input, so it must not create a new time series.
   const command = (name: string): string => (commands.has(name) ? name : 'unknown')
   const query = (name: string): string => (queries.has(name) ? name : 'unknown')
   const on = <Name extends AppEventName>(name: Name, listener: (event: DiagnosticEvents[Name]) => void): (() => void) =>

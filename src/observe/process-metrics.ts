@@ -1,8 +1,8 @@
-/** What Node.js tells of the process: memory, CPU, the event loop. */
+/** The process metrics that Node.js provides: memory, CPU and the event loop. */
 import { collectDefaultMetrics, type Metric, Registry } from 'prom-client'
 import { addUtilizationMetrics } from './utilization.ts'
 
-/** Made once: nothing can end the monitors that prom-client starts for them. */
+/** Created only once per process, because the monitors that prom-client starts for its default metrics cannot be stopped. */
 let processRegistry: Registry | undefined
 
 export function addProcessMetrics(registry: Registry): void {
@@ -13,7 +13,10 @@ export function addProcessMetrics(registry: Registry): void {
   for (const { name } of processRegistry.getMetricsAsArray()) registry.registerMetric(processRegistry.getSingleMetric(name) as Metric)
 }
 
-/** Makes what tells the metrics of the reader or the authenticator, as a JSON list that can be added to that of other processes. */
+/**
+ * Creates a function that collects the metrics of the reader or authenticator process. The function returns a JSON list
+ * that can be merged with the lists of other processes.
+ */
 export function createMetricsCollector(role: 'reader' | 'authenticator'): () => Promise<string> {
   const registry = new Registry()
   addProcessMetrics(registry)

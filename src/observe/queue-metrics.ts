@@ -1,11 +1,9 @@
 /**
- * What happens on the message queues of the process, and how deep they are.
- * They belong to the process, not to an app: whatever queue is open in it is
- * counted.
+ * Metrics for the activity and depth of message queues. These metrics belong to the process, not to an app, so they
+ * cover every queue that is open in the process.
  *
- * Depths are asked for at each scrape, within a bound of time. What an engine
- * did not answer is left out, and counted: an old number would look like a queue
- * that stands still.
+ * Queue depths are polled at each scrape, with a timeout. If an engine does not respond, its depths are omitted and the
+ * failure is counted. Reporting an old value would make the queue look stuck.
  */
 import { Gauge, type Registry } from 'prom-client'
 import { listen, publish } from '../std/diagnostics.ts'
@@ -13,10 +11,13 @@ import { withTimeout } from '../std/async/timeout.ts'
 import { type GroupCounts, type PartitionCounts, partitionName } from '../queue/contract.ts'
 import { Counters, Histograms, seriesMax } from './series.ts'
 
-/** How long a scrape waits for the depths of an engine, in milliseconds: half of what an edge waits for all figures (`statusTimeoutMs`). */
+/**
+ * The maximum time that a scrape waits for an engine's queue depths, in milliseconds. This is half of the time that an
+ * edge waits for all metrics (`statusTimeoutMs`).
+ */
 const pollTimeoutMsDefault = 500
 
-/** The depths behind one series. */
+/** The queue counts that are reported for one time series. */
 type Depths = Pick<PartitionCounts, 'depth' | 'delayed' | 'dead' | 'oldestPublishedAt'>
 
 interface PartitionSeries extends Depths {
@@ -36,7 +37,10 @@ interface DepthSnapshot {
 }
 
 export interface QueueMetrics {
-  /** Asks for the depths at once, and shows these to the scrape, whatever it waits for first. */
+  /**
+   * Starts polling the queue depths immediately, and runs `scrape` concurrently. The scrape uses the result of this
+   * poll, even if it waits for something else first.
+   */
   readonly withDepths: <T>(scrape: () => Promise<T>) => Promise<T>
   readonly closers: readonly (() => void)[]
 }
@@ -118,10 +122,10 @@ function listenToConsumers(registry: Registry, durations: readonly number[]): ()
   })
 }
 
-/** Gauges that are asked for together: one look answers them all. */
+/** Registers the gauges for queue depths. A single poll provides the values of all of these gauges. */
 function addDepthGauges(registry: Registry, poll: () => Promise<DepthSnapshot>): QueueMetrics['withDepths'] {
   let polling: Promise<DepthSnapshot> | null = null
-  /** That of the newest scrape under way. */
+  /** The depth poll that belongs to the most recent scrape in progress. */
   let prefetched: Promise<DepthSnapshot> | null = null
   const pollOnce = (): Promise<DepthSnapshot> => {
     polling ??= poll().finally(() => {
@@ -196,9 +200,12 @@ async function pollQueues(timeoutMs: number, onFailure: (engine: string) => void
   return seriesOf(found)
 }
 
-/** Past `seriesMax` partitions a group is one series; past `seriesMax` groups the rest is left out. */
+/**
+ * Converts queue counts to time series. If there are more than `seriesMax` partitions in total, each group is
+ * aggregated into one series. Groups beyond the first `seriesMax` are omitted.
+ */
 function seriesOf(found: readonly (readonly [string, GroupCounts])[]): DepthSnapshot {
-  // Two queues of a process may share an engine and a topic: they tell the same.
+  // Remove duplicates. Two queues in one process may share an engine and a topic, and then report the same counts.
   const unique = new Map(found.map(([engine, counts]) => [[engine, counts.topic, counts.group].join(' '), [engine, counts] as const]))
   const groups = [...unique.values()].slice(0, seriesMax)
   const isAggregated = groups.reduce((sum, [, { partitions }]) => sum + partitions.length, 0) > seriesMax

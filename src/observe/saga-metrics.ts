@@ -1,15 +1,15 @@
 /**
- * Metrics of sagas, TCCs and three-phase commits. They belong to the process,
- * not to an app, and so have the kind and name of the definition.
+ * Metrics of sagas, TCC transactions and three-phase commits. These metrics belong to the process, not to an app, so
+ * they are labeled with the kind and name of the definition.
  *
- * What is counted is what this process did. The gauges are of the log, and so
- * the same in every process on it: take their maximum, not their sum.
+ * The counters count the work of this process. The gauges describe the shared saga log, so all processes that use one
+ * log report the same values. Aggregate the gauges with the maximum, not with the sum.
  */
 import { Gauge, type Registry } from 'prom-client'
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
 import { Counters, Histograms } from './series.ts'
 
-/** From a call of a millisecond to a run of some hours. */
+/** The histogram buckets for the duration of a run, in seconds. A run can take from milliseconds to several hours. */
 const runDurations = [0.01, 0.05, 0.1, 0.5, 1, 5, 10, 30, 60, 300, 900, 3_600, 14_400]
 
 export function listenToSagas(registry: Registry, durations: readonly number[]): (() => void)[] {
@@ -70,7 +70,10 @@ export function listenToSagas(registry: Registry, durations: readonly number[]):
   const parked = gauge('headrace_saga_parked', 'Runs in the saga log that are parked and wait for an operator.')
   const oldestRunning = gauge('headrace_saga_oldest_running_age_seconds', 'Time since the oldest run in progress was started.')
   const oldestParked = gauge('headrace_saga_oldest_parked_age_seconds', 'How long ago the oldest of the parked runs was started.')
-  /** The last census of each deployment. Orchestrators of one deployment share a log, so their counts are not added. */
+  /**
+   * The latest run counts of each deployment. The orchestrators of one deployment share a saga log, so their counts
+   * replace each other instead of being added.
+   */
   const censuses = new Map<string, DiagnosticEvents['headrace:saga-census']['runs']>()
 
   return [

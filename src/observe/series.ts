@@ -1,13 +1,13 @@
 /**
- * Counters and histograms for what happens with every command.
+ * Counters and histograms for the metrics that are updated for every command.
  *
- * A series is found by one lookup for each label, with no text to build and hash,
- * and an observation is a few additions: about a tenth of what a general metrics
- * client takes, which shows at tens of thousands of commands a second. They speak
- * to a registry of prom-client through the one method that it calls.
+ * Finding a series takes one map lookup per label, and builds and hashes no string. Recording a value takes a few
+ * additions. This costs about a tenth of what a general-purpose metrics client costs, which matters at tens of
+ * thousands of commands per second. The classes work with a prom-client registry because they implement `get`, the
+ * method that the registry calls.
  *
- * The number of series is bounded: past `seriesMax` label values are told
- * as `other`, so that no caller can fill the memory with labels.
+ * The number of series is bounded. After `seriesMax` series, new label values are reported as `other`, so that callers
+ * cannot exhaust the memory with labels.
  */
 import type { Metric, Registry } from 'prom-client'
 
@@ -19,7 +19,7 @@ interface Sample {
   readonly value: number
 }
 
-/** The series with some first label values, by their next one. */
+/** A node in a trie of label values. It contains all series that start with the same label values, indexed by the next label value. */
 interface LabelNode<Series> {
   series: Series | null
   readonly next: Map<string, LabelNode<Series>>
@@ -65,7 +65,7 @@ abstract class MetricFamily<Series> {
     return series
   }
 
-  /** What a registry asks for. */
+  /** Returns the metric's current samples. The prom-client registry calls this method on each scrape. */
   async get(): Promise<{ name: string; help: string; type: string; aggregator: string; values: Sample[] }> {
     const values = this.#all.flatMap(({ labels, series }) => this.samples(labels, series))
     return { name: this.name, help: this.help, type: this.type, aggregator: 'sum', values }

@@ -1,13 +1,12 @@
 /**
- * Turns what the parts tell into spans of OpenTelemetry. In the trace of a command:
+ * Converts diagnostic events into OpenTelemetry spans. The trace of a command contains:
  *
- *   order.buy     from the request to the answer
- *     wait        from acceptance to its batch
- *     apply       from there to the commit, with a link to the batch
+ *   order.buy     from the request to the response
+ *     wait        from acceptance to the start of the command's batch
+ *     apply       from the start of the batch to the commit, with a link to the batch
  *
- * The batch, with `load`, `decide`, `save` and `commit`, stands in the trace of
- * its first command, and has links to all of them. Commands of traces that are
- * not sampled have no spans.
+ * The span of a batch has the children `load`, `decide`, `save` and `commit`. It belongs to the trace of the batch's
+ * first command, and has links to all of the batch's commands. Commands whose traces are not sampled get no spans.
  */
 import {
   type Attributes,
@@ -27,7 +26,10 @@ import type { Caller, Settled } from '../link/contract.ts'
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 
-/** Makes spans of all commands that this process sends or applies, for the tracer provider that is registered; returns the way to stop. */
+/**
+ * Creates spans for all commands that this process sends or applies, using the registered tracer provider. Returns a
+ * function that stops the tracing.
+ */
 export function traceCommands(): () => void {
   const tracer = trace.getTracer('headrace')
   const closers = [
@@ -42,7 +44,7 @@ export function traceCommands(): () => void {
 function traceRequest(tracer: Tracer, request: DiagnosticEvents['headrace:request']): void {
   const { message, caller } = request
   const { command, id, traceparent } = message
-  // A span of the user's own server is nearer than what its client has sent.
+  // An active span of the user's own server is a closer parent than the `traceparent` that the client sent, so it takes precedence.
   const active = context.active()
   const parent =
     traceparent === undefined || trace.getSpanContext(active) !== undefined ? active : withParent(parseTraceparent(traceparent))
@@ -88,7 +90,7 @@ function endWith(span: Span, outcome: StoredOutcome['status'] | 'kept' | 'refuse
 interface TracedCommand {
   readonly entry: Entry
   readonly status: StoredOutcome['status']
-  /** The span of its request. */
+  /** The context of the span of the command's request. */
   readonly request: SpanContext
 }
 
@@ -118,7 +120,8 @@ function traceBatch(tracer: Tracer, batch: DiagnosticEvents['headrace:batch']): 
     withParent(firstApplySpan.spanContext()),
   )
   const inBatch = withParent(span.spanContext())
-  // Commands of several kinds take turns: their phases are told as sums, and stand here one after the other.
+  // If a batch has several kinds of commands, their phases alternate. Only the total time of each phase is known, so the phases
+  // are shown one after the other.
   let at = begin
   for (const [name, ms] of [
     ['load', batch.loadMs],
@@ -134,7 +137,7 @@ function traceBatch(tracer: Tracer, batch: DiagnosticEvents['headrace:batch']): 
   for (const command of commands.slice(1)) endWith(startApplySpan(command, [span.spanContext()]), command.status, end)
 }
 
-/** The commands of a batch that were applied in it, and whose traces are sampled. */
+/** Returns the commands that were applied in this batch and whose traces are sampled. */
 function sampledCommands({ outcomes, repeated }: DiagnosticEvents['headrace:batch']): TracedCommand[] {
   const sampled: TracedCommand[] = []
   for (const [command, { status }] of outcomes) {

@@ -1,6 +1,6 @@
 /**
- * How global transactions went, and what is in doubt. They belong to the
- * process, not to an app: whatever coordinator runs in it is counted.
+ * Metrics for the results of global transactions, and for transactions in doubt. These metrics belong to the process,
+ * not to an app, so they cover every coordinator that runs in the process.
  */
 import { Gauge, type Registry } from 'prom-client'
 import { listen } from '../std/diagnostics.ts'

@@ -1,4 +1,4 @@
-/** How busy a process is. A node is at its end where one of its processes always has something to do. */
+/** Metrics that show how busy a process is. A node has reached its capacity when any of its processes is never idle. */
 import { Counter, Gauge, type Registry } from 'prom-client'
 
 export function addUtilizationMetrics(registry: Registry, process: 'edge' | 'owner' | 'reader' | 'authenticator'): void {

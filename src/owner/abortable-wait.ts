@@ -1,8 +1,8 @@
-/** Waiting that its caller can end. */
+/** A wait that the caller can cancel with an `AbortSignal`. */
 import { HeadraceError } from '../std/errors/errors.ts'
 import { withAbort } from '../std/async/timeout.ts'
 
-/** Waits for a promise until the signal aborts. Throws 'wait-aborted'. What was waited for goes on. */
+/** Waits for a promise, and throws 'wait-aborted' if the signal aborts first. The underlying operation keeps running. */
 export function abortable<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   return withAbort(promise, signal, () => {
     throw new HeadraceError(

@@ -1,4 +1,4 @@
-/** Asks the app who is calling, for so many callers at once as queries may run. */
+/** Authenticates callers with the app's `identify` check. At most `queriesMax` checks run concurrently. */
 import type { Link, Sender } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 
@@ -7,13 +7,13 @@ export class Authenticator {
   readonly #queriesMax: number
   #running = 0
 
-  /** `identify` runs where it holds no command up. */
+  /** The `identify` function must run in a place where it cannot delay commands. */
   constructor(identify: Link['identify'], queriesMax: number) {
     this.#identify = identify
     this.#queriesMax = queriesMax
   }
 
-  /** Throws 'overloaded', and what the check of the app answers instead of a caller. */
+  /** Returns the caller's identity. Throws 'overloaded' if too many checks are running, and passes on the errors of the app's check. */
   async authenticate(headers: Readonly<Record<string, string>>, request?: unknown): Promise<Sender> {
     if (this.#running >= this.#queriesMax)
       throw new HeadraceError('overloaded', `${this.#running} callers are being identified; queriesMax is ${this.#queriesMax}.`, {

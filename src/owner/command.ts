@@ -1,6 +1,6 @@
 /**
- * One command on its way through the owner. Those who apply it see a `Command`,
- * which they cannot change; its state is changed in `backlog/backlog.ts` alone.
+ * The state of one command inside the owner. The code that applies commands sees the read-only `Command` interface.
+ * Only `backlog/backlog.ts` changes the state of a command.
  */
 import type { AnyCommand } from '../app/command.ts'
 import { databasesIn } from '../app/table.ts'
@@ -11,28 +11,33 @@ import { OutcomeWaiter } from './backlog/callers.ts'
 
 export interface Command {
   readonly entry: Entry
-  /** Null when the app has no such command any more. */
+  /** The command's definition. Null if the app no longer defines a command with this name. */
   readonly definition: AnyCommand | null
-  /** Null for a command that was accepted by another owner, which is checked again. */
+  /** The validated input. Null if another owner accepted the command, in which case the input is validated again. */
   readonly validated: ValidatedInput | null
-  /** When it came to this process, on the monotonic clock. */
+  /** The time at which the command reached this process, on the monotonic clock. */
   readonly takenAt: number
-  /** Whether home keeps it. */
+  /** True if the command is persisted in home. */
   readonly inHome: boolean
-  /** Whether a crash could not lose it: then it must not be refused for a reason that passes. */
+  /** True if the command would survive a crash. A durable command must not be refused for a transient reason. */
   readonly isDurable: boolean
-  /** Whether home keeps it as parked. */
+  /** True if home stores the command as parked. */
   readonly parked: boolean
-  /** Who waits for it, and was not told yet; null for a command that was read from home, whose callers are found by its id. */
+  /**
+   * The caller that is still waiting for a response. Null for a command that was read from home, whose callers are
+   * looked up by the command's id.
+   */
   readonly caller: Caller | null
 }
 
 /**
- *   gate     there is no room, and the command waits for some
- *   ready    in memory, in its place in the order
+ * The stage of a command inside the owner:
+ *
+ *   gate     waiting in the bulk queue until there is capacity
+ *   ready    in memory, queued in order of position
  *   batch    being applied
- *   home     in home alone, or on its way there
- *   over     decided, refused, or another command stands for it
+ *   home     stored only in home, or about to be written there
+ *   over     decided, refused, or represented by another command with the same id
  */
 export type Stage = 'gate' | 'ready' | 'batch' | 'home' | 'over'
 
@@ -44,9 +49,12 @@ export class CommandState extends OutcomeWaiter implements Command, Taken {
   stage: Stage
   inHome: boolean
   parked = false
-  /** The queue in front of the path has delivered it, and keeps it until its caller hears of it. */
+  /**
+   * True if the command was delivered by the command queue in front of the app. That queue retains the command until
+   * the command's caller has received a response.
+   */
   delivered = false
-  /** The caller does not wait for the outcome: it wants to know the command in home. */
+  /** True if the caller no longer waits for the outcome, and only needs confirmation that the command is persisted in home. */
   persistRequested = false
   readonly #onPersistRequest: (command: CommandState) => void
 
@@ -82,7 +90,7 @@ export function usesDatabase(definition: AnyCommand | null, name: string): boole
   return databasesIn(definition?.options).some((handle) => handle.name === name)
 }
 
-/** A command that has just come, in its place in the order. */
+/** Creates the entry for a newly received command, at the given position in the order of all commands. */
 export function entryOf(checked: Omit<AcceptedCommand, 'command'>, message: CommandMessage, position: number): Entry {
   return {
     position,

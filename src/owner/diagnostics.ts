@@ -1,4 +1,4 @@
-/** Tells the diagnostics channels of a batch, its outcomes and its dead letters, and of retries and refusals. */
+/** Publishes batches, outcomes, dead letters, retries and refusals on the diagnostics channels. */
 import type { StoredOutcome } from '../home/contract.ts'
 import type { CommandAddress } from '../link/contract.ts'
 import { publish } from '../std/diagnostics.ts'

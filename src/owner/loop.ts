@@ -1,15 +1,15 @@
 /**
- * The loop that applies what waits, one batch after the other:
+ * The owner's main loop, which applies the waiting commands one batch after the other. Each iteration has these steps:
  *
- *   keep    commands whose callers are told 202, and those that do not fit in
- *           memory, go to home, in order and in appends of bounded size
- *   read    commands that are in home alone come back to memory, in order
- *   apply   what waits is one batch (batch/apply.ts); when it is committed, cached
- *           answers that are old are dropped, and then the outcomes go out
- *   parked  keys whose time has come have a batch of their own
- *   log     positions that no batch has taken along are committed alone
+ *   persist  Commands whose callers get a 202 response, and commands that do not fit in
+ *            memory, are written to home, in order and in appends of bounded size.
+ *   read     Commands that are stored only in home are read back into memory, in order.
+ *   apply    The waiting commands are applied as one batch (batch/apply.ts). After the
+ *            commit, stale cached results are dropped, and then the outcomes are sent.
+ *   parked   Parked commands whose keys are due for a retry run in a separate batch.
+ *   log      Command log positions that no batch has committed are committed separately.
  *
- * No timers: an idle loop adds no wait, a busy one gathers bigger batches.
+ * The loop uses no timers. An idle loop adds no latency, and a busy loop gathers bigger batches.
  */
 import type { Definition } from '../app/definition.ts'
 import type { Home } from '../home/contract.ts'
@@ -56,16 +56,19 @@ export interface LoopDependencies {
   readonly stalls: Stalls
   readonly tenants: TenantCounts
   readonly costHistory: CostHistory
-  /** A batch has made room. */
+  /** Admits waiting bulk commands. Called after each batch, because a batch frees capacity. */
   readonly drainBulkQueues: () => void
-  /** The storage failed, or another owner took over: nothing goes on. */
+  /** Stops the owner permanently. Called when the storage has failed or another owner has taken over. */
   readonly fail: (error: HeadraceError) => void
 }
 
 export class Loop {
   readonly #dependencies: LoopDependencies
   readonly #context: ApplyContext
-  /** Over when the loop is to end: nothing is waited for any more. It keeps the loop, and batches of which nobody is told until every database shows them. */
+  /**
+   * Closed when the loop must stop, which cancels all waits. It tracks the loop itself, and committed batches whose
+   * outcomes are withheld until every database shows their changes.
+   */
   readonly #lifetime = new Lifetime()
   readonly #heartbeats: BatchHeartbeat
 
@@ -96,18 +99,22 @@ export class Loop {
     detach(this.#lifetime.track(this.#run()))
   }
 
-  /** Brings to an end what only this process knows, within so many milliseconds. What is in home stays there. */
+  /**
+   * Stops the loop after it has finished the commands that exist only in this process. Waits at most `withinMs`
+   * milliseconds. Commands that are stored in home stay there.
+   */
   stop(withinMs: number): Promise<void> {
     return this.#lifetime.close(() => {
       this.#dependencies.backlog.wake()
-      // A handler that does not come to its end is left behind, with its batch.
+      // If a handler does not finish in time, stop waiting for the handler and its batch.
       return withTimeout(this.#lifetime.settled(), withinMs)
     })
   }
 
   /**
-   * Runs an operator's change of home and of `Backlog`, so that both get it in the same order relative to the batches.
-   * Home's own lock is not enough: home shows a batch during phase 2, before `Backlog` knows of it.
+   * Runs an operator's change between two batches, so that home and `Backlog` see the change in the same order relative
+   * to the batches. Home's own lock is not enough, because a batch becomes visible in home during phase 2 of its
+   * commit, before `Backlog` is updated.
    */
   async betweenBatches<T>(change: () => Promise<T>): Promise<T> {
     const { batchLock } = this.#context
@@ -126,7 +133,7 @@ export class Loop {
     try {
       while (!this.#lifetime.isClosed) {
         if (queues.log?.needsCommit !== true) await backlog.waitForWork()
-        // Whatever else this turn of the event loop brings belongs in the batch.
+        // Wait for the end of this event loop turn, so that all commands that arrive in this turn join the batch.
         await new Promise(setImmediate)
         this.#shedLoad()
         await this.#persistCommands()
@@ -141,7 +148,8 @@ export class Loop {
       for (let rest = backlog.takeBatch(); rest.length > 0; rest = backlog.takeBatch()) await this.#apply(rest, 'memory')
       if (queues.log !== null) await this.#persistPositions(queues.log)
     } catch (error) {
-      // What was not applied is left in its order, to the next owner and to those who send it again.
+      // The loop is stopping, so this error is not a failure. The unapplied commands keep their order. The next owner applies
+      // them from home, or their senders resend them.
       if (this.#lifetime.isClosed && (isOutage(error) || isClosed(error))) return
       fail(HeadraceError.is(error) ? error : new HeadraceError('internal', `The owner stopped: ${errorMessage(error)}`, { cause: error }))
     } finally {
@@ -154,7 +162,7 @@ export class Loop {
     const { definition, backlog, writeHealth, tenants } = this.#dependencies
     const toShed = backlog.selectToShed()
     if (toShed.length === 0) return
-    // While nothing can be written, callers hear why: it is not their number.
+    // If writes are failing, report that failure to the callers instead of an overload, because the number of callers is not the cause.
     const refusal = writeHealth.failure === null ? overloadError : refusalAfter(writeHealth.failure, definition.options)
     backlog.refuse(toShed, refusal)
     for (const { entry } of toShed) {
@@ -179,7 +187,7 @@ export class Loop {
         publish('headrace:append', () => ({ app: definition.name, commands: chunk.length, ms: performance.now() - startedAt }))
         commands = commands.slice(chunk.length)
         outage = null
-        // A home in files holds the thread while it writes: responses and heartbeats go out between two appends.
+        // A write to a file-based home blocks the thread. Yield between two appends, so that responses and heartbeats can be sent.
         if (commands.length > 0) await new Promise(setImmediate)
       } catch (error) {
         if (!isOutage(error)) throw error
@@ -194,7 +202,8 @@ export class Loop {
     const { home, watch } = this.#dependencies
     const entries = commands.map(({ entry }) => entry)
     if (home.shared || watch === null) return home.append(entries)
-    // A disk that hangs holds the thread: only the sign tells then.
+    // A hung disk blocks the thread. Write a heartbeat first, because the heartbeat is then the only way to see what the owner is
+    // waiting for.
     watch.persistStarted?.()
     return home.append(entries).finally(() => watch.batchEnded())
   }
@@ -219,9 +228,10 @@ export class Loop {
   }
 
   /**
-   * Records in home what the next owner must know if these parked commands kill the process. Home does not show which
-   * parked commands were in the last batch. So after a crash, those that the last owner may have run are stored as
-   * suspects before their batch begins. They still run together, and the commit of the batch clears them.
+   * Records in home what the next owner needs to know if these parked commands crash the process. Home does not record
+   * which parked commands were in the last batch. So after a crash, the parked commands that the previous owner may
+   * have run are stored as suspects before their batch begins. They still run together, and the commit of the batch
+   * clears their suspect status.
    */
   async #recordAttempt(commands: readonly Command[]): Promise<BatchOrigin> {
     const { home } = this.#dependencies
@@ -234,7 +244,10 @@ export class Loop {
     return 'parked'
   }
 
-  /** A batch of no commands, unless one with commands follows. */
+  /**
+   * Commits the read positions of the command log in an empty batch. Does nothing if a batch with commands is about to
+   * follow, because that batch commits the positions.
+   */
   async #persistPositions(log: CommandLog): Promise<void> {
     if (!log.needsCommit || this.#dependencies.backlog.admission.ready > 0) return
     this.#dependencies.stalls.workStarted('begin', 0)
@@ -255,7 +268,10 @@ export class Loop {
     }
   }
 
-  /** Nothing can go on without what is asked here: a home on a server that is away is waited for. */
+  /**
+   * Runs an operation that the loop cannot continue without. Retries the operation for as long as home's database
+   * server is unavailable.
+   */
   #retryDuringOutage<T>(operation: () => Promise<T>): Promise<T> {
     const { retryBaseMs, retryMaxMs } = this.#dependencies.definition.options
     return retry(operation, {
@@ -286,7 +302,8 @@ export class Loop {
     this.#dependencies.stalls.recordCommit(result)
     this.#dependencies.stalls.recordCommitTime(result.times.commitMs)
     writeHealth.recordWrite()
-    // All at once: from now on whoever asks for an outcome is told, or waits until it may be told.
+    // Do these updates in one synchronous step. From then on, a request for one of the outcomes either receives the outcome, or
+    // waits until the outcome may be reported.
     const dropped = queries.invalidate(result.invalidated)
     backlog.callers.committing = []
     const replies = backlog.committed(result, ms)
@@ -296,7 +313,7 @@ export class Loop {
     this.#sendReplies(replies)
     if (visible === null) return
     const revealed = visible.then(async () => {
-      // What was loaded until now may be from before the batch.
+      // Invalidate again, because a query result that was loaded before the batch became visible may be stale.
       await queries.invalidate(result.invalidated)
       for (const outcome of outcomesAwaitingVisibility(result)) backlog.callers.reveal(outcome)
     })
@@ -304,8 +321,9 @@ export class Loop {
   }
 
   /**
-   * Where home is on a server, the next batch goes there first: to tell callers,
-   * and to hear what they want next, takes as long as the server needs for a batch.
+   * Sends the replies of a batch. If home is on a database server and more commands are waiting, the next batch is sent
+   * to the server first. Replying to the callers and reading their next requests takes about as long as the server
+   * needs for a batch, so the two overlap.
    */
   #sendReplies(replies: readonly PendingReply[]): void {
     const {
@@ -313,7 +331,7 @@ export class Loop {
       backlog: { callers, admission },
     } = this.#dependencies
     if (!home.shared || admission.ready === 0) return callers.sendReplies(replies)
-    // In the first turn of the event loop the next batch is taken, in the second it is on its way.
+    // Wait for two event loop turns. The next batch is formed in the first turn, and has been sent to the server in the second.
     setImmediate(() => setImmediate(() => callers.sendReplies(replies)))
   }
 }

@@ -1,4 +1,4 @@
-/** Opens the owner of an app: home first, then what an earlier owner has left. */
+/** Opens the owner of an app. It opens home first, and then recovers the state that the previous owner left. */
 import type { DatabaseHandle } from '../databases/contract.ts'
 import type { ConnectOptions, ParticipantHandle } from '../databases/participant-contract.ts'
 import type { Home, HomeOptions, OpenHome } from '../home/contract.ts'
@@ -11,19 +11,22 @@ import { Backlog } from './backlog/backlog.ts'
 
 export interface OpenOwnerOptions extends Omit<OwnerDependencies, 'home' | 'queries' | 'queues' | 'resendWindowMs'> {
   readonly openHome: OpenHome
-  /** Called when home is open, so that the files of the app are there. */
+  /** Called after home has been opened, so that the app's database files exist. */
   readonly openQueries: () => Promise<Queries>
-  /** Commands that wait in the queue of an earlier start may stay there. */
+  /**
+   * If true, the app may start without the command queue that an earlier start used. Any commands that are waiting in
+   * that queue stay there.
+   */
   readonly leaveQueue: boolean
-  /** The owner before this one; null when this is the first of its node. */
+  /** Describes how the previous owner process ended. Null if this is the node's first owner. */
   readonly previousOwner: PreviousOwner | null
-  /** As home has it. */
+  /** Aborts when the app is asked to stop. Home then stops waiting for unavailable databases. */
   readonly stopping?: AbortSignal | undefined
-  /** There are other nodes, which may have sent commands to an owner before this one. */
+  /** True if there are other nodes, which may have sent commands to a previous owner. */
   readonly hasOtherNodes: boolean
 }
 
-/** What home has to know of an app. */
+/** Builds the options with which home is opened for an app. */
 export function homeOptions({
   definition,
   dataDir,
@@ -46,12 +49,18 @@ export function homeOptions({
   }
 }
 
-/** The calls of one command that may follow each other without a statement: its check, load, decide and save. */
+/**
+ * The maximum number of calls into app code that one command can run without a database statement in between:
+ * validation, `load`, `decide` and `save`.
+ */
 const callsInARowMax = 4
-/** For the work of the owner between them, in milliseconds. */
+/** Extra idle time that a transaction is allowed for the owner's own work between handler calls, in milliseconds. */
 const idleSlackMs = 1_000
 
-/** The databases of an app, whose servers end no transaction as idle while its handlers are within their time. */
+/**
+ * Returns the app's databases with a minimum idle timeout. A database server then does not terminate a transaction as
+ * idle while the handlers are still within their timeouts.
+ */
 function withIdleTimeouts({ databases, commands, options }: OpenOwnerOptions['definition']): DatabaseHandle[] {
   const timeoutMs = Math.max(options.handlerTimeoutMs, ...[...commands.values()].map((command) => command.options.timeoutMs ?? 0))
   const idleMsMin = callsInARowMax * timeoutMs + idleSlackMs
@@ -62,7 +71,7 @@ function withIdleTimeouts({ databases, commands, options }: OpenOwnerOptions['de
   )
 }
 
-/** Throws what home refuses with. */
+/** Opens home and creates the owner. Throws home's error if home cannot be opened. */
 export async function openOwner({
   openHome,
   openQueries,
@@ -95,9 +104,9 @@ export async function openOwner({
 }
 
 /**
- * The commands that the last owner was applying when it died are suspects: they
- * run alone. After the death of a whole node nobody knows them, and they are
- * among the first that wait in home. Parked commands are found at the next crash (loop.ts).
+ * Marks the commands that the previous owner was applying when it died as suspects, so that each of them runs alone. If
+ * the whole node died, those commands are unknown. They are among the first commands that wait in home, so the first
+ * commands are marked. Parked commands are identified at the next crash (see `loop.ts`).
  */
 async function markSuspects(home: Home, previousOwner: PreviousOwner | null, commandsMax: number, bytesMax: number): Promise<void> {
   if (home.lastAttempted !== null && previousOwner?.killed === true) await home.recordKill(home.lastAttempted.position)

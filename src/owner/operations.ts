@@ -1,4 +1,4 @@
-/** What operators ask that only the owner of home can answer. */
+/** The operator requests that only the owner of home can serve. */
 import type { Home } from '../home/contract.ts'
 import type { Operations, OwnerOperationName } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -10,10 +10,10 @@ import type { Redrives } from './backlog/redrives.ts'
 import type { HealthChecks } from './health/health-checks.ts'
 import type { Backlog } from './backlog/backlog.ts'
 
-/** What only the node around an owner can tell. */
+/** The operations that the owner cannot implement itself, and that its node provides. */
 export type Services = Omit<Required<Operations>, OwnerOperationName | 'status' | 'readiness' | 'vitals'>
 
-/** The answers where nobody tells. */
+/** Empty default implementations, used for the services that the node does not provide. */
 export const noServices: Services = {
   metrics: async () => '',
   openapi: async () => '{}',

@@ -1,28 +1,31 @@
 /**
- * Has home forget the outcomes that are past their retention, in steps with pauses between
- * them: a little faster than new ones come. Ten million that expire at once, a day after a
- * sale, then take a quarter of an hour, and no caller waits for more than one step.
+ * Deletes outcomes from home after their retention period. The deletion runs in steps with pauses between them,
+ * slightly faster than new outcomes are added. If ten million outcomes expire at once, for example a day after a sale,
+ * deleting them takes about 15 minutes. No caller waits for more than one step.
  */
 import type { Home } from '../home/contract.ts'
 import { pause } from '../std/async/backoff.ts'
 import type { AdmissionControl } from './admission/admission-control.ts'
 
-/** Outcomes that are forgotten in a millisecond while none are added, and more for each that is added. */
+/** The deletion rate: `deletesPerMs` outcomes per millisecond, plus `deletesPerAdded` outcomes for each outcome that is added. */
 const deletesPerMs = 10
 const deletesPerAdded = 1.25
-/** A home that forgets millions in one step needs no pause to match. */
+/**
+ * The maximum pause between two deletion steps, in milliseconds. A home that can delete millions of outcomes in one
+ * step does not need a proportionally long pause.
+ */
 const pauseMsMax = 100
 
 export interface OutcomeExpiryDependencies {
   readonly home: Pick<Home, 'prune'>
   readonly admission: Pick<AdmissionControl, 'outcomes'>
-  /** Asked before each step. */
+  /** Called before each deletion step. The deletion stops if it returns false. */
   readonly mayExpire: () => boolean
-  /** Ends a pause. */
+  /** Cancels the pause between two deletion steps. */
   readonly signal: AbortSignal
 }
 
-/** Until nothing is due. Throws what home does. */
+/** Deletes expired outcomes until none are left. Passes on home's errors. */
 export async function expireOutcomes({ home, admission, mayExpire, signal }: OutcomeExpiryDependencies): Promise<void> {
   let [since, outcomes] = [performance.now(), admission.outcomes]
   while (mayExpire()) {

@@ -1,16 +1,19 @@
-/** Outcome documents: what is stored, and answered byte for byte. */
+/** Builds outcome documents. An outcome document is stored in home, and is returned to callers byte for byte. */
 import type { Decision } from '../app/command.ts'
 import type { Entry, OutcomeStatus, StoredOutcome } from '../home/contract.ts'
 import { type ErrorCode, errorTable } from '../std/errors/error-table.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 
-/** Unique in all of home: neither the name of a command nor a tenant can hold a slash. */
+/**
+ * Returns the scoped id of a command, which is unique within home. The format is unambiguous because command names and
+ * tenants cannot contain a slash.
+ */
 export function scopedId(command: string, tenant: string, id: string): string {
   return `${command}/${tenant}/${id}`
 }
 
-/** The caller's id in a scoped one. */
+/** Extracts the id that the caller supplied from a scoped id (`command/tenant/id`). */
 export function callerId(scoped: string): string {
   return scoped.slice(scoped.indexOf('/', scoped.indexOf('/') + 1) + 1)
 }
@@ -35,7 +38,10 @@ export function outcomeOf(entry: Entry, decision: Decision, bytesMax: number): S
   return storedOutcome(entry, 'rejected', text)
 }
 
-/** Says what failed in the words of the table. What a handler or a database said of it, statements and values included, is in the dead letter of this position. */
+/**
+ * Builds the outcome of a failed command, using only the generic title from the error table. The original error of the
+ * handler or database, which may contain statements and values, is in the dead letter at the command's position.
+ */
 export function failedOutcome(entry: Entry, code: ErrorCode): StoredOutcome {
   const detail = `${errorTable[code].title}. An operator can find the reason in the dead letter at position ${entry.position}.`
   return storedOutcome(entry, 'failed', `"code":"${code}","detail":${JSON.stringify(detail)}`)
@@ -55,7 +61,7 @@ function resultText({ command }: Entry, result: unknown): string {
 }
 
 function checkSize({ command }: Entry, text: string, bytesMax: number): void {
-  // A character has at most three bytes, so most texts need not be counted.
+  // A UTF-16 code unit takes at most three bytes in UTF-8, so most strings need no byte count.
   if (text.length * 3 <= bytesMax || Buffer.byteLength(text) <= bytesMax) return
   throw new HeadraceError(
     'result-invalid',

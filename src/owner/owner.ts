@@ -1,9 +1,9 @@
 /**
- * The owner: the one object through which all commands of an app are applied.
- * It is the link itself (`link/contract.ts`), as edges of the same process use it.
+ * The owner is the single object through which all commands of an app are applied. It implements the `Link` interface
+ * (see `link/contract.ts`), so an edge in the same process calls it directly.
  *
- *   take    admission/validate.ts checks the message, backlog/backlog.ts keeps the command
- *   loop    loop.ts applies what waits, and tells the callers
+ *   take    admission/validate.ts validates the message, and backlog/backlog.ts queues the command
+ *   loop    loop.ts applies the waiting commands, and sends the outcomes to the callers
  *
  *   ready ──> stopping ──> stopped
  *     └─────> failed        (the storage failed, or another owner took over)
@@ -64,13 +64,16 @@ import { HealthChecks } from './health/health-checks.ts'
 import { oldestUnparkedMs, ownerHealthMetrics, storageFaultOf } from './health/health-metrics.ts'
 import type { Backlog } from './backlog/backlog.ts'
 
-/** How often outcomes past their retention are looked for, and a home that refused writes is tried, in milliseconds. */
+/** The interval at which the owner deletes expired outcomes, and probes a home that has refused writes, in milliseconds. */
 const tickMs = 1_000
-/** Longest wait of a status for the counts of home, in milliseconds: a scrape has a second. */
+/** The maximum time that a status request waits for home's counts, in milliseconds. A whole scrape must finish within one second. */
 const countsMsMax = 400
-/** Clients of links that are known at once. Past it the one that was known first is forgotten. */
+/** The maximum number of link clients whose last sequence number is tracked. Above this limit, the oldest entry is deleted. */
 const clientsMax = 10_000
-/** What a stop gives a home on a server to close when stopTimeoutMs is used up, in milliseconds. */
+/**
+ * The minimum time that a stop allows for closing a home on a database server, even if `stopTimeoutMs` has already
+ * passed. In milliseconds.
+ */
 const closeMsMin = 500
 
 export interface OwnerDependencies {
@@ -79,17 +82,23 @@ export interface OwnerDependencies {
   readonly home: Home
   readonly queries: Queries
   readonly queues: Queues
-  /** Who watches this process; null when nobody does. */
+  /** Reports the owner's activity to the supervisor that monitors this process. Null if the process is not monitored. */
   readonly watch: (BatchObserver & { readonly queue?: QueueWatch }) | null
   readonly authenticator: Authenticator
   readonly services: Partial<Services>
-  /** When a command is accepted, in tests of apps. Default: the time. */
+  /** The clock that provides the acceptance time of commands. Tests of apps can replace it. Default: `Date.now`. */
   readonly now?: (() => number) | undefined
-  /** For how long edges and nodes may still come that sent commands to the owner before this one, in milliseconds. */
+  /**
+   * The time during which edges and other nodes may still reconnect and resend commands that they had sent to the
+   * previous owner, in milliseconds.
+   */
   readonly resendWindowMs: number
-  /** Resolves when it is known whether there is another owner by now: this one has been ended then. Default: there can be none. */
+  /**
+   * Checks whether another node has taken over. If so, this owner has been stopped by the time that the promise
+   * resolves. If omitted, no other owner can exist.
+   */
   readonly checkOwnership?: (() => Promise<void>) | undefined
-  /** This owner cannot go on, and another one will: called before any caller hears of it. */
+  /** Called when this owner cannot continue and another owner will take over. It is called before any waiting caller receives the error. */
   readonly failed?: ((error: HeadraceError) => void) | undefined
 }
 
@@ -108,21 +117,21 @@ export class Owner implements Link {
   readonly #lifetime = new Lifetime(stoppingError)
   readonly #recovered: AppDescription['recovered']
   readonly #rateLimiter: RateLimiter
-  /** The last number that has arrived from each client: up to there, rates have seen what is sent again. */
+  /** The highest sequence number received from each link client. The rate limiter has already seen any resent command up to that number. */
   readonly #lastSequenceByClient = new Map<number, number>()
   /** The callers of commands that were sent to an earlier owner, and have reached this owner for the first time. */
   readonly #firstResends = new WeakSet<Caller>()
   readonly #validationQueue: ValidationQueue
   readonly #idStatus: IdStatus
-  /** Null without a queue in front. */
+  /** Null if the app has no command queue in front of it. */
   readonly #bulkPublishQueue: BulkPublishQueue | null
   #state: OwnerStatus['state'] = 'ready'
   #failure: HeadraceError | null = null
-  /** What home told last. */
+  /** The counts that home returned most recently. */
   #lastCounts: HomeCounts
   readonly #countsRefresh = new Coalescer(async () => (this.#lastCounts = await this.#home.counts()))
 
-  /** `counts` are those of home before this owner took anything. */
+  /** `counts` are home's counts from before this owner accepted any command. */
   constructor(dependencies: OwnerDependencies, backlog: Backlog, counts: HomeCounts) {
     const { definition, home, services } = dependencies
     this.#dependencies = dependencies
@@ -203,7 +212,7 @@ export class Owner implements Link {
         healthChecks,
       }),
     }
-    // Each by itself, since the first two wait for home.
+    // Use separate timers, because the first two tasks wait for home and must not delay the other tasks.
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.#probe()))
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.#expireOutcomes()))
     this.#lifetime.every(tickMs, 'idle', () => {
@@ -230,7 +239,7 @@ export class Owner implements Link {
       caller.refused(closed)
       return { keep: () => {} }
     }
-    // Before the check, because a slow schema lets later commands of the client pass.
+    // Record the arrival before the validation, because a slow schema lets later commands from the same client overtake this command.
     if (this.#recordArrival(caller) && message.again) this.#firstResends.add(caller)
     try {
       const refusal = this.#writeHealth.refusalOf(message.command) ?? this.#backlog.admission.refusalOf(message.command)
@@ -253,7 +262,8 @@ export class Owner implements Link {
     if (isBacklog) this.#rateLimiter.checkBacklog(message.command, names)
     else this.#rateLimiter.check(message.command, names)
     const taken = (this.#bulkPublishQueue ?? this.#backlog).add(checked, message, caller)
-    // A client that has lost its connection sends again what was counted.
+    // Do not count a command twice against the rate limits. A client that has lost its connection resends commands that were
+    // already counted.
     if (!message.again || isBacklog) this.#rateLimiter.count(message.command, names)
     if (!message.patient && !message.again) this.#exhaustedLimits.recordAdmission()
     this.#reportAdmitted(message)
@@ -265,7 +275,7 @@ export class Owner implements Link {
     publish('headrace:admission', () => ({ app: this.#dependencies.definition.name, command, answer: 'taken' }))
   }
 
-  /** Notes the arrival of a command. False if this command of the client, or a later one, has arrived before. */
+  /** Records the arrival of a command. Returns false if this command, or a later command from the same client, has already arrived. */
   #recordArrival({ sent }: Caller): boolean {
     if (sent === undefined) return true
     if (sent[1] <= (this.#lastSequenceByClient.get(sent[0]) ?? Number.NEGATIVE_INFINITY)) return false
@@ -288,7 +298,7 @@ export class Owner implements Link {
     return this.#dependencies.queries.run(message, signal)
   }
 
-  /** Why a write would not go through though this owner runs; null when it would. */
+  /** The reason why a write would fail although this owner is running. Null if a write would succeed. */
   get problem(): string | null {
     if (this.#state !== 'ready') return null
     return this.#writeHealth.reason ?? this.#dependencies.queues.commands?.problem?.reason ?? this.#exhaustedLimits.reason
@@ -317,11 +327,12 @@ export class Owner implements Link {
       const counts = await withTimeout(this.#countsRefresh.run(), countsMsMax)
       if (counts !== timedOut) return counts
     } catch (error) {
-      // Home was closed or lost meanwhile, and the state says so.
+      // Home was closed or lost during the call. The owner's state already reports that.
       if (this.#state !== 'ready') return noCounts
       if (!isOutage(error)) throw error
     }
-    // Who asks while home is away needs the rest of the status most.
+    // Home is slow or unavailable, and that is when operators need the rest of the status most. So use the last known counts
+    // instead of failing.
     const { inHome: waiting, bytesInHome: waitingBytes, parked, outcomes } = this.#backlog.admission
     return { ...this.#lastCounts, waiting, waitingBytes, parked, outcomes }
   }
@@ -348,7 +359,10 @@ export class Owner implements Link {
     return { hasOwner, troubles: problems, owner, shared: null }
   }
 
-  /** Takes nothing more, brings what only this process knows to its end, and closes home, or leaves it to the node that is named. */
+  /**
+   * Stops accepting commands, finishes the commands that exist only in this process, and closes home. If `successor` is
+   * given, ownership is handed over to that node.
+   */
   stop(successor?: string): Promise<void> {
     return this.#lifetime.close(() => this.#stop(successor))
   }
@@ -362,20 +376,21 @@ export class Owner implements Link {
     await this.#loop.stop(stopTimeoutMs)
     this.#close(stoppingError())
     await queues.close().catch((error: unknown) => this.#warn(`The queue did not close cleanly: ${errorMessage(error)}.`))
-    // A node that stands by from now on goes on answering queries.
+    // Keep the queries open if this node becomes a standby, because a standby still serves queries.
     if (!this.#home.shared || (this.#state === 'stopping' && successor === undefined)) await queries.close()
-    // Every promise that was made is on disk already.
+    // A failure to close home is only a warning, because everything that was acknowledged to callers is already on disk.
     const closing = this.#home
       .close(successor)
       .catch((error: unknown) => this.#warn(`Home did not close cleanly; the next start recovers: ${errorMessage(error)}`))
-    // A file is waited for, since the next start needs its lock. On a server the next owner shuts this one out.
+    // Wait for a file-based home without a timeout, because the next start needs the file lock. On a database server, the next
+    // owner fences off this owner anyway.
     const leftMs = Math.max(closeMsMin, startedAt + stopTimeoutMs - performance.now())
     if ((await (this.#home.shared ? withTimeout(closing, leftMs) : closing)) === timedOut)
       this.#warn('Home did not respond within stopTimeoutMs; the next start recovers.')
     if (this.#state === 'stopping') this.#state = 'stopped'
   }
 
-  /** Tells everybody who still waits. */
+  /** Refuses all waiting callers with the given error. */
   #close(error: HeadraceError): void {
     this.#validationQueue.close(error)
     this.#backlog.close(error)
@@ -411,12 +426,12 @@ export class Owner implements Link {
     try {
       await work()
     } catch (error) {
-      // A stop may have closed home under it: that is no failure of the app.
+      // An error during a stop is not a failure of the app, because the stop may have closed home while the task was running.
       if (!isOutage(error) && (isFatal(error) || !this.#lifetime.isClosed)) this.#fail(headraceErrorOf(error, 'internal'))
     }
   }
 
-  /** It has become known that this owner must not go on. */
+  /** Puts this owner into the 'failed' state. Called when the node learns that this owner must not continue. */
   loseOwnership(error: HeadraceError): void {
     this.#fail(error)
   }
@@ -443,13 +458,14 @@ export class Owner implements Link {
         `The storage failed before the outcome of this command was known: ${error.message} Send the command again with the same id after the restart.`,
       ),
     )
-    // What is still taken from a queue or from home would be applied, and nobody would hear of it.
+    // Stop reading commands from the queues and from home. Such commands would still be applied, but no caller would receive
+    // their outcomes.
     queues.stop()
     detach(this.#loop.stop(definition.options.stopTimeoutMs))
   }
 }
 
-/** An app as its edges have to know it. */
+/** Builds the description of an app that its edges need. */
 export function describeOwnedApp(
   definition: Definition,
   dataDir: string,

@@ -1,4 +1,4 @@
-/** Loads the file of an app, TypeScript or JavaScript, and finds the app in it. */
+/** Loads an app's TypeScript or JavaScript file, and finds the app among its exports. */
 import { existsSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
@@ -10,14 +10,17 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { claimFolder } from '../std/os/private-files.ts'
 import { errorMessage, isError, textFieldOf } from '../std/errors/thrown.ts'
 
-/** The whole path of a file. Throws 'file-missing'. */
+/** Returns the absolute path of a file. Throws 'file-missing' if the file does not exist. */
 export function resolveExistingFile(file: string): string {
   const path = resolve(file)
   if (!existsSync(path)) throw new HeadraceError('file-missing', `There is no file ${path}.`)
   return path
 }
 
-/** `headrace` and its subpaths are those of the running code, whatever is installed beside the file: one copy in the process. */
+/**
+ * Imports a user's module. `headrace` and its subpaths resolve to the running copy, regardless of the version installed
+ * next to the file, so the process loads only one copy of Headrace.
+ */
 async function importModule(path: string, options: JitiOptions = {}): Promise<Readonly<Record<string, unknown>>> {
   // With `import`, Node would first scan jiti's bundle for its exports, which takes four times as long as running it.
   const { createJiti } = createRequire(import.meta.url)('jiti') as typeof import('jiti')
@@ -25,7 +28,10 @@ async function importModule(path: string, options: JitiOptions = {}): Promise<Re
   return jiti.import<Record<string, unknown>>(path)
 }
 
-/** Where compiled code is kept. The folder that jiti would choose is shared by all users: they could read the app, and plant code in it. */
+/**
+ * Returns a private folder for caching compiled code, or false to disable the cache. The default folder of jiti is
+ * shared by all users of the machine, who could read the app or inject code into it.
+ */
 function cacheFolder(): string | false {
   if (/^(?:false|0)$/.test(process.env['JITI_FS_CACHE'] ?? process.env['JITI_CACHE'] ?? '')) return false
   const folder = join(tmpdir(), `headrace-compiled-${process.geteuid?.() ?? 0}`)
@@ -33,14 +39,17 @@ function cacheFolder(): string | false {
 }
 
 /**
- * Runs a program of the user, and throws what that throws. JavaScript and its imports are left to Node:
- * when such a file throws, jiti would run it a second time in its own way.
+ * Runs a user's program, and rethrows its errors. Node loads JavaScript files and their imports natively, because jiti
+ * would run such a file a second time with its own loader if the file threw an error.
  */
 export async function runProgram(path: string): Promise<void> {
   await importModule(path, { extensions: ['.ts', '.tsx', '.mts', '.cts'], interopDefault: true })
 }
 
-/** Imports a file that only defines things. Throws 'file-missing', 'file-failed', and what a definition in the file throws. */
+/**
+ * Imports a file that contains only definitions. Throws 'file-missing', 'file-failed', or the Headrace error that a
+ * definition in the file throws.
+ */
 export async function importFile(file: string): Promise<Readonly<Record<string, unknown>>> {
   const path = resolveExistingFile(file)
   try {
@@ -51,7 +60,10 @@ export async function importFile(file: string): Promise<Readonly<Record<string, 
   }
 }
 
-/** The app that a file exports: its default export, or the one named `app`. Throws 'app-missing' too. */
+/**
+ * Loads the app that a file exports, either as its default export or as `app`. Throws 'app-missing' if there is no app,
+ * in addition to the errors of `importFile`.
+ */
 export async function loadApp(file: string): Promise<App> {
   const exported = await importFile(file)
   const app = appOf(exported)
@@ -63,7 +75,7 @@ export async function loadApp(file: string): Promise<App> {
   )
 }
 
-/** The app among what a module exports; null when there is none. */
+/** Returns the app among a module's exports, or null if the module exports no app. */
 export function appOf(exported: Readonly<Record<string, unknown>>): App | null {
   return [exported['default'], exported['app']].find(isApp) ?? null
 }
@@ -72,12 +84,16 @@ function isApp(value: unknown): value is App {
   return typeof value === 'object' && value !== null && (value as { kind?: unknown }).kind === 'headrace-app'
 }
 
-/** The message and the place: the first lines of the stack that are the user's. For a package that is missing, how to get it. */
+/**
+ * Formats a load error as its message plus the first stack frames in the user's code. If a package is missing, explains
+ * how to install it.
+ */
 function describeLoadError(error: unknown): string {
   const message = errorMessage(error)
   if (!isError(error)) return message
   const [, missing, subpath] = /^Cannot find (?:module|package) '((?:@[^/']+\/)?[^./'][^/']*)(\/)?/.exec(message) ?? []
-  // '@/db' and 'src/db' are no packages, and whoever installs them gets a stranger's.
+  // '@/db' and 'src/db' are path aliases, not packages. Suggesting `npm install` would make the user install an unrelated
+  // third-party package.
   if (missing !== undefined && (/^(?:@$|[~#])/.test(missing) || (subpath !== undefined && existsSync(missing))))
     return `${message.split('\n')[0]}. The paths and baseUrl of tsconfig.json are not supported. Import the module by a relative path.`
   if (missing !== undefined) return `the package ${missing} is missing: npm install ${missing}`

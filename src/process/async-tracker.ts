@@ -1,19 +1,20 @@
 /**
- * Follows checks through their `await`s, so that one that ends the process there is
- * known by its name. That costs every promise of the process a little, and every step
- * of a check two signs: it is for the time in which what ended the last owner comes again.
+ * Tracks input validations across `await`, so that an input can be identified even if its validation crashes the
+ * process asynchronously. Tracking adds a small cost to every promise in the process, and two heartbeat writes to every
+ * step of a validation. So it is enabled only after a crash, while the calls that may have caused the crash are being
+ * resent.
  */
 import { promiseHooks } from 'node:v8'
 import type { MessageRef } from './heartbeat-file.ts'
 
 export interface AsyncStepListener {
-  /** The check of a message has the thread again. */
+  /** Called when the validation of a message resumes after an `await`. */
   onEnter(sent: MessageRef): void
   onLeave(): void
 }
 
 export class AsyncTracker {
-  /** Whose check has the thread: the promises that are made now are its own. */
+  /** The message whose validation is currently running. Any promise created during that time is attributed to this message. */
   current: MessageRef | null = null
   readonly stop: () => void
 

@@ -1,4 +1,4 @@
-/** The child's end of its channel: see `child-supervisor.ts`. */
+/** The child process's side of the IPC channel to its parent. `child-supervisor.ts` is the parent's side. */
 import { rmSync } from 'node:fs'
 import { Worker } from 'node:worker_threads'
 import { serializeError } from '../link/protocol.ts'
@@ -10,18 +10,18 @@ import { showCrashes } from './uncaught-errors.ts'
 import type { NodePaths, ReaderRole } from './paths.ts'
 
 export interface ParentChannel {
-  /** Tells that the app is read, and which processes it needs besides the owner. */
+  /** Reports that the app has been loaded, and which processes the app needs in addition to the owner. */
   reportLoaded(roles: readonly ReaderRole[]): void
-  /** Tells that this process has to give up, and ends it. */
+  /** Reports a fatal error to the parent, and then exits this process. */
   reportFailure(error: unknown): void
-  /** Hands what happens in an app to the log of the node; with `commands`, a line for each of them too. */
+  /** Forwards the app's log events to the node's log. If `commands` is true, also logs a line for each command. */
   forwardLogs(app: string, commands?: boolean): void
 }
 
 /**
- * Ends this process when its parent has gone, from a thread of its own: a
- * handler that never gives the main thread back would keep the files of the app
- * for ever. (10 MB, and 40 ms of CPU once.)
+ * The source code of a worker thread that kills this process when its parent has exited. A separate thread is needed,
+ * because a handler that blocks the main thread would otherwise keep the app's files locked forever. The thread costs
+ * 10 MB of memory, and 40 ms of CPU time at startup.
  */
 const orphanGuard = (ppid: number): string => `
   setInterval(() => {
@@ -29,19 +29,23 @@ const orphanGuard = (ppid: number): string => `
   }, 250)`
 
 export interface RunningChild extends Listening {
-  /** `failing`: the node ends because it cannot go on. */
+  /** Stops the child. `failing` is true if the node is shutting down because of a fatal error. */
   stop(failing: boolean): Promise<void>
 }
 
-/** Does what the parent says: starts, and stops with what `start` returned. */
+/**
+ * Runs this process as a supervised child. Calls `start` on the parent's 'start' message, and stops the object that
+ * `start` returned on the parent's 'stop' message.
+ */
 export function runAsChild<Config extends { readonly paths: NodePaths }>(
   start: (config: Config, parent: ParentChannel) => Promise<RunningChild>,
 ): void {
   showCrashes()
   const { ppid } = process
-  // Signals are meant for the node, and Ctrl-C reaches all of its processes: the parent says when to stop.
+  // Ignore termination signals. Ctrl-C reaches all processes of the node, but only the parent decides when a child stops.
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => {})
-  // The same Ctrl-C ends `| tee`, and a handler that prints is not to blame for that.
+  // Ignore output errors. Ctrl-C also terminates a pipe such as `| tee`, and a handler that prints afterwards must not fail
+  // because of that.
   for (const stream of [process.stdout, process.stderr]) stream.on('error', () => {})
   const sendToParent = (message: ToParent, onSent?: () => void): void => void process.send?.(message, undefined, undefined, onSent)
   const exitWithError = (): void => process.exit(1)
@@ -54,13 +58,14 @@ export function runAsChild<Config extends { readonly paths: NodePaths }>(
   let started: Promise<RunningChild> | undefined
   process.on('message', (message: ToChild<Config>) => {
     if (message.kind === 'start') {
-      // The parent sends the order twice.
+      // The parent may send the 'start' message twice. Ignore the duplicate.
       if (started !== undefined) return
       process.once('disconnect', () => {
         rmSync(message.order.paths.folder, { recursive: true, force: true })
         process.exit(1)
       })
-      // Before any code of the app. The parent may have gone by the time that the thread runs.
+      // Start the guard thread before any app code runs. Pass it the parent's pid, because the parent may already have exited
+      // when the thread starts.
       new Worker(orphanGuard(ppid), { eval: true }).unref()
       started = start(message.order, parent)
       started.then(({ url, operationsUrl }) => sendToParent({ kind: 'ready', listening: { url, operationsUrl } }), reportFailure)
@@ -72,10 +77,9 @@ export function runAsChild<Config extends { readonly paths: NodePaths }>(
 }
 
 /**
- * Lets a process of the node outlive promises that are rejected and that nobody
- * awaits, unless `attributeRejection` finds a batch that answers for one. A schema with a check
- * that takes time may leave them behind: zod begins such a check twice, and awaits
- * the second. To end for them would cost everybody a start.
+ * Logs unhandled promise rejections as warnings instead of letting them terminate the process. A rejection is not
+ * logged if `attributeRejection` attributes it to a batch. Asynchronous schemas can cause such rejections: zod starts
+ * an asynchronous check twice, and awaits only the second run. Exiting would make all callers wait for a restart.
  */
 export function handleUnhandledRejections(app: string, attributeRejection: (error: unknown) => boolean = () => false): void {
   process.on('unhandledRejection', (error) => {
@@ -85,7 +89,7 @@ export function handleUnhandledRejections(app: string, attributeRejection: (erro
   })
 }
 
-/** Errors among the fields cross as their messages. */
+/** Creates a logger that sends its entries to the parent process. A field that contains an error is sent as the error's message. */
 function parentLog(sendToParent: (message: ToParent) => void, minLevel: string): Logger {
   const logAt =
     (level: 'debug' | 'info' | 'warn' | 'error') =>

@@ -1,13 +1,13 @@
 /**
- * A child process that is kept running, and watched by its signs (`heartbeat-file.ts`).
+ * Supervises a child process: restarts it when it exits, and monitors its heartbeats (see `heartbeat-file.ts`).
  *
- *   started ──'ready'──> running ──ends, or is late and killed──> started anew
- *      │                      └──gives up──> the node has failed
- *      └──error──> the first start: the node has failed; later ones: tried again, `startAttemptsMax` times
+ *   started ──'ready'──> running ──exits, or is killed for a late heartbeat──> restarted
+ *      │                      └──reports a fatal error──> the node fails
+ *      └──error──> first start: the node fails; restart: retried up to `startAttemptsMax` times
  *
- * Parent and child speak over the channel of `fork`: the child is told what to
- * do ('start', 'stop'), and tells that it is ready, why it cannot start, that it
- * has failed, and what the log should hold. A child whose parent has gone ends.
+ * Parent and child communicate over the IPC channel of `fork`. The parent sends 'start' and 'stop'. The child reports
+ * that it is ready, why it cannot start, or that it has failed, and it sends its log entries. A child exits when its
+ * parent has exited.
  */
 import { type ChildProcess, fork } from 'node:child_process'
 import { join } from 'node:path'
@@ -23,49 +23,58 @@ import { packageRoot } from './package.ts'
 import type { ReaderRole } from './paths.ts'
 import { type Heartbeat, HeartbeatReader } from './heartbeat-file.ts'
 
-/** How often signs are looked at, in milliseconds. */
+/** How often the child's heartbeats are checked, in milliseconds. */
 const pollMs = 50
-/** How late a sign may be, in milliseconds: a busy machine gives a process its turn late. */
+/** The grace period for a late heartbeat, in milliseconds. A busy machine may be slow to schedule the child process. */
 const lateMsMax = 100
-/** Starts in a row that may fail, after one that went well: about 20 seconds. */
+/** The number of consecutive restarts that may fail after a successful start. These attempts take about 20 seconds. */
 const startAttemptsMax = 8
-/** Lives in a row that may end within `shortRunMs` before the next start is delayed: a command that kills is tried a few times. */
+/**
+ * The number of consecutive times that the child may exit within `shortRunMs` before restarts are delayed. A command
+ * that crashes the process is attempted a few times, and those restarts should be fast.
+ */
 const shortRunsMax = 5
 const shortRunMs = 10_000
-/** Time of a later process to read the app: so many milliseconds, or so many times what the first one took. */
+/**
+ * A restarted process must load the app within `loadMsMin` milliseconds, or within `loadTimeFactorMax` times the load
+ * time of the first process, whichever is longer.
+ */
 const loadMsMin = 30_000
 const loadTimeFactorMax = 4
 const pauseBaseMs = 100
 const pauseMaxMs = 5_000
 
-/** Signals by which a process ends itself: it aborts, or does what no process may. */
+/** The signals that show that a process crashed by itself, by aborting or by performing an illegal operation. */
 const crashSignals: ReadonlySet<string> = new Set(['SIGABRT', 'SIGBUS', 'SIGFPE', 'SIGILL', 'SIGSEGV', 'SIGSYS', 'SIGTRAP'])
 
-/** How a life ended. */
+/** Describes how a child process terminated. */
 export interface ExitInfo {
-  /** By a signal from outside; else by itself, or by us because it hung. */
+  /**
+   * True if an external signal killed the process. False if it exited or crashed by itself, or if the supervisor killed
+   * it because it hung.
+   */
   readonly killed: boolean
-  /** What it said last, in each of its files. */
+  /** The last heartbeat that the process wrote to each of its heartbeat files. */
   readonly heartbeats: readonly Heartbeat[]
 }
 
-/** One life, from its start to its end. */
+/** The result of one run of the child process, from its start to its exit. */
 interface ProcessRun {
   readonly ran: boolean
-  /** Why it could not start, or had to give up. */
+  /** The error that prevented the child from starting or forced it to exit, or null if there was none. */
   readonly error: HeadraceError | null
   readonly exit: ExitInfo
 }
 
 export type ToParent =
-  /** It listens: what is sent before is lost in a process of `node:cluster`. */
+  /** The child has started to listen for messages. In a `node:cluster` worker, messages sent before this point are lost. */
   | { readonly kind: 'here' }
   | { readonly kind: 'loaded'; readonly roles: readonly ReaderRole[] }
   | { readonly kind: 'ready'; readonly listening: Listening }
   | { readonly kind: 'failed'; readonly error: string }
   | { readonly kind: 'log'; readonly level: 'debug' | 'info' | 'warn' | 'error'; readonly fields: object; readonly message: string }
 
-/** Where a child listens for callers and for operators, if it does. */
+/** The URLs on which a child listens for clients and for operators, if it serves HTTP. */
 export interface Listening {
   readonly url?: string | undefined
   readonly operationsUrl?: string | undefined
@@ -76,31 +85,46 @@ export type ToChild<StartConfig> =
   | { readonly kind: 'stop'; readonly failing?: boolean }
 
 export interface ChildOptions<Config> {
-  /** For the log. */
+  /** The name of the child in log messages. */
   readonly name: string
-  /** Starts its process, which calls `runAsChild`. */
+  /** Starts the child process, which must call `runAsChild`. */
   readonly fork: () => ChildProcess
-  /** The files of its signs. The work of a later one takes the thread from that of those before it. */
+  /**
+   * The paths of the child's heartbeat files. Work tracked in a later file preempts the work tracked in earlier files,
+   * so their timeouts are suspended while it runs.
+   */
   readonly heartbeatFiles: readonly string[]
-  /** It runs the file of the app, which may await what never comes. Nobody sees that of a later process, so those have a time for it. */
+  /**
+   * True if the child loads the app's file, which could await a promise that never settles. Such a hang would go
+   * unnoticed during a restart, so restarts have a load timeout.
+   */
   readonly loadsApp?: boolean
   readonly log: Logger
-  /** What it is told at its start, and how the last life ended; null for the first. */
+  /**
+   * Returns the configuration to send to the child at startup. `lastExit` describes how the previous process
+   * terminated, and is null for the first start.
+   */
   readonly launchConfig: (lastExit: ExitInfo | null) => Config
-  /** It cannot be kept running. */
+  /** Called when the child has failed permanently and will not be restarted. */
   readonly onFailure: (error: HeadraceError) => void
 }
 
-/** Processes that must not outlive this one when it ends in a hurry. What was acknowledged is on disk. */
+/**
+ * The child processes to kill if this process exits abruptly. Killing them is safe, because every acknowledged write is
+ * already on disk.
+ */
 const runningChildren = new Set<ChildProcess>()
 process.on('exit', () => {
   for (const child of runningChildren) child.kill('SIGKILL')
 })
 
 export class ChildSupervisor<ChildConfig> {
-  /** Resolves when the first process has read the app, with the processes that the app needs besides the owner; rejects with why it cannot start. */
+  /**
+   * Resolves when the first child process has loaded the app, with the roles of the processes that the app needs in
+   * addition to the owner. Rejects if the child cannot start.
+   */
   readonly loaded: Promise<readonly ReaderRole[]>
-  /** Resolves when it runs for the first time, with the url where it listens if it does; rejects with why it cannot start. */
+  /** Resolves when the child is ready for the first time, with the URLs on which it listens, if any. Rejects if the child cannot start. */
   readonly ready: Promise<Listening>
   readonly #options: ChildOptions<ChildConfig>
   readonly #heartbeatReaders: readonly HeartbeatReader[]
@@ -110,7 +134,10 @@ export class ChildSupervisor<ChildConfig> {
   readonly #running: Promise<void>
   #process: ChildProcess | null = null
   #killedByUs = false
-  /** How long its first process took to read the app; null until then, and nothing is opened. */
+  /**
+   * How long the first child process took to load the app, in milliseconds. Null until the app is loaded, and until
+   * then the child has opened no database.
+   */
   #loadMs: number | null = null
 
   constructor(options: ChildOptions<ChildConfig>) {
@@ -118,12 +145,15 @@ export class ChildSupervisor<ChildConfig> {
     this.#heartbeatReaders = options.heartbeatFiles.map((path) => new HeartbeatReader(path))
     this.loaded = this.#loaded.promise
     this.ready = this.#ready.promise
-    // Whoever starts it hears it.
+    // Prevents unhandled rejections. The code that awaits these promises still receives the error.
     for (const promise of [this.loaded, this.ready]) promise.catch(() => undefined)
     this.#running = this.#run()
   }
 
-  /** Asks it to end, and ends it after `ms`; at once while the app is read for the first time. */
+  /**
+   * Asks the child to stop, and kills it after `ms` milliseconds. Kills it immediately if it is still loading the app
+   * for the first time.
+   */
   stop(ms: number, failing = false): Promise<void> {
     return this.#lifetime.close(async () => {
       if (this.#process?.connected === true) this.#process.send({ kind: 'stop', failing } satisfies ToChild<ChildConfig>)
@@ -144,7 +174,8 @@ export class ChildSupervisor<ChildConfig> {
       if (ran) lastExit = exit
       failures = error === null ? 0 : failures + 1
       shortRuns = performance.now() - startedAt < shortRunMs ? shortRuns + 1 : 0
-      // One that ran and gave up has a reason that a start would not see: its files were taken away, or another owner is there.
+      // Don't restart a running child that reported a fatal error. Its files were removed or another owner has taken over, and a
+      // restarted process would not detect that.
       if (error !== null && (ran || !everRan || failures > startAttemptsMax || error.code === 'fenced')) {
         this.#loaded.reject(error)
         this.#ready.reject(error)
@@ -168,7 +199,7 @@ export class ChildSupervisor<ChildConfig> {
     try {
       child = this.#options.fork()
     } catch (cause) {
-      // Node.js throws when there is no memory for a process, and tells of most other reasons by an event.
+      // `fork` throws if there is not enough memory for a new process. Node.js reports most other failures through the 'error' event.
       const error = new HeadraceError('app-failed', `The ${name} cannot be started: ${errorMessage(cause)}`, { cause })
       return { ran: false, error, exit: { killed: false, heartbeats: [] } }
     }
@@ -187,7 +218,8 @@ export class ChildSupervisor<ChildConfig> {
       this.#loadMs ??= performance.now() - startedAt
     }
     const sendConfig = (): void => void child.send({ kind: 'start', order: config } satisfies ToChild<ChildConfig>)
-    // This process may be busy loading the server when the child begins to listen. If the order is lost, 'here' repeats it.
+    // Send the configuration now, because this process may be busy loading the HTTP server when the child starts to listen. If
+    // this message is lost, it is resent when the child sends 'here'.
     if (child.connected) sendConfig()
     child.on('message', (message: ToParent) => {
       if (message.kind === 'here') {
@@ -205,7 +237,7 @@ export class ChildSupervisor<ChildConfig> {
     })
     const exited = new Promise<readonly [number | null, string | null]>((resolve) => {
       child.on('exit', (code, signal) => resolve([code, signal]))
-      // Other errors are of the channel, and the exit comes after them.
+      // An error without a pid means that the process never started. Any other error comes from the IPC channel, and is followed by 'exit'.
       child.on('error', () => child.pid === undefined && resolve([1, null]))
     })
     runningChildren.add(child)
@@ -218,7 +250,8 @@ export class ChildSupervisor<ChildConfig> {
       heartbeats: this.#heartbeatReaders.map((reader) => reader.read()),
     }
     const exitText = this.#killedByUs ? 'hung and was killed' : signal === null ? `exited with code ${code}` : `was terminated by ${signal}`
-    // It may have begun with what waited in home, and ended by that: no reason not to start.
+    // A child that wrote a heartbeat counts as started. It may have crashed on a command that was waiting in home, which is no
+    // reason to stop restarting it.
     if (error === null && exit.heartbeats.some(({ sequence }) => sequence > 0)) ran = true
     if (!ran) error ??= new HeadraceError('app-failed', `The ${name} ${exitText} before it was ready.`)
     if (error === null && !this.#lifetime.isClosed) log.error({ pid: child.pid }, `The ${name} ${exitText}. It is being restarted.`)
@@ -229,7 +262,8 @@ export class ChildSupervisor<ChildConfig> {
     const watching = new Lifetime()
     watching.every(pollMs, 'busy', () => {
       const now = performance.now()
-      // When this process did not get its turn, the other one may not have got its own either.
+      // Count only a limited time between two polls. If this process was not scheduled for a while, the child may not have been
+      // scheduled either.
       let gapMsMax = 2 * pollMs
       for (const reader of this.#heartbeatReaders.toReversed()) {
         if (reader.isLate(now, lateMsMax, gapMsMax)) this.#kill()
@@ -246,10 +280,11 @@ export class ChildSupervisor<ChildConfig> {
 }
 
 /**
- * Starts the process of the owner or of the reader. It runs the bundle (`scripts/bundle.mjs`), also when this file runs as
- * source. The export condition makes Node.js resolve the app's imports of `headrace` to the same bundle.
+ * Starts the owner process or the reader process. The child always runs the bundle (`scripts/bundle.mjs`), even if this
+ * file runs from source. The export condition makes Node.js resolve the app's imports of `headrace` to the same bundle.
  */
 export function forkBundled(name: 'owner-main' | 'reader-main'): ChildProcess {
-  // The flag takes the place of the module, because `fork` removes an inherited `--eval` only from its default `execArgv`.
+  // The flag is passed in place of the module path instead of in `execArgv`, because `fork` removes an inherited `--eval` only
+  // from its default `execArgv`.
   return fork('--conditions=headrace-bundle', [join(packageRoot, 'dist/bundle/process', `${name}.js`)])
 }

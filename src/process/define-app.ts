@@ -1,4 +1,7 @@
-/** An app in the hands of its user: `defineApp`. Started here, its owner runs in this process, and reads on connections of its own. */
+/**
+ * Implements the app object that `defineApp` returns. When the app is started through this object, its owner runs in
+ * the current process, and queries use separate database connections.
+ */
 import { randomUUID } from 'node:crypto'
 import type { Command } from '../app/command.ts'
 import type { App, DeadLetterBox, Enqueued, Outcome, StartOptions, SubmitOptions } from '../app/contract.ts'
@@ -26,7 +29,7 @@ import { errorMessage } from '../std/errors/thrown.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import { version } from './package.ts'
 
-/** Longest wait for the connections of queries to close, in milliseconds: a server may be silent. */
+/** How long to wait for the query connections to close, in milliseconds. A database server may be unresponsive. */
 const readersCloseMsMax = 500
 
 interface Running {
@@ -34,10 +37,10 @@ interface Running {
   readonly readers: Readers
 }
 
-/** What a test of an app puts in the place of the real thing. */
+/** The dependencies that a test of an app can replace. */
 export interface AppDependencies {
   readonly now?: (() => number) | undefined
-  /** What becomes of home once it is open. */
+  /** Wraps the function that opens home, so that a test can modify or replace the opened home. */
   readonly wrapOpenHome?: (open: OpenHome) => OpenHome
 }
 
@@ -105,7 +108,10 @@ export class HeadraceApp implements App {
     return () => void (this.#addresses.delete(address) && this.#announceAddress())
   }
 
-  /** Of several servers, one of our own comes first, then a plugin with a port for operators. */
+  /**
+   * Reports this node's address to the owner. If several HTTP servers serve the app, a server that Headrace created is
+   * preferred, and then a plugin that has an operator port.
+   */
   #announceAddress(): void {
     const all = [...this.#addresses]
     const address =
@@ -144,7 +150,7 @@ export class HeadraceApp implements App {
       })
       return { owner, readers: readers as unknown as Readers }
     } catch (error) {
-      // Why it did not start must not be hidden by how this ends.
+      // Ignore errors from the cleanup, so that they don't hide the reason why the app failed to start.
       await closeReaders(readers).catch(() => undefined)
       throw error
     }
@@ -155,7 +161,7 @@ export class HeadraceApp implements App {
   }
 
   async #stop(): Promise<void> {
-    // At once where it runs: what is sent from here on is refused.
+    // If the app is already running, stop it without awaiting anything first, so that commands submitted after this call are refused.
     const running = this.#running ?? (await this.#starting?.catch(() => null)) ?? null
     try {
       await running?.owner.stop()
@@ -234,7 +240,10 @@ export class HeadraceApp implements App {
     }
   }
 
-  /** Resolves with the outcome, or with null when the command is kept and nothing else was asked for. */
+  /**
+   * Submits a command and resolves with its outcome. If `keep` is true, resolves with null instead when the command is
+   * persisted before it has an outcome.
+   */
   #send(message: CommandMessage, keep: boolean, signal: AbortSignal | undefined): Promise<Settled | null> {
     let handle: Taken | undefined
     const outcome = new Promise<Settled | null>((resolve, reject) => {
@@ -243,7 +252,7 @@ export class HeadraceApp implements App {
     })
     if (signal === undefined) return outcome
     return abortable(outcome, signal).catch((error: unknown) => {
-      // Else it counts as a caller for as long as its command waits.
+      // Release the caller by persisting its command. Otherwise the aborted caller would count as waiting until the command is applied.
       if (signal.aborted && !keep) handle?.keep()
       throw error
     })
@@ -261,7 +270,10 @@ export class HeadraceApp implements App {
 
 const callNames = { command: ['id', 'tenant', 'caller', 'signal'], query: ['tenant', 'caller', 'signal'] }
 
-/** Checks what only the compiler would otherwise check. Throws 'command-unknown', 'query-unknown' and 'option-unknown'. */
+/**
+ * Checks at run time the arguments that only TypeScript would otherwise check. Throws 'command-unknown',
+ * 'query-unknown' or 'option-unknown'.
+ */
 function checkCall(method: string, kind: 'command' | 'query', called: { readonly name: string }, options: object): void {
   if (typeof called?.name !== 'string') {
     const received = typeof called === 'string' ? 'its name' : called === null ? 'null' : `a value of type ${typeof called}`

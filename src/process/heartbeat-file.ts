@@ -1,36 +1,35 @@
 /**
- * Signs of life: a small file in which a process says what it does now, for the
- * process that watches it. What it said last is there after its death.
+ * A heartbeat file is a small file in which a process records its current activity for its supervisor. The last
+ * heartbeat remains readable after the process has died.
  *
- *   u32 turn | u32 phase | u32 ms | u32 callers | u32 positions | callers, u32 client and u32 number each | positions, f64 each
+ *   u32 sequence | u32 phase | u32 ms | u32 caller count | u32 position count | callers, u32 client and u32 number each | positions, f64 each
  *
- * A sign has left the process when the call returns, and costs one small write
- * into memory (2 µs), since the file lies where no disk is behind it. Nobody
- * reads it but a timer, and whoever asks after a death. The same as messages to
- * the watching process would cost that process, which speaks HTTP, 5% of its time.
+ * A heartbeat has left the process when the write call returns. It costs one small memory write (2 µs), because the
+ * file is on an in-memory file system. The file is read only by a timer, and after the process has died. Sending
+ * heartbeats as IPC messages instead would cost the supervising process, which also serves HTTP, 5% of its time.
  */
 import { closeSync, fstatSync, openSync, readSync, writeSync } from 'node:fs'
 import { createFile } from '../std/os/private-files.ts'
 import { HeartbeatAge } from '../std/async/heartbeat-age.ts'
 
 export const phases = {
-  /** Waits for work. */
+  /** The process is waiting for work. */
   idle: 0,
-  /** Runs code of the app; the next sign is due in time. */
+  /** The process is running app code, and must write its next heartbeat before the timeout expires. */
   busy: 1,
-  /** Waits for the disk, as long as that needs. */
+  /** The process is waiting for the disk during a commit. No timeout applies. */
   committing: 2,
-  /** The same between batches, for commands that are put into home. */
+  /** The process is waiting for the disk while it persists commands in home between batches. No timeout applies. */
   persisting: 3,
 } as const
 
-/** Something that an edge sent: the edge, and the number it has there. */
+/** Identifies a message from an edge, by the edge's client id and the call number that the edge assigned. */
 export type MessageRef = readonly [client: number, number: number]
 
 export interface Heartbeat {
   readonly sequence: number
   readonly phase: number
-  /** How long the process may take until its next sign, in milliseconds; 0 for as long as it needs. */
+  /** The time within which the process must write its next heartbeat, in milliseconds. 0 means no limit. */
   readonly ms: number
   readonly sent: readonly MessageRef[]
   readonly positions: readonly number[]
@@ -47,7 +46,7 @@ export class HeartbeatWriter {
     this.#file = openSync(path, 'r+')
   }
 
-  /** Says what is done now, and on what. */
+  /** Records the start of new work, together with the messages and the positions of the stored commands that the work involves. */
   begin(ms: number, sent: readonly MessageRef[], positions: readonly number[]): void {
     const size = headBytes + (sent.length + positions.length) * 8
     if (size > this.#bytes.length) this.#bytes = Buffer.alloc(size * 2)
@@ -64,7 +63,7 @@ export class HeartbeatWriter {
     this.#write(phases.busy, ms, size)
   }
 
-  /** Goes on with the same work. */
+  /** Writes a heartbeat with a new phase and timeout. The recorded messages and positions stay unchanged. */
   update(phase: number, ms = 0): void {
     this.#write(phase, ms, 12)
   }
@@ -78,7 +77,10 @@ export class HeartbeatWriter {
   }
 }
 
-/** The age of the last sign in a file, and whether it tells of a wait for the disk. Null before the first, and when the node has ended. */
+/**
+ * Returns the age of the last heartbeat in a file, and whether the process was waiting for the disk. Returns null
+ * before the first heartbeat, and after the node has stopped.
+ */
 export function readLastHeartbeat(path: string): { readonly ageMs: number; readonly waitsForDisk: boolean } | null {
   let file: number | undefined
   try {
@@ -100,19 +102,19 @@ export class HeartbeatReader {
   readonly #head = Buffer.alloc(headBytes)
   #age = new HeartbeatAge<number>()
 
-  /** Makes the file. */
+  /** Creates the heartbeat file. */
   constructor(path: string) {
     this.#file = createFile(path)
     this.reset()
   }
 
-  /** Before another process writes here: what the last one said is no sign of it. */
+  /** Clears the file before a new process starts, so that the previous process's heartbeat is not attributed to the new process. */
   reset(): void {
     writeSync(this.#file, Buffer.alloc(headBytes), 0, headBytes, 0)
     this.#age = new HeartbeatAge()
   }
 
-  /** Whether the next sign is late by more than `lateMsMax`. `now` and `gapMsMax` are those of `HeartbeatAge.observe`. */
+  /** Returns true if the next heartbeat is overdue by more than `lateMsMax`. `now` and `gapMsMax` are passed to `HeartbeatAge.observe`. */
   isLate(now: number, lateMsMax: number, gapMsMax?: number): boolean {
     readSync(this.#file, this.#head, 0, headBytes, 0)
     const silentMs = this.#age.observe(this.#head.readUInt32LE(0), now, gapMsMax)
@@ -120,7 +122,7 @@ export class HeartbeatReader {
     return ms > 0 && silentMs > ms + lateMsMax
   }
 
-  /** Whether code of the app ran when `isLate` looked last. */
+  /** True if the process was running app code when `isLate` last read the file. */
   get isBusy(): boolean {
     return this.#head.readUInt32LE(4) === phases.busy
   }

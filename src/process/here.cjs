@@ -1,5 +1,6 @@
 /**
- * The folder of this file. It is CommonJS so that no entry of the package needs `import.meta`:
- * Jest turns ES modules into CommonJS before it runs them, and there that is a syntax error.
+ * Exports the path of this file's folder. The file is CommonJS, so that no entry point of the package needs
+ * `import.meta`. Jest converts ES modules to CommonJS before it runs them, and `import.meta` is a syntax error in
+ * CommonJS.
  */
 exports.here = __dirname

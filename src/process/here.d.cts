@@ -1,2 +1,2 @@
-/** `src/process` or `dist/process`, as an absolute path. */
+/** The absolute path of `src/process` or `dist/process`. */
 export const here: string

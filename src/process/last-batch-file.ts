@@ -1,15 +1,18 @@
 /**
- * The last batch that a node knows of, in a file in memory: the next owner process of
- * the node finds it there, however the last one ended. It costs one small write a batch.
+ * Stores the last batch that a node knows of, in a file on an in-memory file system. The node's next owner process can
+ * read it, no matter how the previous process terminated. This costs one small write per batch.
  *
- * It serves a line of the log, and is written when a batch is committed already. So a
- * file that fails, as on a full disk, fails nothing else: the next process knows less.
+ * The information is used only for a log message, and is written after the batch has committed. So file errors, such as
+ * a full disk, are ignored. The next process then just has less information.
  */
 import { existsSync, openSync, readFileSync, writeSync } from 'node:fs'
 import type { LastBatchStore, KnownBatch } from '../home/cluster-contract.ts'
 import { writeFile } from '../std/os/private-files.ts'
 
-/** Each write has this size, so it covers the one before, and only the first needs room. */
+/**
+ * Every write is padded to this size. So each write completely overwrites the previous one, and only the first write
+ * needs to allocate space.
+ */
 const fileBytes = 64
 
 export class LastBatchFile implements LastBatchStore {
@@ -34,7 +37,7 @@ export class LastBatchFile implements LastBatchStore {
       this.#file ??= this.#open()
       writeSync(this.#file, `${server} ${batch} ${takenOn} ${at}`.padEnd(fileBytes), 0)
     } catch {
-      // The next batch tries again.
+      // Ignore the error. The write is attempted again after the next batch.
     }
   }
 

@@ -1,4 +1,4 @@
-/** The app that the processes of a node are told to load. */
+/** Specifies which app the processes of a node load, and with which overrides. */
 import { resolve } from 'node:path'
 import { type Definition, commandSourceOf } from '../app/definition.ts'
 import { flagName, type Limits } from '../app/options.ts'
@@ -11,11 +11,11 @@ import { loadApp } from './app-file.ts'
 
 export interface LaunchConfig {
   readonly file: string
-  /** Default: that of the app. */
+  /** The data directory. Default: the directory that the app configures. */
   readonly dataDir?: string
-  /** Url of the queue that commands go through instead of that of the app, or 'none'. */
+  /** The URL of a command queue to use instead of the queue that the app configures, or 'none' to use no queue. */
   readonly queue?: string
-  /** Limits that were given from outside. Processes find them in their environment, too. */
+  /** Limits that were set outside the app, such as by command-line flags. The processes also receive them as environment variables. */
   readonly limits?: { readonly [Name in keyof Limits]?: number }
 }
 
@@ -25,7 +25,10 @@ export interface LaunchedApp {
   readonly leaveQueue: boolean
 }
 
-/** Loads the app of an order. Throws 'option-invalid' for a limit that the file itself sets to something else. */
+/**
+ * Loads the app and applies the launch configuration. Throws 'option-invalid' if the app's file sets one of the given
+ * limits to a different value.
+ */
 export async function loadConfiguredApp({ file, dataDir, queue, limits = {} }: LaunchConfig): Promise<LaunchedApp> {
   const { definition } = await loadApp(file)
   for (const [name, value] of Object.entries(limits)) {
@@ -45,11 +48,14 @@ export async function loadConfiguredApp({ file, dataDir, queue, limits = {} }: L
   }
 }
 
-/** A node consumes every partition: together they may hold this many times their number. */
+/**
+ * The number of messages to prefetch per queue partition. A node consumes all partitions, so it may hold this many
+ * messages times the number of partitions.
+ */
 const partitionPrefetch = 1_000
 
 async function queueFrom(url: string, dataDir: string): Promise<QueueEngine | LogEngine> {
-  // A file of the queue may be meant to live there.
+  // Create the data directory first, because the queue's file may be located in it.
   makeFolder(dataDir)
   const { logFromUrl, queueEngineFromUrl } = await import('../engines/open-engine.ts')
   try {

@@ -1,11 +1,11 @@
 /**
- * The processes behind an edge:
+ * Starts and supervises the child processes that an edge depends on:
  *
  *   edge (this process) ──link──> owner ──link──> reader, if the app has queries
  *                                   └─────link──> authenticator, if the app has `identify`
  *
- * This process loads no code of the app. The other processes do; when one of them
- * hangs or ends, it is started anew, and callers only wait a little longer.
+ * Only the child processes load the app's code. If a child hangs or exits, it is restarted, and callers notice only a
+ * short delay.
  */
 import { rmSync } from 'node:fs'
 import { connect } from 'node:net'
@@ -27,19 +27,22 @@ import { makePaths, type NodePaths, type ReaderRole } from './paths.ts'
 import type { ReaderConfig } from './reader-main.ts'
 import { readLastHeartbeat } from './heartbeat-file.ts'
 
-/** What one edge lets wait for an answer. The owner lets fewer wait, by the limits of the app: this is for the time without one. */
+/**
+ * Limits on the calls that may wait for a reply in one edge. The owner enforces the app's lower limits, so these limits
+ * matter only while no owner is connected.
+ */
 const waitingMax = 1_000_000
 const waitingUnitsMax = 1024 ** 3
-/** How much longer than its own stopTimeoutMs the app may take to stop. */
+/** The extra time that the app gets to stop, in addition to its `stopTimeoutMs`. */
 const stopSlackMs = 500
-/** Longest time for the reader or the authenticator to stop, in milliseconds. */
+/** The maximum time that the reader or the authenticator may take to stop, in milliseconds. */
 const readerStopMsMax = 250
 
 export interface NodeOptions extends LaunchConfig {
   readonly log: Logger
 }
 
-/** The link of an edge to the owner of its node. */
+/** Creates the link from an edge to the owner process of the same node. */
 export function linkTo({ owner }: Pick<NodePaths, 'owner'>): LinkClient {
   return new LinkClient({ connect: () => connect(owner), unavailableMsMax, waitingMax, waitingUnitsMax })
 }
@@ -48,7 +51,7 @@ export class NodeProcesses implements ServedApp {
   readonly apart = true
   readonly link: LinkClient
   readonly paths: NodePaths = makePaths()
-  /** Resolves when the node cannot go on, with the reason. */
+  /** Resolves with the error if the node fails permanently. */
   readonly failure: Promise<HeadraceError>
   readonly #options: NodeOptions
   readonly #failure: Deferred<HeadraceError> = deferred()
@@ -60,7 +63,7 @@ export class NodeProcesses implements ServedApp {
   readonly #removeFolder = (): void => rmSync(this.paths.folder, { recursive: true, force: true })
   #readers: readonly ChildSupervisor<ReaderConfig>[] = []
   readonly #lifetime = new Lifetime()
-  /** What the last owner was told of the one before. */
+  /** The information about its predecessor that the most recent owner process received at startup. */
   #previousOwner: OwnerConfig['past'] = null
 
   constructor(options: NodeOptions) {
@@ -87,7 +90,7 @@ export class NodeProcesses implements ServedApp {
     })
     process.once('exit', this.#removeFolder)
     this.#started = this.#start()
-    // Whoever starts the node hears it.
+    // Prevents an unhandled rejection. The caller of `start()` still receives the error.
     this.#started.catch(() => undefined)
   }
 
@@ -133,9 +136,10 @@ export class NodeProcesses implements ServedApp {
     this.#hasFailed = true
     this.link.close(error)
     this.#failure.resolve(error)
-    // An owner without its reader would keep home from other nodes. Whoever stops the node hears how that went.
+    // Stop all processes, because an owner without its reader would prevent other nodes from taking over home. A later call to
+    // `stop()` still receives any error from this shutdown.
     this.stop().catch(() => undefined)
-    // Whoever started it heard why it cannot start; of a later end only the log tells.
+    // Log the failure only if the node had started. A startup failure has already been reported to the caller of `start()`.
     detach(
       this.#started.then(
         () => this.#options.log.error({}, `The node has failed: ${error.message}`),
@@ -146,7 +150,7 @@ export class NodeProcesses implements ServedApp {
 
   listens(...address: NodeAddress): void {
     this.#address = address
-    // An owner that is started anew hears it with its order.
+    // Notify the current owner of the address. A restarted owner receives the address in its launch configuration.
     this.#started.then(() => this.link.operations.reached(...address)).catch(() => undefined)
   }
 

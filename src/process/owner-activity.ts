@@ -1,11 +1,11 @@
 /**
- * What the owner's process says of itself, in two files: the batch that it
- * applies, and the messages that it checks. From what an owner said last, the
- * next one knows who may have ended it.
+ * Records the owner process's activity in two heartbeat files: one for the batch that it applies, and one for the
+ * messages that it validates. After a crash, the next owner uses the last heartbeats to determine which commands may
+ * have caused the crash.
  *
- * Code of the app also runs where nobody has called it: after an `await` of a
- * schema, or in a timer. So the process always owes a sign, if a late one,
- * and the next one follows the checks of what is sent again (`async-tracker.ts`).
+ * App code can also run outside any call from Headrace, such as after an `await` in a schema, or in a timer. So a
+ * heartbeat deadline always applies, although it is long while the process is idle. After a crash, the next owner also
+ * tracks the validation of resent messages across `await` (see `async-tracker.ts`).
  */
 import type { Definition } from '../app/definition.ts'
 import type { BatchObserver, Caller, PreviousOwner } from '../link/contract.ts'
@@ -15,21 +15,33 @@ import type { ExitInfo } from './child-supervisor.ts'
 import { AsyncTracker } from './async-tracker.ts'
 import { phases, type MessageRef, HeartbeatWriter } from './heartbeat-file.ts'
 
-/** How long the event loop may stand, beyond the time of the longest handler, in milliseconds: a commit holds it for as long as the disk needs. */
+/**
+ * How long the event loop may be blocked in addition to the longest handler timeout, in milliseconds. A commit blocks
+ * the event loop for as long as the disk needs.
+ */
 const blockedMsMax = 60_000
-/** Checks that follow each other share a sign for so long, in milliseconds: less than a sign may be late. */
+/**
+ * Consecutive validations share one heartbeat for up to this long, in milliseconds. This is less than the supervisor's
+ * grace period for a late heartbeat.
+ */
 const heartbeatSharedMs = 20
-/** How much longer than the longest handler a step of a check that is followed may take, in milliseconds: work of the owner follows it. */
+/**
+ * The extra time for one asynchronous step of a tracked validation, in addition to the longest handler timeout, in
+ * milliseconds. It covers the owner's own work that runs directly after the step.
+ */
 const stepSlackMs = 5_000
-/** Messages that are remembered for having ended a process. */
+/** The maximum number of messages that are remembered as having crashed an owner process. */
 const crashCausesMax = 1_000
 
 export interface PreviousMessageRefs {
   readonly inBatch: readonly MessageRef[]
   readonly checked: readonly MessageRef[]
-  /** Those whose check has ended any owner of this node: the next one may end by another before it has refused them. */
+  /**
+   * The messages whose validation has crashed any owner process of this node. The list is carried across restarts,
+   * because the next owner may crash on another message before it has refused these messages.
+   */
   readonly guilty: readonly MessageRef[]
-  /** The last owner was not killed from outside: a check may have ended it after an `await`. */
+  /** True if the previous owner was not killed externally. In that case, a validation may have crashed it after an `await`. */
   readonly endedItself: boolean
 }
 
@@ -39,9 +51,9 @@ export class OwnerActivity implements BatchObserver, ValidationTracker {
   readonly #validationHeartbeat: HeartbeatWriter
   readonly #validationMs: number
   readonly #blockedMs: number
-  /** The commands that have more time than `#validationMs`. */
+  /** The timeouts of the commands that are allowed more time than `#validationMs`, by command name. */
   readonly #longerTimeouts = new Map<string, number>()
-  /** When the last sign of a check was given, and the time that it has. */
+  /** The time of the last validation heartbeat, and the timeout that this heartbeat declared. */
   #heartbeatAt = 0
   #heartbeatTimeoutMs = 0
   #asyncTracker: AsyncTracker | null = null
@@ -78,7 +90,8 @@ export class OwnerActivity implements BatchObserver, ValidationTracker {
   }
 
   #startAsyncTracking(stepMs: number): void {
-    // A check may await for ever without a turn of the event loop: then the sign with its name is the last.
+    // A validation can loop on `await` forever and starve the event loop. Stop the heartbeats in that case, so that the last
+    // heartbeat identifies the responsible message.
     let isBlocked = false
     const shouldSendHeartbeat = (): boolean => !isBlocked || performance.now() - this.#lastTickAt <= stepMs
     this.#asyncTracker = new AsyncTracker({
@@ -96,11 +109,14 @@ export class OwnerActivity implements BatchObserver, ValidationTracker {
     return this.#asyncTracker !== null
   }
 
-  /** The event loop turns. From the first call on, or the first check, the process is ended when it does not. */
+  /**
+   * Reports that the event loop is running. After the first call or the first validation, the supervisor kills the
+   * process if its event loop stays blocked.
+   */
   tick(): void {
     this.#lastTickAt = performance.now()
     this.#firstTickAt ??= this.#lastTickAt
-    // By then everything has come again that the last owner had.
+    // Stop the async tracking. By this time, all messages that the previous owner was processing have been resent.
     if (this.#lastTickAt - this.#firstTickAt > this.#blockedMs) {
       this.#asyncTracker?.stop()
       this.#asyncTracker = null
@@ -108,7 +124,7 @@ export class OwnerActivity implements BatchObserver, ValidationTracker {
     this.validationEnded()
   }
 
-  /** Sends answers that must not wait: before a batch, and after it. */
+  /** Sets the function that sends pending replies immediately. It is called before and after each batch. */
   setFlush(flush: () => void): void {
     this.#flush = flush
   }
@@ -132,7 +148,7 @@ export class OwnerActivity implements BatchObserver, ValidationTracker {
     this.#batchHeartbeat.update(phases.persisting)
   }
 
-  /** Outcomes leave before the next inputs are checked: meanwhile the edge answers its callers. */
+  /** Sends the outcomes before the next inputs are validated, so that the edge can respond to its callers while the owner validates. */
   batchEnded(): void {
     this.#flush()
     this.#batchHeartbeat.update(phases.idle)
@@ -164,16 +180,19 @@ export class OwnerActivity implements BatchObserver, ValidationTracker {
   }
 }
 
-/** What the next owner is told of the last one. `before` is what that one was told. */
+/**
+ * Builds the information that the next owner receives about the owner that just exited. `before` is the information
+ * that the exited owner had received about its own predecessor.
+ */
 export function previousOwnerOf(
   { killed, heartbeats: [batch, check] }: ExitInfo,
   before?: PreviousMessageRefs,
 ): PreviousOwner & { readonly sent: PreviousMessageRefs } {
   const checked = check !== undefined && check.phase !== phases.idle ? check.sent : []
-  // While a check has the thread, the batch only waits.
+  // If a validation was running, the batch was only waiting and did not cause the crash.
   const applied =
     checked.length === 0 && batch !== undefined && batch.phase !== phases.idle && batch.phase !== phases.persisting ? batch : null
-  // One that was checked alone has ended its process, unless somebody else did.
+  // A message that was being validated alone caused the crash, unless the process was killed externally.
   const guilty = [...(before?.guilty ?? []), ...(checked.length === 1 && !killed ? checked : [])].slice(-crashCausesMax)
   return {
     killed: killed || checked.length > 0,
@@ -184,7 +203,7 @@ export function previousOwnerOf(
 
 const nameOf = ([client, number]: MessageRef): string => `${client}/${number}`
 
-/** Tells the messages that were under way when they are sent again. */
+/** Recognizes resent messages that the previous owner was processing when it terminated. */
 export function previousOwnerMessages({ sent: past }: { readonly sent: PreviousMessageRefs }): PreviousOwnerMessages {
   const suspects = new Set(past.inBatch.map(nameOf))
   const inValidation = new Set(past.checked.map(nameOf))

@@ -1,4 +1,4 @@
-/** The process of the owner: loads the app, opens its home, and serves the link until its parent ends it. */
+/** The entry point of the owner process. It loads the app, opens home, and serves the link until the parent process stops it. */
 import { rmSync } from 'node:fs'
 import { describeApp } from '../app/openapi/document.ts'
 import type { OpenHome } from '../home/contract.ts'
@@ -27,14 +27,14 @@ import { ReaderLink } from './reader-link.ts'
 export interface OwnerConfig extends LaunchConfig {
   readonly paths: NodePaths
   readonly life: NodeIdentity
-  /** Where the node listens, if that is known already. */
+  /** The address on which the node listens, or null if the address is not known yet. */
   readonly address: NodeAddress | null
-  /** Whether the log wants a line for each command. */
+  /** True if a line is logged for each command. */
   readonly logCommands: boolean
   readonly past: (PreviousOwner & { readonly sent: PreviousMessageRefs }) | null
 }
 
-/** Between two signs that the event loop turns, in milliseconds. */
+/** The interval between the heartbeats that show that the event loop is running, in milliseconds. */
 const tickEveryMs = 1_000
 
 runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLogs }) => {
@@ -48,7 +48,7 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
   if (definition.identify !== null) roles.push('authenticator')
   reportLoaded(roles)
   forwardLogs(definition.name, logCommands)
-  // Before the first batch: it may have waited in home.
+  // Install the rejection handler before opening the app, because commands that were waiting in home may be applied immediately.
   handleUnhandledRejections(definition.name, attributeRejection)
   const metrics = createMetrics(definition)
   const readers = {
@@ -86,7 +86,8 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
     owner.flush?.()
   })
   const exitIfFailed = async (code: unknown, message?: string): Promise<void> => {
-    // One that has failed always answers; the others may ask a home that is away.
+    // Errors can be ignored, because a failed owner always returns its status. An owner in any other state may query home, which
+    // may be unavailable.
     const status = await owner.status().catch(() => null)
     if (status?.state !== 'failed') return
     server.flush()
@@ -95,7 +96,8 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
   listen('headrace:notice', ({ level, message, details }) => {
     if (level === 'error') detach(exitIfFailed(details?.['code'], message))
   })
-  // It has applied what waited in home before anybody listened.
+  // Check once now. The owner may have failed while applying the commands that were waiting in home, before the listener above
+  // was registered.
   detach(exitIfFailed(undefined))
   const ticker = new Lifetime()
   ticker.every(tickEveryMs, 'idle', () => watch.tick())
@@ -109,7 +111,10 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
   }
 })
 
-/** Longest wait, in milliseconds, for the owner of a node that was killed: it needs a moment to notice (see `child-runtime.ts`). */
+/**
+ * How long to wait for the owner process of a killed node to release the data directory, in milliseconds. That process
+ * needs a moment to notice that its parent has exited (see `child-runtime.ts`).
+ */
 const takeoverMsMax = 1_000
 const takeoverPauseMs = 64
 

@@ -1,4 +1,4 @@
-/** The package that this command line belongs to: its root, its version, its entry points. */
+/** Describes the installed `headrace` package: its root folder, its version and its entry points. */
 import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { here } from './here.cjs'
@@ -15,12 +15,12 @@ export const version = packageDocument.version
 
 const extension = existsSync(join(here, '../index.js')) ? '.js' : '.ts'
 
-/** The file that runs this command line, to start it again as another process. */
+/** The main file of the command line. It is used to start the command line again in another process. */
 export const mainFile = join(here, `../cli/main${extension}`)
 
 /**
- * The files behind 'headrace', 'headrace/sqlite' and so on, next to the running
- * code: what an app imports is then the same module as what the command line uses.
+ * Maps import names such as 'headrace' and 'headrace/sqlite' to the files of the running installation. With this map,
+ * an app imports the same module instances that the command line uses.
  */
 export function entryFiles(): Record<string, string> {
   const code = join(here, '..')

@@ -1,25 +1,29 @@
-/** Where the processes of a node meet: a private folder, gone with the node. */
+/**
+ * The paths of the sockets and files through which the processes of a node communicate. They are in a private temporary
+ * folder, which is deleted when the node stops.
+ */
 import { accessSync, constants } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { makeTemporaryFolder } from '../std/os/private-files.ts'
 
 /**
- * What a process that runs `reader-main.ts` is for: the reader runs queries, and the authenticator runs the check of
- * `identify`. They are two processes because commands wait for the check, and a query can block or end its process.
+ * The role of a process that runs `reader-main.ts`. The reader runs queries, and the authenticator runs the app's
+ * `identify` check. They are separate processes because commands wait for the check, and a query can block or terminate
+ * its process.
  */
 export type ReaderRole = 'reader' | 'authenticator'
 
 export interface NodePaths {
   readonly folder: string
-  /** Where edges find the owner: a socket, or a pipe on Windows. */
+  /** The socket (a named pipe on Windows) on which edges connect to the owner. */
   readonly owner: string
-  /** For each role, the socket where the owner finds the process, and the file of its signs. */
+  /** For each role, the socket on which the owner connects to the process, and the heartbeat file of the process. */
   readonly readers: Readonly<Record<ReaderRole, { readonly socket: string; readonly signs: string }>>
-  /** Files of signs (`heartbeat-file.ts`). */
+  /** The owner's two heartbeat files, for batches and for input validation (see `heartbeat-file.ts`). */
   readonly batchSigns: string
   readonly checkSigns: string
-  /** The last batch that the node knows of (`last-batch-file.ts`). */
+  /** The file that stores the last batch that this node has seen (see `last-batch-file.ts`). */
   readonly lastBatch: string
 }
 
@@ -40,7 +44,7 @@ export function makePaths(): NodePaths {
   }
 }
 
-/** A file there never waits for a disk. */
+/** Returns a memory-backed folder, in which file access never waits for a disk. Falls back to the system's temporary folder. */
 function memoryFolder(): string {
   const shared = '/dev/shm'
   try {

@@ -1,4 +1,7 @@
-/** The owner's link to the reader or to the authenticator. It is like the link of an edge, but carries only queries, checks and metrics. */
+/**
+ * The owner's link to the reader process or to the authenticator process. It works like the link from an edge to the
+ * owner, but carries only queries, `identify` checks and metrics.
+ */
 import { connect } from 'node:net'
 import type { QueryLoader, QueryMessage, Sender } from '../link/contract.ts'
 import { LinkClient } from '../link/client.ts'
@@ -8,23 +11,29 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 
-/** Queries of the owner that wait for the reader, and their characters. The owner bounds them before: `queriesMax`. */
+/**
+ * The maximum number of queries that can wait for the reader, and their maximum total size in characters. The owner
+ * applies its own limit, `queriesMax`, before a query gets here.
+ */
 const waitingMax = 1_000_000
 const waitingUnitsMax = 256 * 1024 * 1024
-/** Longest time without a reader for which queries wait, in milliseconds. */
+/** The maximum time for which queries wait while no reader process is available, in milliseconds. */
 const unavailableMsMax = 10_000
-/** Readers that may end while they have one question: nothing else runs there. */
+/**
+ * A request fails after this many processes have exited while handling it. These processes run nothing but such
+ * requests, so the request may be the cause.
+ */
 const requestAttemptsMax = { ask: 2, identify: 2 }
 
-/** Longest wait of a scrape for the metrics of the reader, in milliseconds: a query may have its thread. */
+/** The maximum time that a scrape waits for the reader's metrics, in milliseconds. A query may be blocking the reader's event loop. */
 const metricsWaitMsMax = 400
 
-/** What a check may answer instead of a caller. */
+/** The error codes with which an `identify` check can fail. These errors are passed on unchanged. */
 const identifyErrorCodes: ReadonlySet<ErrorCode> = new Set(['caller-unknown', 'caller-refused', 'identify-failed'])
 
 export class ReaderLink implements QueryLoader {
   readonly #path: string
-  /** Opened by the first request, because the process exists only if the app needs it. */
+  /** Created on the first request, because the reader or authenticator process exists only if the app needs it. */
   #client: LinkClient | null = null
   #lastMetrics = '[]'
   #pendingMetrics: Promise<string> | null = null
@@ -46,7 +55,7 @@ export class ReaderLink implements QueryLoader {
     }
   }
 
-  /** Throws as `identifyCaller` does, also when the authenticator ends or hangs while it is asked. */
+  /** Throws the same errors as `identifyCaller`. Also throws 'identify-failed' if the authenticator exits or hangs during the request. */
   async identify(headers: Readonly<Record<string, string>>, timeoutMs: number): Promise<Sender> {
     const timeout = new AbortController()
     const cancelTimeout = ioTimeout(timeoutMs, () => timeout.abort())
@@ -61,7 +70,10 @@ export class ReaderLink implements QueryLoader {
     }
   }
 
-  /** The metrics of its process, as a JSON list: the last ones while it is busy, so that no sum falls. Never rejects. */
+  /**
+   * Returns the metrics of the reader or authenticator process as a JSON list. While the process is busy, returns the
+   * previous metrics, so that sums over all processes do not drop. Never rejects.
+   */
   async metrics(): Promise<string> {
     this.#pendingMetrics ??= this.#link()
       .operations.metrics()

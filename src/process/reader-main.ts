@@ -1,4 +1,7 @@
-/** The process of the reader or of the authenticator: runs queries, or the check of `identify`, where they cannot block the owner. */
+/**
+ * The entry point of the reader and authenticator processes. They run queries and the app's `identify` check in
+ * separate processes, so that this code cannot block the owner.
+ */
 import { rmSync } from 'node:fs'
 import { createMetricsCollector } from '../observe/process-metrics.ts'
 import { suppressPermissionWarnings } from '../std/os/permission-warnings.ts'
@@ -21,7 +24,7 @@ runAsChild<ReaderConfig>(async (config, { forwardLogs }) => {
   handleUnhandledRejections(definition.name)
   const { socket, signs: heartbeatFile } = paths.readers[role]
   rmSync(socket, { force: true })
-  // The timeout of a query must not extend the time for which the authenticator may hang.
+  // Remove the queries for the authenticator. Otherwise a long query timeout would delay the detection of a hung authenticator.
   const served = role === 'reader' ? definition : { ...definition, queries: new Map() }
   return openReader({
     definition: served,

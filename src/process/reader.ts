@@ -1,4 +1,7 @@
-/** Serves the owner's requests: in the reader, queries on read-only connections; in the authenticator, the check of `identify`. */
+/**
+ * Serves the owner's requests. In the reader process, it runs queries on read-only connections. In the authenticator
+ * process, it runs the app's `identify` check.
+ */
 import { identifyCaller, type IdentifyOptions, identityRule } from '../app/identify.ts'
 import type { Definition } from '../app/definition.ts'
 import type { Readers } from '../home/contract.ts'
@@ -12,19 +15,19 @@ import { phases, type HeartbeatWriter } from './heartbeat-file.ts'
 export interface ReaderDependencies {
   readonly definition: Definition
   readonly dataDir: string
-  /** Where the owner finds it. */
+  /** The path of the socket on which the owner connects to this process. */
   readonly path: string
   readonly heartbeats: Pick<HeartbeatWriter, 'update'>
-  /** What this process counts of itself, as a JSON list. Default: nothing. */
+  /** Returns the metrics of this process as a JSON list. Default: an empty list. */
   readonly metrics?: () => Promise<string>
 }
 
-/** How often the reader shows that it gives queries their turn, in milliseconds. */
+/** The interval between the heartbeats that show that the reader's event loop is not blocked, in milliseconds. */
 const heartbeatMs = 100
-/** How long its event loop may stand at least while no query runs, in milliseconds. */
+/** While no query runs, the event loop may be blocked for at least this long before the process counts as hung, in milliseconds. */
 const idleMsMin = 5_000
 
-/** Resolves when the owner can ask, with what ends it. */
+/** Starts the server. Resolves, once the owner can send requests, with an object that stops the server. */
 export async function openReader({
   definition,
   dataDir,
@@ -33,23 +36,24 @@ export async function openReader({
   metrics = async () => '[]',
 }: ReaderDependencies): Promise<{ stop(): Promise<void> }> {
   const { databases, options, queries } = definition
-  // With the first query: it comes through the owner, who makes the files of a new app.
+  // Open the databases on the first query. The owner creates the database files of a new app, and every query comes through the
+  // owner, so the files exist by then.
   let opening: Promise<Readers> | undefined
   const open = (): Promise<Readers> => {
     opening ??= openReaders({ dataDir, databases, statementTimeoutMs: options.statementTimeoutMs }).catch((error: unknown) => {
-      // The next query tries again.
+      // Clear the failed attempt, so that the next query tries to open the databases again.
       opening = undefined
       throw error
     })
     return opening
   }
-  /** The times that those may take that run. */
+  /** The timeout of each running request, in milliseconds. */
   const running = new Map<symbol, number>()
-  // A query that has run out of its time goes on, and may take the thread when nobody asks.
+  // A query that has timed out keeps running, and may block the event loop while no request is in progress.
   const idleMs = Math.max(idleMsMin, options.queryTimeoutMs, ...[...queries.values()].map((query) => query.definition.timeoutMs ?? 0))
   const sendHeartbeat = (): void => {
     if (running.size === 0) heartbeats.update(phases.idle, idleMs)
-    // Nobody knows which of them has the thread: each gets the time that it may take.
+    // Any of the running requests may be the one that blocks the event loop, so allow the longest of their timeouts.
     else heartbeats.update(phases.busy, Math.max(...running.values()))
   }
 
@@ -79,7 +83,7 @@ export async function openReader({
     dataDir,
     recovered: { waiting: 0, redone: 0 },
   })
-  // The owner asks for nothing else.
+  // The cast is safe because the owner calls no other method of this link.
   const link = { describe, ask, identify, operations: { metrics } } as Link
   const server = await LinkServer.open(link, { at: { path } })
   const lifetime = new Lifetime()

@@ -1,11 +1,18 @@
-/** How a process of ours ends for an error that nobody caught. Node.js would print its message raw, and that may quote a caller. */
+/**
+ * Handles uncaught errors in Headrace's processes. Node.js would print the error message unescaped, and the message may
+ * contain untrusted text from a caller.
+ */
 import { inspect } from 'node:util'
 import { escapeLines } from '../std/text/escape.ts'
 import { errorMessage } from '../std/errors/thrown.ts'
 
-/** Prints the error with its stack and ends with code 1, as Node.js does, unless the app handles such errors itself. */
+/**
+ * Installs a handler that prints an uncaught error with its stack and exits with code 1, as Node.js does. The handler
+ * does nothing if the app handles uncaught errors itself.
+ */
 export function showCrashes(): void {
-  // It listens at the last moment: a lasting listener would tell those of the app, such as Sentry's, that somebody else ends the process.
+  // Add the listener only when an error occurs. The app's own listeners, such as Sentry's, would take a permanent listener to
+  // mean that other code terminates the process.
   process.on('uncaughtExceptionMonitor', () => {
     if (process.listenerCount('uncaughtException') === 0) process.once('uncaughtException', crash)
   })

@@ -1,10 +1,13 @@
-/** Acknowledgements as ranges of positions, for engines that are SQL databases. */
+/** Converts acknowledgements to ranges of message positions, for the queue engines that run on SQL databases. */
 import type { MessagePosition } from './contract.ts'
 
-/** First and last position. */
+/** The first and the last message position of a range, both inclusive. */
 export type Range = [first: number, last: number]
 
-/** What an acknowledgement is for, by partition, as ranges of positions: most follow each other, and a range is one scan of an index. */
+/**
+ * Groups the acknowledged messages by partition, and merges consecutive positions into ranges. Most positions are
+ * consecutive, and each range needs only one index scan.
+ */
 export function rangesOf(done: readonly MessagePosition[] | number, partition: number): ReadonlyMap<number, readonly Range[]> {
   if (typeof done === 'number') return new Map([[partition, [[1, done]]]])
   const byPartition = new Map<number, Range[]>()

@@ -1,85 +1,105 @@
 /**
- * What the queue part, and the write path, ask of an engine that keeps messages.
+ * The interface that the message queue and the write path require from an engine that stores messages.
  *
- * A *topic* is a set of partitions. Messages with a key go to the partition of
- * that key (`partition.ts`), and are handled in order. Messages without a key go
- * to the *shared* partition, which has no order. Each *group* of consumers gets
- * every message that is appended after the group was declared.
+ * A *topic* is a set of partitions. A message with a key goes to the *ordered* partition for that key (`partition.ts`),
+ * and is handled in order. Messages without a key go to the *shared* partition, which has no order. Each *group* of
+ * consumers receives every message that is appended after the group was declared.
  *
- * What must hold on every engine:
+ * Every engine must guarantee:
  *
- * - `append` resolves when its messages are durable: fsync, commit, or the
- *   confirm of a quorum. An append that rejects may have kept any of them; the
- *   caller appends them again under their ids, in order.
- * - An ordered partition has one lease per group at a time, with an epoch that is
- *   higher than that of every lease before, over restarts too. It gives messages
- *   in the order in which they were appended; those of one call in the order
- *   given. Positions grow in that order, over leases too.
- * - The shared partition has a lease for each consumer that asks. A message goes
- *   to one of them, the urgent ones first, in the order of `takeOrder`.
- * - What was not acknowledged when a lease ends goes to the next one, in order.
- *   If the lease was not released, what it had given out comes `interrupted`.
- * - A lease that is over can neither take nor acknowledge nor bury: 'lease-lost'.
- * - Every call ends within a bound of the engine, and no error carries a password.
+ * - `append` resolves when its messages are durable, through an fsync, a commit or the confirmation of a quorum. If
+ *   `append` rejects, any of the messages may still have been stored. The caller then appends them again, in order and
+ *   with the same ids.
+ * - An ordered partition has at most one lease per group at a time. The epoch of a lease is higher than all earlier
+ *   epochs, even across restarts. The lease delivers messages in the order in which they were appended, and the
+ *   messages of one `append` in the order given. Positions increase in that order, even across leases.
+ * - Every consumer that requests a lease on the shared partition gets one. Each message goes to one of these leases,
+ *   urgent messages first, as defined by `takeOrder`.
+ * - Messages that are unacknowledged when a lease ends go to the next lease, in order. If the lease ended without being
+ *   released, the messages that it had delivered are marked as `interrupted`.
+ * - After a lease has ended, `take`, `acknowledge` and `bury` reject with 'lease-lost'.
+ * - Every call finishes within a timeout that the engine sets, and no error contains a password.
  *
- * What an engine cannot do is a flag of `QueueCapabilities`.
+ * `QueueCapabilities` has a flag for each feature that an engine may lack.
  */
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { OldCapabilities } from '../deprecated/queue/capabilities.ts'
 import type { ScheduleRule } from './schedules/schedule-contract.ts'
 
 export interface QueueCapabilities extends OldCapabilities {
-  /** A lease ends `ttlMs` after its last extension. Without it (RabbitMQ) a lease ends with the connection of its holder. */
+  /** True if a lease expires `ttlMs` after its last extension. If false (RabbitMQ), a lease ends when its holder's connection closes. */
   readonly expires: boolean
-  /** An id that still waits in its partition is not appended twice. Without it a repeated append is delivered twice. */
+  /**
+   * True if a message is not appended while another message with the same id is still queued in the partition. If
+   * false, a message that is appended twice is delivered twice.
+   */
   readonly dedupes: boolean
-  /** `messagesMax` is exact, and once a message of a call is refused, so are the later ones of its partition. Without it the bound is near, and a refusal may leave a gap. */
+  /**
+   * True if `messagesMax` is enforced exactly. Once a message of an `append` is refused, the later messages for the
+   * same partition are then refused too. If false, the limit is approximate, and later messages may be stored after a
+   * refused message.
+   */
   readonly exactBounds: boolean
-  /** `open` knows topics that were declared by others, and `topics` lists them. Without it each process declares what it uses. */
+  /**
+   * True if `open` finds topics that other processes declared, and `topics` lists them. If false, each process must
+   * declare the topics that it uses.
+   */
   readonly remembersTopics: boolean
-  /** `setPaused` reaches every consumer of a group. Without it a consumer is paused in its own process only. */
+  /** True if `setPaused` affects the group's consumers in all processes. If false, it affects only the consumers in the calling process. */
   readonly pauses: boolean
 }
 
-/** How urgent a message without a key is. Names, since the numbers of other queues count in both directions. */
+/**
+ * The priority of a message without a key. Priorities are names rather than numbers, because other queue systems
+ * disagree on whether a higher number is more urgent.
+ */
 export type Priority = 'high' | 'normal' | 'low'
 
-/** The partitions of messages without a key. */
+/** The partition numbers for messages without a key, one for each priority. */
 export const sharedPartitions: Readonly<Record<Priority, number>> = Object.freeze({ normal: -1, high: -2, low: -3 })
-/** A lease of this one is for all of them. */
+/** The partition number that is used to lease messages without a key. Such a lease covers the partitions of all three priorities. */
 export const sharedPartition = sharedPartitions.normal
 
-/** A partition as people read it. */
+/** Returns a human-readable name for a partition number. */
 export function partitionName(partition: number): string {
   if (partition >= 0) return String(partition)
   if (partition === sharedPartition) return 'shared'
   return partition === sharedPartitions.high ? 'shared-high' : 'shared-low'
 }
 
-/** Attributes of CloudEvents (`type`, `source`, `subject` …), `traceparent`, and others: short texts by lower-case name. */
+/**
+ * The headers of a message: short strings with lower-case names. They include CloudEvents attributes (`type`, `source`,
+ * `subject` …), `traceparent`, and custom headers.
+ */
 export type MessageHeaders = Readonly<Record<string, string>>
 
 export interface NewMessage {
-  /** From 0; without a key `sharedPartition` or below. */
+  /** The partition number. It is 0 or higher for a message with a key, and `sharedPartition` or lower for a message without a key. */
   readonly partition: number
-  /** What orders it: messages with one key keep their order. '' for none. */
+  /** The ordering key, or '' if the message has none. Messages with the same key keep their order. */
   readonly key: string
-  /** Names the message for good: a message that is sent again keeps its id. */
+  /** Identifies the message permanently. A message that is sent again keeps its id. */
   readonly id: string
   readonly headers: MessageHeaders
-  /** Text; JSON where the queue part wrote it. Storable in every database (no zero character, well-formed). */
+  /**
+   * The body as text, which is JSON if Headrace's queue published the message. The text must be storable in every
+   * database: well-formed Unicode without NUL characters.
+   */
   readonly body: string
-  /** Milliseconds since 1970, on the clock of the producer. */
+  /** The time of publication on the producer's clock, in milliseconds since 1970. */
   readonly publishedAt: number
-  /** Milliseconds since 1970 before which nobody gets it; null or past for at once. It takes its place in the order when it is due. */
+  /**
+   * The earliest delivery time, in milliseconds since 1970. Null or a past time means immediate delivery. A delayed
+   * message gets its position in the partition when this time is reached.
+   */
   readonly availableAt: number | null
 }
 
-/** How often a message was tried before, as far as that is on record. */
+/** The recorded numbers of earlier attempts to handle a message. */
 export interface Tries {
-  /** Tries that failed, or whose process died. */
+  /** The number of attempts that failed, or during which the process died. */
   readonly attempts: number
-  /** Those whose process died. */
+  /** The number of attempts during which the process died. */
   readonly crashes: number
 }
 
@@ -89,108 +109,144 @@ export interface Tried extends Tries {
 
 export interface QueueMessage extends NewMessage, Tries {
   readonly position: number
-  /** A consumer died that had it: perhaps with its handler at work, which `attempts` does not count yet. */
+  /**
+   * True if a consumer died while it held this message. The handler may have been running, and `attempts` does not
+   * include that attempt yet.
+   */
   readonly interrupted: boolean
-  /** How often it came back from the dead letters. */
+  /** The number of times that the message was redriven from the dead letters. */
   readonly redriven: number
-  /** Why it cannot be a message of ours, when somebody else wrote it badly; null otherwise. The consumer buries it with this reason. */
+  /**
+   * The reason why the message is invalid, if another program wrote it in the wrong format. The consumer moves such a
+   * message to the dead letters with this reason. Null for a valid message.
+   */
   readonly malformed: string | null
 }
 
-/** What became of one message of an `append`, in the order given: it is durable; its id waits already; or its partition holds `messagesMax`. */
+/**
+ * The result of `append` for one message. 'kept' means that the message is durable, 'duplicate' that a message with its
+ * id is already queued, and 'full' that its partition already holds `messagesMax` messages.
+ */
 export type Appended = 'kept' | 'duplicate' | 'full'
 
 export interface TopicOptions {
   readonly name: string
-  /** Fixed when the topic is made; another number is refused ('topic-differs'). */
+  /**
+   * The number of partitions, which is fixed when the topic is created. Declaring the topic with a different number
+   * fails with 'topic-differs'.
+   */
   readonly partitions: number
-  /** Groups that must exist; those that exist already stay. */
+  /** The consumer groups to create if they are missing. Existing groups are never removed. */
   readonly groups: readonly string[]
-  /** Messages that one partition holds for its slowest group, delayed ones included; past it 'full'. A repeated declaration sets it anew. */
+  /**
+   * The maximum number of messages that one partition holds for its slowest group, including delayed messages. Above
+   * this limit, `append` returns 'full'. Declaring the topic again updates the limit.
+   */
   readonly messagesMax: number
-  /** Whether each message is a job of its own (`job-identity.ts`). A declaration without it keeps what is stored; false for a new topic. */
+  /**
+   * True if each published message is a separate job, so that its id can be reused (`job-identity.ts`). If omitted, an
+   * existing topic keeps its stored setting, and a new topic gets false.
+   */
   readonly reusesIds?: boolean | undefined
 }
 
 export interface LeaseOptions {
   readonly group: string
   readonly partition: number
-  /** How long the lease lasts unless it is extended. */
+  /** How long the lease lasts unless it is extended, in milliseconds. */
   readonly ttlMs: number
 }
 
-/** Where a message is: enough to acknowledge it. */
+/** The partition and position of a message, which are all that is needed to acknowledge it. */
 export type MessagePosition = Pick<QueueMessage, 'partition' | 'position'>
 
 export interface TakeOptions {
-  /** Messages in the batch. */
+  /** The maximum number of messages in the returned batch. */
   readonly messagesMax: number
-  /** Bytes of bodies in the batch; the first message counts always. */
+  /** The maximum total size of the message bodies in the batch, in bytes. The first message is always returned, even if it is larger. */
   readonly bytesMax: number
-  /** How long to wait for the first message; 0 does not wait. Then the batch is empty. */
+  /** How long to wait for the first message before returning an empty batch. With 0, the call does not wait. */
   readonly waitMs: number
-  /** Ends the waiting; the batch is then empty. */
+  /** Aborts the wait for messages. `take` then returns an empty batch. */
   readonly signal?: AbortSignal
 }
 
 export interface DeathReason {
-  /** A code for programs, such as 'handler-failed' or 'message-malformed'. */
+  /** A machine-readable error code, such as 'handler-failed' or 'message-malformed'. */
   readonly code: string
-  /** For people. At most `reasonCharactersMax`. */
+  /** A human-readable explanation of at most `reasonCharactersMax` characters. */
   readonly message: string
-  /** How often it was tried. */
+  /** The number of attempts that were made to handle the message. */
   readonly attempts: number
 }
 
-/** The right to consume one partition of one group; of the shared partition, a part of it. */
+/**
+ * The right to consume one partition for one group. A lease on the shared partition is not exclusive, and receives only
+ * some of the messages.
+ */
 export interface QueueLease {
   readonly group: string
   readonly partition: number
   readonly epoch: number
   /**
-   * Aborts as soon as the engine knows that the lease is gone (a lost
-   * connection that carries it, a takeover that it noticed). It may be gone
-   * before that: the database of the handler decides.
+   * Aborts as soon as the engine detects that the lease is lost, for example because its connection broke or another
+   * consumer took over. The lease may be lost before the signal aborts, so only the handler's database can reliably
+   * refuse late writes.
    */
   readonly lost: AbortSignal
   /**
-   * Shared partition, where the engine limits how long a message is held: those up to this
-   * position have too little time left to begin, and are to be put back. 0 for none.
+   * Only for the shared partition, on engines that limit how long a consumer may hold a message. Messages up to this
+   * position have too little time left to start a handler, and must be returned to the engine. 0 if no message is
+   * overdue.
    */
   readonly overdue?: number
-  /** The messages after the last one taken, in order. One call at a time. Rejects with 'lease-lost'. */
+  /**
+   * Fetches the messages that follow the last fetched message, in order. Calls must not overlap. Rejects with
+   * 'lease-lost' if the lease has ended.
+   */
   take(options: TakeOptions): Promise<QueueMessage[]>
-  /** These messages are done; or all that an ordered lease has up to a position. Resolves when no other lease would get them. */
+  /**
+   * Acknowledges the given messages. On an ordered partition, `done` may instead be a position, which acknowledges all
+   * of the lease's messages up to that position. Resolves when no other lease can receive the messages any more.
+   */
   acknowledge(done: readonly MessagePosition[] | number): Promise<void>
   /**
-   * Writes down how often messages were tried, so that their next try may begin.
-   * False when the engine can do so only by putting them back: they come again,
-   * to whoever is free.
+   * Persists the attempt counts of messages, which is required before their next attempt may begin. Returns false if
+   * the engine could only do so by requeueing the messages. They are then redelivered to any free consumer.
    */
   record(tried: readonly Tried[]): Promise<boolean>
-  /** Shared partition: gives a message back with its tries, for whoever is free after `delayMs`. */
+  /**
+   * Returns a message of the shared partition to the engine, together with its attempt counts. Any free consumer can
+   * receive the message after `delayMs`.
+   */
   putBack(message: QueueMessage, tries: Tries, delayMs: number): Promise<void>
-  /** Moves a message that was taken to the dead letters of the group, which acknowledges it. Whatever crashes, it is in one of both places. */
+  /**
+   * Moves a fetched message to the group's dead letters, which also acknowledges it. After any crash, the message is
+   * still in the queue or in the dead letters.
+   */
   bury(message: QueueMessage, reason: DeathReason): Promise<void>
-  /** Lets the lease last `ttlMs` from now; false when it is gone. */
+  /** Extends the lease until `ttlMs` from now. Returns false if the lease is already lost. */
   extend(): Promise<boolean>
-  /** Gives what is left to whoever asks next. */
+  /** Releases the lease. Its unacknowledged messages go to the next consumer that acquires a lease on the partition. */
   release(): Promise<void>
 }
 
-/** A dead letter of a group. */
+/** A dead letter of a consumer group. */
 export interface DeadMessage {
-  /** Names the letter, for `redrive` and `drop`. */
+  /** The id of the dead letter, which can be passed to `redrive` and `drop`. */
   readonly letter: string
   readonly message: QueueMessage
   readonly reason: DeathReason
-  /** Milliseconds since 1970. */
+  /** The time at which the message became a dead letter, in milliseconds since 1970. */
   readonly diedAt: number
 }
 
 export interface DeadLetterQuery {
   readonly group: string
-  /** Letters after this one, in the order in which they died. */
+  /**
+   * Lists only the dead letters after the dead letter with this id. The list is ordered by the time at which the
+   * messages became dead letters.
+   */
   readonly after?: string
   readonly limit: number
 }
@@ -199,15 +255,18 @@ export interface RedriveOptions extends Pick<DeadLetterQuery, 'group' | 'limit'>
   readonly letters?: readonly string[]
 }
 
-/** What an engine knows of an id in a group, all of one moment. */
+/** A consistent snapshot of the stored status and the queued message for one message id in one group. */
 export interface Standing {
-  /** As `keepStatus` was given it, or as the engine keeps it of a tracked message that it gives up. */
+  /** The status text that was passed to `keepStatus`, or that the engine itself stored when it cancelled or purged a tracked message. */
   readonly status: string | null
-  /** The message that waits, is delayed or is being handled. 'gone': there is none. 'unseen': there may be one that the engine cannot see. */
+  /**
+   * The message with this id that is queued, delayed or being handled. 'gone' means that there is no such message.
+   * 'unseen' means that there may be such a message, but the engine cannot see it.
+   */
   readonly queued: Queued | 'gone' | 'unseen'
 }
 
-/** Tells a message from others of its id (`job-identity.ts`). */
+/** Distinguishes a queued message from other messages with the same id (see `job-identity.ts`). */
 export interface Queued {
   readonly job: string
   readonly stay: string
@@ -215,154 +274,202 @@ export interface Queued {
 
 export interface PartitionCounts {
   readonly partition: number
-  /** Messages that are not acknowledged; delayed ones not included. */
+  /** The number of unacknowledged messages, excluding delayed messages. */
   readonly depth: number
-  /** Messages that are not yet due. */
+  /** The number of delayed messages whose delivery time has not been reached yet. */
   readonly delayed: number
   readonly dead: number
-  /** When the oldest message that is not acknowledged was published, in milliseconds since 1970; null when none waits or the engine cannot tell. */
+  /**
+   * The time at which the oldest unacknowledged message was published, in milliseconds since 1970. Null if no message
+   * is queued, or if the engine cannot determine the time.
+   */
   readonly oldestPublishedAt: number | null
-  /** Messages that the group has acknowledged since it was declared; null where the engine does not tell. */
+  /** The number of messages that the group has acknowledged since it was declared, or null if the engine does not report it. */
   readonly acknowledged: number | null
-  /** The epoch of the newest lease; 0 before the first, or where the engine does not tell. */
+  /** The epoch of the newest lease. It is 0 before the first lease, or if the engine does not report epochs. */
   readonly epoch: number
-  /** Leases that live: of an ordered partition at most one. */
+  /** The number of active leases. An ordered partition has at most one. */
   readonly leases: number
 }
 
-/** Depth and age of a topic, as one group sees it. */
+/** The queue depth and message age of a topic for one consumer group. */
 export interface GroupCounts {
   readonly topic: string
   readonly group: string
   readonly paused: boolean
-  /** In the order of `allPartitions`: those without a key are the last. */
+  /** The counts of each partition, in the order of `allPartitions`. The partitions for messages without a key come last. */
   readonly partitions: readonly PartitionCounts[]
 }
 
-/** How the consumers of a group share a topic. */
+/** The number of consumers in a group, and the partitions of the topic that they have not leased. */
 export interface Sharing {
   readonly consumers: number
-  /** The ordered partitions that have no live lease. */
+  /** The ordered partitions that have no active lease. */
   readonly free: readonly number[]
 }
 
 export interface QueueTopic {
   readonly name: string
   readonly partitions: number
-  /** Made in the first format of its engine. Such a topic keeps the hash by which it places keys (`partition.ts`). */
+  /**
+   * True if the topic was created in the engine's first storage format. Such a topic still uses the old hash function
+   * to assign keys to partitions (`partition.ts`).
+   */
   readonly isFirstFormat?: boolean
-  /** As stored when the topic was opened. */
+  /** The topic's stored `reusesIds` setting at the time when the topic was opened. */
   readonly reusesIds?: boolean
   /**
-   * Keeps messages durably, in the order given. The answers stand in the same
-   * order. An engine that refuses all of them for one names that one: `isCausedBy`.
+   * Stores messages durably in the given order, and returns one result per message in the same order. If the engine
+   * refuses the whole call because of one message, the error identifies that message (see `isCausedBy`).
    */
   append(messages: readonly NewMessage[]): Promise<Appended[]>
   /**
-   * Does what `rule` makes of the record of a schedule, with no other change of that
-   * record in between. 'queue-full' leaves the record as it is: try again. Without a
-   * rule it appends when `at` is later than all times before, but not at the first call.
+   * Atomically applies `rule` to the stored record of a schedule. The rule decides whether `message` is appended, and
+   * how the record changes. After 'queue-full', the record is unchanged and the caller should retry.
+   *
+   * Without a rule, the message is appended if `at` is later than all earlier times of the schedule, except on the
+   * first call for that schedule.
    */
   appendDue(schedule: string, at: number, message: NewMessage, rule?: ScheduleRule): Promise<void>
   /**
-   * `append` in a transaction of the user's, on a client of theirs: the messages
-   * are there if and only if it commits. Where the engine can.
+   * Like `append`, but runs in the user's transaction, on the user's database client. The messages are stored if and
+   * only if that transaction commits. Not every engine has this method.
    */
   appendWithin?(transaction: unknown, messages: readonly NewMessage[]): Promise<Appended[]>
-  /** Null while another consumer has the partition. */
+  /** Acquires a lease on a partition. Returns null while another consumer holds the partition. */
   lease(options: LeaseOptions): Promise<QueueLease | null>
   groups(): Promise<string[]>
-  /** Consumers of the group: leases of the shared partition that live. */
+  /** Returns the number of consumers in the group, which is the number of active leases on the shared partition. */
   consumers(group: string): Promise<number>
-  /** `consumers`, and what is free. Where the engine answers all calls of one moment together. */
+  /**
+   * Returns the number of consumers in the group together with the free partitions. An engine has this method only if
+   * it can serve simultaneous calls with a single query.
+   */
   sharing?(group: string): Promise<Sharing>
-  /** Depth and age of every partition, as the group sees it, in the order of `allPartitions`. */
+  /** Returns the queue depth and message age of every partition for the group, in the order of `allPartitions`. */
   counts(group: string): Promise<PartitionCounts[]>
-  /** The next messages of a partition, without taking them. 'queue-unsupported' where some may wait that the engine cannot show so (RabbitMQ). */
+  /**
+   * Returns the next messages of a partition without consuming them. Rejects with 'queue-unsupported' if messages may
+   * be queued that the engine cannot show without consuming them (RabbitMQ).
+   */
   peek(group: string, partition: number, limit: number): Promise<QueueMessage[]>
-  /** Delayed messages of a group, the next ones first; `availableAt` tells when each is due. */
+  /** Returns the delayed messages of a group, earliest first. `availableAt` is the delivery time of each message. */
   delayed(group: string, limit: number): Promise<QueueMessage[]>
-  /** Lets a delayed message be due at another time, for every group. False when none is delayed under this id. */
+  /** Changes the delivery time of a delayed message for all groups. Returns false if no delayed message has this id. */
   reschedule(id: string, dueAt: number): Promise<boolean>
-  /** Gives up the messages with these ids, for every group: those that wait or are delayed, and not those that a consumer has. Returns how many. */
+  /**
+   * Removes the queued or delayed messages with these ids from all groups. Messages that a consumer has already fetched
+   * are not removed. Returns the number of cancelled messages.
+   */
   cancel(ids: readonly string[]): Promise<number>
   deadLetters(query: DeadLetterQuery): Promise<DeadMessage[]>
   /**
-   * Appends dead letters for their group alone, in the order in which they were
-   * appended first, and takes them out of the dead letters: those named, or
-   * else the first `limit`. Of those named it takes the first `limit` in that order. Returns how many.
+   * Moves dead letters back into the queue, for their own group only, in the order in which they were originally
+   * appended. Moves the first `limit` dead letters in that order. If `letters` is given, only those dead letters are
+   * considered. Returns the number of moved messages.
    */
   redrive(options: RedriveOptions): Promise<number>
-  /** Gives dead letters up. Returns how many there were. */
+  /** Deletes the given dead letters, and returns how many were deleted. */
   drop(options: { readonly group: string; readonly letters: readonly string[] }): Promise<number>
-  /** Acknowledges all that waits for a group, whoever holds its leases. Returns how many. Messages that are not yet due and dead letters stay. One that rejects may have done a part. */
+  /**
+   * Acknowledges all queued messages of a group, regardless of which consumers hold the leases, and returns their
+   * number. Dead letters, and delayed messages whose delivery time is still in the future, are not affected. If the
+   * call rejects, some messages may already have been purged.
+   */
   purge(group: string): Promise<number>
   /**
-   * Keeps how a message stands, as a text, instead of what was kept before. For
-   * `retentionMs`; where the engine counts no time (RabbitMQ), the newest of a
-   * topic are kept. Durable before an acknowledgement that follows. With `job`
-   * ('' for a message that is none), a handler that outlives its message changes no newer status.
+   * Stores the status of a message as text, replacing the previous status. The status is retained for `retentionMs`. An
+   * engine without time-based retention (RabbitMQ) retains the newest statuses of each topic instead. The status
+   * becomes durable before any later acknowledgement does.
+   *
+   * If `job` is given, a handler that is still running after its message has left the queue cannot overwrite a newer
+   * status. Pass '' for a message that is not a job.
    */
   keepStatus(group: string, id: string, status: string, retentionMs: number, job?: string): Promise<void>
-  /** A small write that no consumer sees. Where an engine may answer reads while it refuses writes. */
+  /**
+   * Tests whether the engine accepts writes, with a small write that no consumer sees. An engine has this method if it
+   * can serve reads while it refuses writes.
+   */
   tryWrite?(group: string): Promise<void>
-  /** What is kept of a message; null for nothing. */
+  /** Returns the stored status of a message, or null if no status is stored. */
   status(group: string, id: string, job?: string): Promise<string | null>
-  /** Of this job if the engine tells jobs apart, or else of the newest. Without it a message is taken to wait until its status has ended. */
+  /**
+   * Returns the stored status of a message, and whether the message is still queued. The result describes the given job
+   * if the engine distinguishes jobs, and otherwise the newest job with this id. If an engine lacks this method, a
+   * message is assumed to be queued until it has a final status.
+   */
   standing?(group: string, id: string, job?: string): Promise<Standing>
-  /** Where `standing` answers from a copy: resolves when the copy has all that was kept before. */
+  /**
+   * Resolves when the local copy of the statuses contains everything that was stored before this call. An engine has
+   * this method only if `standing` reads from such a copy.
+   */
   catchUpStatuses?(): Promise<void>
-  /** Calls back whenever `status` may answer something else; returns the way to stop. */
+  /** Calls `wake` whenever the result of `status` may have changed. Returns a function that stops watching. */
   watchStatus(group: string, id: string, wake: () => void): Promise<() => void>
-  /** While it is paused, `take` of the group gives nothing. It outlives restarts. */
+  /**
+   * Pauses or resumes a group. While the group is paused, `take` returns no messages. The setting survives restarts if
+   * the engine has the `pauses` capability.
+   */
   setPaused(group: string, paused: boolean): Promise<void>
   isPaused(group: string): Promise<boolean>
 }
 
-/** How many queues were replaced, and how many messages they held. */
+/** The result of an upgrade: the number of queues that were replaced, and the number of messages that they held. */
 export interface Upgraded {
   readonly queues: number
   readonly messages: number
 }
 
 export interface QueueEngine {
-  /** 'sqlite', 'postgres', 'rabbitmq'. */
+  /** The name of the engine: 'sqlite', 'postgres' or 'rabbitmq'. */
   readonly engine: string
   readonly capabilities: QueueCapabilities
-  /** Makes a topic, or opens it and adds the groups that are new. A new group begins with the next message. */
+  /**
+   * Creates a topic, or opens an existing topic and adds any new groups. A new group receives only messages that are
+   * appended afterwards.
+   */
   declare(options: TopicOptions): Promise<QueueTopic>
-  /** Opens a topic that was declared before, here or elsewhere: 'topic-unknown'. */
+  /** Opens a topic that this or another process has declared. Rejects with 'topic-unknown' if there is no such topic. */
   open(name: string): Promise<QueueTopic>
-  /** Names of the topics, sorted. */
+  /** Returns the names of the topics, sorted. */
   topics(): Promise<string[]>
   /**
-   * Where `open` knows only what this process declared: opens a topic that
-   * another one declared, with some of its groups, by looking; without any, to
-   * publish: then nothing says when it is full. Makes nothing. 'topic-unknown'.
+   * Opens a topic that another process declared, with the given groups, by inspecting the server. An engine has this
+   * method if `open` knows only the topics that this process declared.
+   *
+   * Without groups, the topic can be used for publishing, but is never reported as full. Never creates a topic, and
+   * rejects with 'topic-unknown' if the topic does not exist.
    */
   find?(name: string, groups: readonly string[]): Promise<QueueTopic>
-  /** Where opening a topic cannot upgrade it: replaces the queues that an earlier release made for these groups. Nobody may use the topic meanwhile. */
+  /**
+   * Replaces the queues that an earlier release created for these groups. The topic must not be in use during the
+   * upgrade. An engine has this method if it cannot upgrade a topic while opening it.
+   */
   upgrade?(name: string, groups: readonly string[]): Promise<Upgraded>
-  /** Before `close`, where calls can wait for an upgrade of what is stored: gives it the time of one call, and ends it then. Those calls get 'queue-closed'. */
+  /**
+   * Gives a running upgrade of the stored data the timeout of one call to finish, and then aborts it. Calls that are
+   * waiting for the upgrade fail with 'queue-closed'. Call this before `close`. An engine has this method only if its
+   * calls can wait for an upgrade.
+   */
   endUpgrade?(): void
-  /** Closes the client; calls under way may fail. Leases run out by themselves. */
+  /** Closes the client. Calls that are in flight may fail. Leases are left to expire. */
   close(): Promise<void>
 }
 
-/** The group of consumers where none is named. */
+/** The consumer group that is used if no group is specified. */
 export const defaultGroup = 'default'
 
-/** Longest key, in bytes of UTF-8. */
+/** The maximum length of a message key, in bytes of UTF-8. */
 export const messageKeyBytesMax = 512
-/** Longest id: visible ASCII. */
+/** The maximum length of a message id, which consists of visible ASCII characters. */
 export const messageIdCharactersMax = 128
-/** Highest bound that a user may set for one body, in bytes. */
+/** The highest size limit that a user may configure for one message body, in bytes. */
 export const messageBytesLimit = 16 * 1024 ** 2
-/** Names and values of all headers together, in bytes. */
+/** The maximum total size of a message's header names and values, in bytes. */
 export const headerBytesMax = 16 * 1024
 export const reasonCharactersMax = 1_000
 export const partitionsLimit = 1_024
-/** Highest bound of a partition, in messages. */
+/** The highest value that a user may configure for `messagesMax`, the message limit of a partition. */
 export const messagesMaxLimit = 1_000_000_000
 const groupsLimit = 64
 export const leaseTtlMsMin = 100
@@ -370,7 +477,10 @@ export const leaseTtlMsMax = 3_600_000
 
 const topicPattern = /^[a-z][a-z0-9]*(?:[._-][a-z0-9]+)*$/
 
-/** Names of topics, groups and schedules: up to 64 lower-case letters and digits, with dots, dashes or underscores between them. Throws 'topic-invalid'. */
+/**
+ * Validates the name of a topic, group or schedule. A name has up to 64 characters: lower-case letters and digits, with
+ * dots, dashes or underscores between them. Throws 'topic-invalid'.
+ */
 export function checkQueueName(what: 'topic' | 'group' | 'schedule', name: unknown): asserts name is string {
   if (typeof name === 'string' && name.length <= 64 && topicPattern.test(name)) return
   throw new HeadraceError(
@@ -379,7 +489,7 @@ export function checkQueueName(what: 'topic' | 'group' | 'schedule', name: unkno
   )
 }
 
-/** What every driver checks of a declaration. Throws 'topic-invalid' and 'option-invalid'. */
+/** Validates a topic declaration in the same way for every engine. Throws 'topic-invalid' or 'option-invalid'. */
 export function checkTopic({ name, partitions, groups, messagesMax, reusesIds = false }: TopicOptions): void {
   checkQueueName('topic', name)
   if (typeof reusesIds !== 'boolean') throw new HeadraceError('option-invalid', `reusesIds of topic '${name}' must be true or false.`)
@@ -390,10 +500,10 @@ export function checkTopic({ name, partitions, groups, messagesMax, reusesIds = 
   for (const group of groups) checkQueueName('group', group)
 }
 
-/** Whether an append was refused for what one of its messages is. */
+/** Returns true if an append was refused because one of its messages is too large or invalid. */
 export const isMessageSpecific = ({ code }: HeadraceError): boolean => code === 'message-too-large' || code === 'message-invalid'
 
-/** Whether an append was refused for what this message is: the others may be appended without it. */
+/** Returns true if an append was refused because of this particular message. The other messages can then be appended without it. */
 export const isCausedBy = ({ id }: Pick<NewMessage, 'id'>, error: HeadraceError): boolean =>
   isMessageSpecific(error) && error.details?.['id'] === id
 
@@ -416,7 +526,7 @@ export const partitionsDiffer = (name: string, existing: number, requested: numb
     { details: { topic: name, partitions: existing } },
   )
 
-/** How long a publisher that is refused had better wait, in milliseconds. */
+/** The time that a publisher should wait before it retries after 'queue-full', in milliseconds. */
 export const fullRetryAfterMs = 1_000
 
 export const topicFull = (topic: string): HeadraceError =>

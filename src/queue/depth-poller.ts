@@ -1,15 +1,18 @@
-/** The depths of topics for scrapes. Each topic answers by itself, so that one that fails or is slow hides no other. */
+/**
+ * Queries the depths of topics for metrics scrapes. Each topic is queried separately, so that a slow or failing topic
+ * does not hide the results of the other topics.
+ */
 import { Semaphore } from '../std/async/semaphore.ts'
 import type { GroupCounts } from './contract.ts'
 
-/** Topics that are asked at once: who looks is not to take all connections of the engine. */
+/** The maximum number of topics that are queried concurrently, so that monitoring does not use up all connections to the engine. */
 const concurrencyMax = 4
 
 export class DepthPoller {
   readonly #polls = new Map<string, Promise<readonly GroupCounts[]>>()
   readonly #semaphore = new Semaphore(concurrencyMax)
 
-  /** Scrapes that come while a topic is slow share one look at it. */
+  /** Queries the counts of a topic. Scrapes that arrive while a query for that topic is still pending share its result. */
   poll(topic: string, count: () => Promise<readonly GroupCounts[]>): Promise<readonly GroupCounts[]> {
     const pending = this.#polls.get(topic) ?? this.#semaphore.use(count).finally(() => this.#polls.delete(topic))
     this.#polls.set(topic, pending)

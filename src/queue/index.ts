@@ -1,4 +1,4 @@
-/** Message queues: `headrace/queue`. */
+/** The public API of the message queue, exported as `headrace/queue`. */
 export type {
   DeadMessage,
   DeathReason,

@@ -1,16 +1,21 @@
 /**
- * Telling messages of one id apart.
+ * Distinguishes messages that have the same id.
  *
- * An id names one piece of work for good, unless its topic reuses ids. There each
- * publication is a *job*, named by a header. The name is given once, so that an
- * append that is repeated, or a message that is delivered again, is the same job.
- * Jobs are tracked: a job without a status would show that of the one before.
+ * An id permanently identifies one piece of work, unless its topic reuses ids. In such a topic, each publication is a
+ * separate *job*, which a header identifies. The job name is assigned only once, so a retried append or a redelivered
+ * message is still the same job.
+ *
+ * Every job's status is tracked. A job without a status would otherwise show the status of the previous job with the
+ * same id.
  */
 import type { MessageHeaders, NewMessage, Queued, QueueMessage, Standing } from './contract.ts'
 import { trackHeader } from './partition.ts'
 
 export const jobHeader = 'headrace:job'
-/** JSON escapes none of these characters. With scope and id it must fit the key of an inbox in MySQL. */
+/**
+ * A job name contains only characters that JSON does not escape. Its length is limited because the scope, id and job
+ * name together must fit into the key of the inbox table in MySQL.
+ */
 const jobPattern = /^[\w-]{1,48}$/
 
 export const asJob = (message: NewMessage, job: string): NewMessage => ({
@@ -18,22 +23,34 @@ export const asJob = (message: NewMessage, job: string): NewMessage => ({
   headers: { ...message.headers, [trackHeader]: 'true', [jobHeader]: job },
 })
 
-/** '' for none. Other clients may write anything into the header. */
+/**
+ * Returns the job name of a message, or '' if the header is missing or invalid. The header is validated because other
+ * clients can write any value into it.
+ */
 export function jobOf({ headers }: { readonly headers?: MessageHeaders }): string {
   const job = headers?.[jobHeader]
   return job !== undefined && jobPattern.test(job) ? job : ''
 }
 
-/** What is done once: the id, and its job if it has one. No id has a space. */
+/**
+ * Returns the deduplication key of a message: its id, followed by its job name if it has one. A space is a safe
+ * separator, because ids never contain spaces.
+ */
 export const dedupeKey = (id: string, job: string): string => (job === '' ? id : `${id} ${job}`)
 
-/** A *stay* lasts from a publication or a redrive until the message leaves the queue. */
+/**
+ * Returns the job name and the *stay* of a queued message. A stay identifies one period in the queue, from a
+ * publication or redrive until the message leaves the queue.
+ */
 export const queuedIdentityOf = (message: Pick<QueueMessage, 'headers' | 'publishedAt' | 'redriven'>): Queued => ({
   job: jobOf(message),
   stay: `${message.publishedAt} ${message.redriven}`,
 })
 
-/** Of a row with a status, and the columns of the newest message of its id, or nulls. */
+/**
+ * Converts a database row to a `Standing`. The row contains a status and the columns of the newest queued message with
+ * that id. These columns are null if no such message is queued.
+ */
 export function queueStatusFromRow({ status, headers, published_at, redriven }: Readonly<Record<string, unknown>>): Standing {
   const text = typeof status === 'string' ? status : null
   if (typeof headers !== 'string') return { status: text, queued: 'gone' }
@@ -41,5 +58,9 @@ export function queueStatusFromRow({ status, headers, published_at, redriven }: 
   return { status: text, queued: queuedIdentityOf(message) }
 }
 
-/** In SQL: whether the stored headers in this column have one of ours. JSON escapes the quotes of a value, and users' names have no colon. */
+/**
+ * Returns a SQL condition that tests whether the JSON headers in `column` include the given Headrace header. A LIKE
+ * pattern is safe here, because JSON escapes the quotes inside values, and the header names of users cannot contain a
+ * colon.
+ */
 export const hasHeaderSql = (column: string, header: string): string => `${column} like '%"${header}":"%'`

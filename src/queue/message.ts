@@ -1,9 +1,8 @@
 /**
- * A message, from what a publisher gives to what a handler gets.
+ * Defines and validates a message, from the publisher's options to the delivery that a handler receives.
  *
- * Bodies are JSON. Headers are the attributes of CloudEvents 1.0 (`type`,
- * `source`, `subject`, `datacontenttype` …), `traceparent` of W3C Trace Context,
- * and the user's own. https://github.com/cloudevents/spec
+ * Bodies are JSON. The headers are the attributes of CloudEvents 1.0 (`type`, `source`, `subject`, `datacontenttype`
+ * …), `traceparent` from W3C Trace Context, and the user's custom headers. See https://github.com/cloudevents/spec
  */
 import { randomFillSync } from 'node:crypto'
 import { checkNames } from '../std/options/bounds.ts'
@@ -27,68 +26,83 @@ import { asJob } from './job-identity.ts'
 import { type Partitioning, partitionOfMessage, priorityHeader, trackHeader } from './partition.ts'
 
 export interface PublishOptions {
-  /** What orders it: messages with one key are handled strictly in order. Up to 512 bytes. Default: none, and whoever is free handles it. */
+  /**
+   * The ordering key, of up to 512 bytes. Messages with the same key are handled strictly in order. By default, a
+   * message has no key, and any free consumer handles it.
+   */
   readonly key?: string | undefined
-  /** A message without a key may overtake others, or let them pass. Default: 'normal'. */
+  /**
+   * The priority of a message without a key. Messages with a higher priority may overtake messages with a lower
+   * priority. Default: 'normal'.
+   */
   readonly priority?: Priority | undefined
-  /** Milliseconds until anybody gets it. Default: 0. */
+  /** The delay before the message can be delivered, in milliseconds. Default: 0. */
   readonly delay?: number | undefined
-  /** The moment before which nobody gets it: a schedule, on the clock of the engine. */
+  /** The earliest time at which the message can be delivered, according to the engine's clock. */
   readonly at?: Date | undefined
-  /** Names the message for good, unless its topic has `reusesIds`: publish it again under the same id after an error. 1 to 128 visible ASCII characters. Default: a new one. */
+  /**
+   * Identifies the message permanently, unless its topic has `reusesIds`. After an error, publish the message again
+   * with the same id. An id has 1 to 128 visible ASCII characters. Default: a newly generated id.
+   */
   readonly id?: string | undefined
-  /** Attributes of CloudEvents, `traceparent`, and your own: texts by lower-case name. */
+  /** The message's headers, as strings with lower-case names: CloudEvents attributes, `traceparent`, and your own headers. */
   readonly headers?: MessageHeaders | undefined
-  /** Keeps what its handler reports and returns, for `status` of the topic. Default: false. */
+  /** If true, the handler's progress reports and result are stored, and can be read with the topic's `status` method. Default: false. */
   readonly track?: boolean | undefined
-  /** Ends the waiting; the message may be kept all the same when it was on its way. */
+  /** Aborts the wait for `publish`. A message that was already sent to the engine may still be stored. */
   readonly signal?: AbortSignal | undefined
   /**
-   * A transaction of yours in the database of a queue on PostgreSQL: a client of
-   * `pg`, or what Kysely, Drizzle, postgres.js, Prisma, TypeORM, Sequelize or Knex gives. The
-   * message is published if and only if it commits. 'option-invalid' when no transaction is open.
+   * Your open transaction in the database of a PostgreSQL queue. The message is published if and only if that
+   * transaction commits. Pass a `pg` client, or the transaction object of Kysely, Drizzle, postgres.js, Prisma,
+   * TypeORM, Sequelize or Knex. `publish` rejects with 'option-invalid' if no transaction is open.
    */
   readonly transaction?: unknown
 }
 
-/** A message in the hands of a handler. */
+/** A message as it is passed to a handler. */
 export interface Delivery<T = unknown> {
   readonly topic: string
   readonly group: string
   readonly partition: number
   readonly position: number
-  /** Of the lease under which it was taken: what the database of the handler is fenced by. */
+  /** The epoch of the lease under which the message was fetched. The handler's database uses it as a fencing token. */
   readonly epoch: number
   readonly id: string
   readonly key: string
   readonly headers: MessageHeaders
-  /** The message as it was published. */
+  /** The published message, parsed from JSON. */
   readonly value: T
-  /** The same as text. */
+  /** The published message as JSON text. */
   readonly body: string
-  /** Milliseconds since 1970. */
+  /** The time at which the message was published, in milliseconds since 1970. */
   readonly publishedAt: number
-  /** From 1; tries that died with their process count, too. */
+  /** The number of this attempt, starting at 1. Earlier attempts during which the process died are also counted. */
   readonly attempt: number
-  /** How often it came back from the dead letters. */
+  /** The number of times that the message was redriven from the dead letters. */
   readonly redriven: number
-  /** Aborts when the handler has run out of time, or the partition is lost. */
+  /** Aborts when the handler times out, or when the consumer loses its lease on the partition. */
   readonly signal: AbortSignal
-  /** Tells those who follow the message how far its handler is: plain data, as often as you like, until this try is over. Without `track` nobody does. */
+  /**
+   * Reports the handler's progress to callers that are watching the message's status. Pass plain data, as often as you
+   * like, until this attempt ends. Has no effect unless the message was published with `track`.
+   */
   readonly progress: (value: unknown) => void
 }
 
 const publishOptionNames = ['key', 'priority', 'delay', 'at', 'id', 'headers', 'track', 'signal', 'transaction']
 const idPattern = /^[\x21-\x7e]+$/
 const headerPattern = /^[a-z][a-z0-9_.-]{0,63}$/
-/** Farthest schedule, in milliseconds from now: ten years. A date beyond it is a mistake of units. */
+/** The longest allowed delay, ten years, in milliseconds. A longer delay indicates that the caller used the wrong unit. */
 const delayMsMax = 10 * 366 * 86_400_000
 
 const noHeaders: MessageHeaders = Object.freeze({})
 
 const invalidMessage = (message: string): HeadraceError => new HeadraceError('message-invalid', message)
 
-/** Checks everything before anything is kept. Throws 'message-invalid', 'message-too-large' and 'option-unknown'. */
+/**
+ * Validates a value and its publish options before anything is stored, and builds the message. Throws
+ * 'message-invalid', 'message-too-large' or 'option-unknown'.
+ */
 export function newMessage(value: unknown, options: PublishOptions, topic: Partitioning, bytesMax: number, now: number): NewMessage {
   checkNames('publish', options, publishOptionNames)
   const { key = '', id = newId(now), headers: userHeaders = noHeaders, priority = 'normal', track = false } = options
@@ -105,7 +119,7 @@ export function newMessage(value: unknown, options: PublishOptions, topic: Parti
     throw invalidMessage(
       `A message with a key is handled in the order of its key, so it has no priority: leave out the key, or the priority.`,
     )
-  // A copy: the publisher may change its own while the message waits.
+  // Copy the headers, because the publisher may modify its object while the message is waiting to be sent.
   const headers =
     userHeaders === noHeaders && priority === 'normal' && !track
       ? userHeaders
@@ -121,11 +135,14 @@ export function newMessage(value: unknown, options: PublishOptions, topic: Parti
   }
 }
 
-/** A message as its topic gets it: a job where ids are reused, by default a new one. */
+/**
+ * Adds a job name to the message if the topic reuses ids, and otherwise returns the message unchanged. By default, a
+ * new job name is generated.
+ */
 export const withJobIdentity = (message: NewMessage, { reusesIds }: Pick<QueueTopic, 'reusesIds'>, job?: string): NewMessage =>
   reusesIds === true ? asJob(message, job ?? newId(message.publishedAt)) : message
 
-/** The message of the user, or why its body is none. */
+/** Parses the message body as JSON. Returns the value, or the reason why the message is malformed. */
 export function parseMessageBody(message: QueueMessage): { readonly value: unknown } | { readonly malformed: string } {
   if (message.malformed !== null) return { malformed: message.malformed }
   try {
@@ -135,7 +152,10 @@ export function parseMessageBody(message: QueueMessage): { readonly value: unkno
   }
 }
 
-/** Throws 'message-invalid' and 'message-too-large'. `optionName` names the option that sets the bound. */
+/**
+ * Serializes a value as JSON. Throws 'message-invalid' or 'message-too-large'. `optionName` is the option that sets
+ * `bytesMax`, and appears in the error message.
+ */
 export function serializeBody(value: unknown, bytesMax: number, optionName: string): string {
   let body: string | undefined
   try {
@@ -183,7 +203,7 @@ function dueAt({ delay, at }: PublishOptions, now: number): number | null {
   return due <= now ? null : due
 }
 
-/** The moment that a user gives, in milliseconds since 1970. Throws 'message-invalid'. */
+/** Converts a `Date` from the user to milliseconds since 1970. Throws 'message-invalid' if the value is not a valid `Date`. */
 export function timeOf(at: unknown): number {
   const time = isDate(at) ? at.getTime() : Number.NaN
   if (Number.isNaN(time)) throw invalidMessage('The time at which a message is due must be a valid Date.')
@@ -191,11 +211,17 @@ export function timeOf(at: unknown): number {
 }
 
 const idRandomBytes = 10
-/** Random bytes for many ids: asking the system for each of them costs more than all else that is done for a message. */
+/**
+ * A pool of random bytes for many ids. Requesting random bytes from the system for each id would cost more than all
+ * other work on a message.
+ */
 const randomPool = Buffer.alloc(idRandomBytes * 400)
 let randomUsed = randomPool.length
 
-/** Ids that grow with time, so that an index over them is written at its end: milliseconds, then 80 random bits. */
+/**
+ * Generates an id from the time in milliseconds, followed by 80 random bits. The ids increase over time, so new entries
+ * are written at the end of an index.
+ */
 function newId(now: number): string {
   if (randomUsed === randomPool.length) {
     randomFillSync(randomPool)

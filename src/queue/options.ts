@@ -1,4 +1,4 @@
-/** The options of a queue: every bound, with its unit in its name, and the check of them. */
+/** Defines and validates the numeric limits of queues, consumers and topics. The name of each limit includes its unit. */
 import { checkBounds, checkOrder, numberOption as number } from '../std/options/bounds.ts'
 import type { Optional } from '../std/options/optional.ts'
 import { leaseTtlMsMax, leaseTtlMsMin, messageBytesLimit } from './contract.ts'

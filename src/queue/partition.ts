@@ -1,37 +1,44 @@
-/** Where a message goes: the same partition in every client, on every engine. */
+/** Assigns messages to partitions. Every client computes the same partition for a message, on every engine. */
 import { hash32, partitionHash } from '../std/hash.ts'
 import { type MessageHeaders, type QueueTopic, sharedPartition, sharedPartitions } from './contract.ts'
 
 /**
- * The partition of a key, from 0: murmur2 of its bytes, as the default
- * partitioner of Kafka's producers has it, so that those of others agree.
- * Changing this moves keys, and with them their order.
+ * Returns the partition of a key, numbered from 0. The hash is murmur2 of the key's bytes, as in the default
+ * partitioner of Kafka's producers, so that other programs can compute the same partition. Changing this function would
+ * move keys to other partitions and break their order.
  */
 export function partitionOf(key: string, partitions: number): number {
   return partitionHash(key) % partitions
 }
 
-/** The partitions of messages without a key. */
+/** The partition numbers for messages without a key. */
 export const keylessPartitions: readonly number[] = Object.values(sharedPartitions)
 export const lowestPartition = Math.min(...keylessPartitions)
 
-/** The header with the priority, where it is not 'normal'. Users set none with a colon. */
+/**
+ * The header that holds a message's priority if it is not 'normal'. It cannot collide with the headers of users, whose
+ * names must not contain a colon.
+ */
 export const priorityHeader = 'headrace:priority'
-/** The header that asks the consumer to tell how the message stands (`status/status.ts`). */
+/** The header that instructs the consumer to store the status of the message (see `status/status.ts`). */
 export const trackHeader = 'headrace:track'
 export const isTracked = ({ headers }: { readonly headers: MessageHeaders }): boolean => headers[trackHeader] !== undefined
 
-/** What of a topic says where its messages go. */
+/** The properties of a topic that determine the partition of each message. */
 export type Partitioning = Pick<QueueTopic, 'partitions' | 'isFirstFormat'>
 
 /**
- * The partition of a key in a topic. One of the first format keeps its hash: waiting
- * messages keep their order with new ones, and the rows of an inbox name their partition.
+ * Returns the partition of a key in a topic. A topic in the first storage format keeps its old hash function.
+ * Otherwise, new messages could overtake queued messages with the same key, and the partition numbers in inbox rows
+ * would no longer match.
  */
 export const partitionOfKey = (key: string, { partitions, isFirstFormat }: Partitioning): number =>
   isFirstFormat === true ? hash32(key) % partitions : partitionOf(key, partitions)
 
-/** The partition of a message with this key and these headers. In a topic of the first format, messages without a key have one order. */
+/**
+ * Returns the partition for a message with this key and these headers. In a topic in the first storage format, all
+ * messages without a key and with normal priority go to the same ordered partition.
+ */
 export function partitionOfMessage(key: string, topic: Partitioning, headers: MessageHeaders = {}): number {
   if (key !== '') return partitionOfKey(key, topic)
   const priority = headers[priorityHeader]
@@ -39,7 +46,10 @@ export function partitionOfMessage(key: string, topic: Partitioning, headers: Me
   return topic.isFirstFormat === true ? partitionOfKey(key, topic) : sharedPartition
 }
 
-/** The partitions of a topic: from 0, then those of messages without a key. */
+/**
+ * Returns all partition numbers of a topic: first the ordered partitions from 0 upwards, then the partitions for
+ * messages without a key.
+ */
 export const allPartitions = (partitions: number): number[] => [
   ...Array.from({ length: partitions }, (_, index) => index),
   ...keylessPartitions,
@@ -48,10 +58,11 @@ export const allPartitions = (partitions: number): number[] => [
 const { high, normal, low } = sharedPartitions
 
 /**
- * Where a lease of the shared partition looks for messages at its nth take: a
- * take gives messages of the first partition that has some. Urgent ones come
- * first; but of 16 takes three begin with the normal ones and one with the low
- * ones, so that a flood of urgent messages holds up nobody for ever.
+ * Returns the order in which a lease on the shared partition checks the three priority partitions on its nth fetch. A
+ * fetch returns messages from the first partition that is not empty.
+ *
+ * High priority usually comes first. But of every 16 fetches, three start with normal priority and one with low
+ * priority, so that a flood of urgent messages cannot starve the other messages.
  */
 export function takeOrder(takeNumber: number): readonly number[] {
   if (takeNumber % 16 === 15) return [low, high, normal]

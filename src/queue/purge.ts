@@ -1,15 +1,16 @@
 /**
- * A purge in steps, each a transaction of its own: a backlog of any size holds no lock for long, and
- * outlasts no time limit. What a step has purged stays purged when a later one fails.
+ * Purges a queue in steps, each in a separate transaction. This way, even a very large backlog does not hold a lock for
+ * long or exceed a timeout. If a step fails, the messages that earlier steps deleted stay deleted.
  */
 import type { PartitionCounts } from './contract.ts'
 
-/** Messages that one step deletes. */
+/** The maximum number of messages that one step of a purge deletes. */
 export const purgeStepMessagesMax = 10_000
 
 /**
- * Purges what `counts` has counted, so that it ends while publishers go on. `step` deletes messages up to the
- * position `last`, and returns how many. Messages that are due count with the positions that they would get.
+ * Purges only the messages that `counts` includes, so that the purge finishes even while publishers add more messages.
+ * `step` deletes messages up to the position `last`, and returns their number. Delayed messages whose delivery time has
+ * passed are treated as if they already had their positions.
  */
 export async function purgeInSteps(
   counts: readonly PartitionCounts[],

@@ -1,7 +1,7 @@
 /**
- * The message queue: `createQueue({ engine })`. The engine keeps messages in
- * order and durably (`queue/contract.ts`); here is what makes a good queue of
- * it: publishing in batches, consuming by key, retries, delays, dead letters.
+ * The message queue, which `createQueue({ engine })` creates. The engine stores messages durably and in order
+ * (`queue/contract.ts`). This layer adds batched publishing, consumption in key order, retries, delays and dead
+ * letters.
  */
 import { Companion } from '../deprecated/queue/companion.ts'
 import {
@@ -53,46 +53,59 @@ import { type Published, TopicProducer } from './producer/producer.ts'
 import { createTopicAdmin, type TopicAdmin } from './topic-admin.ts'
 
 export interface QueueOptions extends Optional<QueueLimits>, OldQueueOptions {
-  /** Where messages are kept: `sqliteQueue(…)`, `postgresQueue(…)` … The queue closes it. */
+  /** The engine that stores the messages, such as `sqliteQueue(…)` or `postgresQueue(…)`. Closing the queue also closes the engine. */
   readonly engine: QueueEngine
-  /** What publish does when a partition holds messagesMax, or too much is on its way: reject at once, or wait. Default: 'refuse'. */
+  /**
+   * Determines what `publish` does if a partition holds `messagesMax` messages, or if too many messages are in flight.
+   * With 'refuse' it rejects immediately, and with 'wait' it waits for capacity. Default: 'refuse'.
+   */
   readonly onFull?: OnFull | undefined
-  /** Called with errors that a consumer gets over by itself, such as an engine that is away. Default: a process warning. */
+  /**
+   * Called with errors that a consumer recovers from automatically, such as an unavailable engine. By default, these
+   * errors are emitted as process warnings.
+   */
   readonly onError?: ((error: HeadraceError) => void) | undefined
-  /** Spreads retries in time. Default: Math.random. */
+  /** The source of random numbers for the jitter of retries. Default: Math.random. */
   readonly random?: (() => number) | undefined
 }
 
 export interface DeclareOptions {
-  /** Default: 16. Fixed when the topic is made. */
+  /** The number of partitions, which is fixed when the topic is created. Default: 16. */
   readonly partitions?: number | undefined
-  /** Groups of consumers; each gets every message. Default: ['default']. */
+  /** The consumer groups of the topic. Each group receives every message. Default: ['default']. */
   readonly groups?: readonly string[] | undefined
-  /** Messages that one partition holds. Default: 1000000. */
+  /** The maximum number of messages that one partition holds. Default: 1,000,000. */
   readonly messagesMax?: number | undefined
   /**
-   * An id may be used again when its job has ended: status and inbox tell the jobs apart,
-   * and every message is tracked. Stored with the topic. Default: as stored, or false.
+   * If true, each published message is a separate job, and its id may be reused after that job has finished. The status
+   * and the inbox distinguish the jobs of an id, and every message is tracked. The setting is stored with the topic.
+   * Default: the stored setting, or false for a new topic.
    */
   readonly reusesIds?: boolean | undefined
 }
 
 export interface RunOptions extends Optional<ConsumerLimits>, OldRunOptions {
-  /** Default: 'default'. */
+  /** The consumer group that this consumer belongs to. Default: 'default'. */
   readonly group?: string | undefined
-  /** Messages of a partition in memory. Default: found by measurement, up to prefetchMax. */
+  /**
+   * The number of messages per partition to hold in memory. By default, the number is tuned automatically from
+   * measurements, up to `prefetchMax`.
+   */
   readonly prefetch?: number | undefined
 }
 
 export interface Producer {
-  /** Resolves when the message is durable. Messages of one key that are published one after the other keep that order. */
+  /** Publishes a message, and resolves when it is durable. Messages with the same key keep the order in which they were published. */
   publish(topic: string, message: unknown, options?: PublishOptions): Promise<Published>
 }
 
 export interface Consumer {
-  /** Handles messages one by one: a key in order, keys side by side. */
+  /**
+   * Starts a consumer that passes one message to each handler call. Messages with the same key are handled in order,
+   * and different keys are handled concurrently.
+   */
   run<T = unknown>(topic: string, handler: (delivery: Delivery<T>) => unknown, options?: RunOptions): Promise<Consumption>
-  /** Handles up to `batch` messages in one call. A batch that fails is tried again message by message. */
+  /** Starts a consumer that passes up to `batch` messages to each handler call. If a batch fails, its messages are retried one by one. */
   runBatch<T = unknown>(topic: string, handler: (deliveries: readonly Delivery<T>[]) => unknown, options?: RunOptions): Promise<Consumption>
 }
 
@@ -100,24 +113,24 @@ export interface Queue extends AsyncDisposable {
   readonly engine: QueueEngine
   readonly producer: Producer
   readonly consumer: Consumer
-  /** Makes a topic, or opens it and adds the groups that are new. */
+  /** Creates a topic, or opens an existing topic and adds any new groups. */
   declare(name: string, options?: DeclareOptions): Promise<TopicAdmin>
-  /** A topic that exists. Rejects with 'topic-unknown'. */
+  /** Opens an existing topic. Rejects with 'topic-unknown' if the topic does not exist. */
   topic(name: string): Promise<TopicAdmin>
   topics(): Promise<string[]>
   /**
-   * Publishes a message whenever a cron expression is due, once over all processes:
-   * call it in each of them. A time that all of them missed is made good by the next
-   * start, once. Rejects with 'option-invalid'.
+   * Publishes a message at each time that matches a cron expression. Call this method in every process: each message is
+   * still published only once. If scheduled times pass while no process is running, the next process to start catches
+   * up with one message. Rejects with 'option-invalid' if the schedule is not valid.
    */
   schedule(name: string, schedule: Schedule): Promise<void>
-  /** Depth and age of the topics that this queue has declared or used, for each of their groups. */
+  /** Returns the queue depth and message age for each group of every topic that this queue has declared or used. */
   counts(): Promise<LeasedGroupCounts[]>
-  /** Closes the consumers gracefully, then waits for what is on its way, then closes the engine. */
+  /** Closes the consumers gracefully, waits for the messages that are in flight to the engine, and then closes the engine. */
   close(): Promise<void>
 }
 
-/** A message queue on an engine. Throws 'option-invalid' and 'option-unknown'. */
+/** Creates a message queue on the given engine. Throws 'option-invalid' or 'option-unknown' for bad options. */
 export function createQueue(options: QueueOptions): Queue {
   return new MessageQueue(options)
 }
@@ -125,7 +138,7 @@ export function createQueue(options: QueueOptions): Queue {
 const queueOptionNames = [...Object.keys(queueLimitTable), 'engine', 'onFull', 'onError', 'random']
 const runOptionNames = [...Object.keys(consumerLimitTable), 'group', 'prefetch']
 const declareOptionNames = [...Object.keys(topicLimitTable), 'groups', 'reusesIds']
-/** Stands in for a topic that is not open yet. */
+/** A placeholder that is used to build a message before its topic is open. */
 const unopenedTopic = { partitions: 1 }
 
 interface OpenedTopic {
@@ -141,10 +154,13 @@ class MessageQueue implements Queue {
   readonly #limits: QueueLimits
   readonly #onFull: OnFull
   readonly #topics = new Map<string, Promise<OpenedTopic>>()
-  /** The topics that are open. Each keeps its first producer: a second one could pass the messages of the first. */
+  /**
+   * The topics that are open. A topic keeps its first producer, because the messages of a second producer could
+   * overtake those of the first.
+   */
   readonly #opened = new Map<string, OpenedTopic>()
   readonly #lifetime = new Lifetime(queueClosed)
-  /** Ends when the engine is closed. */
+  /** This lifetime ends when the engine has been closed. */
   readonly #engineLifetime = new Lifetime(queueClosed)
   readonly #consumptions = new Set<Consumption>()
   readonly #schedules: Schedules
@@ -198,7 +214,8 @@ class MessageQueue implements Queue {
     const topic = await this.engine.declare({ name, partitions, groups, messagesMax, reusesIds })
     if (reusesIds === true && topic.reusesIds === undefined)
       throw new HeadraceError('queue-unsupported', `The engine '${this.engine.engine}' cannot reuse ids.`)
-    // Publishers that wait for the topic to open go first, also those of a second try.
+    // Let the publishers that are waiting for the topic to open continue first. Loop, because a second attempt to open the topic
+    // may start in the meantime.
     let opening: Promise<OpenedTopic> | undefined
     while (opening !== this.#topics.get(name)) {
       opening = this.#topics.get(name)
@@ -225,7 +242,7 @@ class MessageQueue implements Queue {
 
   async counts(): Promise<LeasedGroupCounts[]> {
     const counts: LeasedGroupCounts[] = []
-    // One after the other: who looks is not to take all connections of the engine.
+    // Query the topics one at a time, so that monitoring does not use up all connections to the engine.
     for (const entry of [...this.#topics.values()]) counts.push(...(await this.#countsOf(entry)))
     return counts
   }
@@ -252,7 +269,8 @@ class MessageQueue implements Queue {
   #publish(name: string, value: unknown, options: PublishOptions = {}): Promise<Published> {
     const publishing = this.#publishWhenOpen(name, value, options)
     const signal = options?.signal
-    // A producer hears the signal itself. A statement must not come after its transaction has ended.
+    // If the topic is open, its producer handles the signal. A publish in a transaction must not return early, because its
+    // statement could then run after the transaction has ended.
     if (!(signal instanceof AbortSignal) || this.#opened.has(name) || options.transaction !== undefined) return publishing
     return withAbort(publishing, signal, (): never => {
       throw signal.reason
@@ -263,7 +281,8 @@ class MessageQueue implements Queue {
     this.#lifetime.throwIfClosed()
     const opened = this.#opened.get(name)
     try {
-      // Before the first wait: the caller may change its value as soon as it has the promise.
+      // Serialize the message before the first `await`, because the caller may modify the value as soon as `publish` has returned
+      // its promise.
       let message = newMessage(value, options, opened?.topic ?? unopenedTopic, this.#limits.messageBytesMax, Date.now())
       const { signal, transaction } = options
       const { topic, producer } = await this.#getOrOpen(name)
@@ -273,7 +292,8 @@ class MessageQueue implements Queue {
       if (transaction === undefined) return await producer.publish(message, signal)
       return await publishInTransaction(transaction, topic, message)
     } catch (error) {
-      // A caller that gave up was not refused, and the name of a topic that does not exist is no label.
+      // Do not count a publish that the caller aborted as refused. Also skip unknown topics, so that their names do not become
+      // metric labels.
       if (HeadraceError.is(error) && this.#opened.has(name))
         publish('headrace:queue-publish', () => ({
           topic: name,
@@ -308,9 +328,9 @@ class MessageQueue implements Queue {
     const limits = checkConsumerLimits(options)
     if (prefetch !== undefined) checkBounds({ prefetch: consumerLimitTable.prefetchMax }, { prefetch })
     const { topic } = await this.#getOrOpen(name)
-    // Says now what the loops would only find out later.
+    // Report an unknown group immediately. Otherwise, only the consumer's background loops would detect it later.
     if (!(await topic.groups()).includes(group)) throw groupUnknown(name, group)
-    // A close() that came meanwhile knows nothing of this consumer.
+    // Check again, because a `close()` that was called during the awaits above would not close this consumer.
     this.#lifetime.throwIfClosed()
     const { random = Math.random, onError } = this.#options
     const consumption = new Consumption({
@@ -344,7 +364,7 @@ class MessageQueue implements Queue {
       entry = opening
       this.#topics.set(name, opening)
       opening.catch(() => {
-        // Somebody may declare it later.
+        // Do not cache the failure, because the topic may be declared later.
         if (this.#topics.get(name) === opening) this.#topics.delete(name)
       })
     }

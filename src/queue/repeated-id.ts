@@ -1,17 +1,22 @@
 /**
- * In the first format of a queue a redriven message can wait beside another one of its id. Today's
- * tables have one message for each id, so the upgrade makes dead letters of the later ones.
+ * Handles duplicate message ids in queues that are upgraded from the first storage format. In that format, a redriven
+ * message can be queued together with another message that has the same id. The current tables allow only one message
+ * per id, so the upgrade turns the later messages into dead letters.
  */
 import { hasHeaderSql, jobHeader } from './job-identity.ts'
 
 const code = 'id-repeated'
 
-/** In SQL: the columns code, reason and attempts of such a letter. */
+/** The SQL values for the columns `code`, `reason` and `attempts` of a dead letter that the upgrade creates for a duplicate id. */
 export const repeatedIdReasonSql = `'${code}', 'An earlier message with the same id was waiting when the queue was upgraded. This one was not delivered: redrive it when that one is done.', 0`
 
 /**
- * In SQL, of a letter `d`. A redrive merges messages of one id, so it leaves such a letter, and that of a job, until its turn.
- * `sameId`: a table as `o`, and the condition for its rows with the id, partition and group of `d`.
+ * Returns a SQL condition that is true if the dead letter `d` may be redriven now. A redrive merges messages with the
+ * same id. So a dead letter with the code 'id-repeated', or with a job header, must wait until no message with its id
+ * is queued and it is the first dead letter of that id.
+ *
+ * `sameId` returns SQL for the given table with the alias `o`, including the condition that selects the rows with the
+ * id, partition and group of `d`.
  */
 export const isRedrivableSql = (sameId: (table: 'message' | 'dead') => string): string =>
   `(d.code <> '${code}' and not ${hasHeaderSql('d.headers', jobHeader)} or (select 1 from ${sameId('message')} limit 1) is null

@@ -1,4 +1,4 @@
-/** What an operator sees of a topic and does to it: the calls of the engine, with their defaults. */
+/** Implements the administration API of a topic. Its methods apply defaults and then call the engine. */
 import { checkNames } from '../std/options/bounds.ts'
 import { type LeasedCounts, withLeased } from '../deprecated/queue/options.ts'
 import { type DeadMessage, type QueueMessage, type QueueTopic, sharedPartition, defaultGroup } from './contract.ts'
@@ -6,30 +6,46 @@ import { timeOf } from './message.ts'
 import type { MessageStatus } from './status/status-contract.ts'
 import { statusOf, type StatusOptions } from './status/status.ts'
 
-/** What an operator sees of a topic, and does to it. Groups default to 'default'. */
+/** The methods with which an operator inspects and manages a topic. If a group is omitted, the group 'default' is used. */
 export interface TopicAdmin {
   groups(): Promise<string[]>
   counts(group?: string): Promise<LeasedCounts[]>
-  /** The next messages of a partition; by default of the shared one, where those without a key are. */
+  /**
+   * Returns the next messages of a partition without consuming them. The default is the shared partition, which holds
+   * the messages without a key.
+   */
   peek(options?: {
     readonly group?: string | undefined
     readonly partition?: number | undefined
     readonly limit?: number | undefined
   }): Promise<QueueMessage[]>
-  /** What is delayed, the next ones first; `availableAt` tells when each is due. */
+  /** Returns the delayed messages, earliest first. `availableAt` is the delivery time of each message. */
   delayed(options?: { readonly group?: string | undefined; readonly limit?: number | undefined }): Promise<QueueMessage[]>
-  /** Lets a delayed message be due at another time. False when none is delayed under this id. Rejects with 'message-invalid' when the date is not valid. */
+  /**
+   * Changes the delivery time of a delayed message. Returns false if no delayed message has this id. Rejects with
+   * 'message-invalid' if the date is not valid.
+   */
   reschedule(id: string, at: Date): Promise<boolean>
-  /** Gives up the messages with these ids that wait or are delayed; not those that a consumer has. Returns how many. */
+  /**
+   * Removes the queued or delayed messages with these ids. Messages that a consumer has already fetched are not
+   * removed. Returns the number of cancelled messages.
+   */
   cancel(ids: readonly string[]): Promise<number>
-  /** How a message stands that was published with `track`: at its end, or when `waitMs` are over. In any process. */
+  /**
+   * Returns the status of a message that was published with `track`. Resolves when the message has finished, or when
+   * `waitMs` has passed. Any process can call this method.
+   */
   status(id: string, options?: StatusOptions): Promise<MessageStatus>
   deadLetters(options?: {
     readonly group?: string | undefined
     readonly after?: string | undefined
     readonly limit?: number | undefined
   }): Promise<DeadMessage[]>
-  /** Puts dead letters back in the queue of their group, in the order of their first append; the named ones, or the first `limit` (1,000). Returns how many. */
+  /**
+   * Moves dead letters back into their group's queue, in the order in which they were first published. Moves the dead
+   * letters in `letters`, or else the first `limit` dead letters (default: 1,000). Returns the number of moved
+   * messages.
+   */
   redrive(options?: {
     readonly group?: string | undefined
     readonly letters?: readonly string[] | undefined
@@ -37,7 +53,7 @@ export interface TopicAdmin {
   }): Promise<number>
   drop(options: { readonly group?: string | undefined; readonly letters: readonly string[] }): Promise<number>
   purge(group?: string): Promise<number>
-  /** Stops every consumer of the group from taking, whichever process it is in. */
+  /** Stops all consumers of the group from fetching messages, in every process. On RabbitMQ, only the calling process is affected. */
   pause(group?: string): Promise<void>
   resume(group?: string): Promise<void>
   isPaused(group?: string): Promise<boolean>

@@ -1,8 +1,8 @@
 /**
- * Named places where a test kills the process with SIGKILL.
+ * Crash points are named locations in the code at which a test can kill the process with SIGKILL.
  *
- * `HEADRACE_CRASH_POINT=name:n` dies at the n-th visit of that place; without
- * the variable a visit costs one comparison.
+ * With `HEADRACE_CRASH_POINT=name:n`, the process is killed when it reaches that crash point for the n-th time. Without
+ * the variable, a crash point costs one comparison.
  */
 const [wantedName, wantedVisit = '1'] = (process.env['HEADRACE_CRASH_POINT'] ?? '').split(':')
 let visitsLeft = Number(wantedVisit)
@@ -26,7 +26,7 @@ export const crashPointNames = [
 
 export type CrashPointName = (typeof crashPointNames)[number]
 
-/** Places in global transactions and their recovery. */
+/** The crash points in global transactions and their recovery. */
 export const transactionCrashPointNames = [
   'transaction.before-prepare',
   'transaction.between-prepares',
@@ -41,22 +41,25 @@ export const transactionCrashPointNames = [
 
 export type TransactionCrashPointName = (typeof transactionCrashPointNames)[number]
 
-/** Places of commands that come through a queue on a server. */
+/** The crash points for commands that arrive through a queue on a server. */
 export const queueCrashPointNames = ['queue.delivered', 'queue.before-acknowledge', 'queue.after-acknowledge'] as const
 
 export type QueueCrashPointName = (typeof queueCrashPointNames)[number]
 
-/** Places of a log beside the path: commands that were read, and a page of events before and after the log has decided it. */
+/**
+ * The crash points of a command log (Kafka or RocketMQ): after commands were read, and before and after the log commits
+ * a page of events.
+ */
 export const logCrashPointNames = ['log.delivered', 'log.after-commit', 'log.before-page', 'log.after-page'] as const
 
 export type LogCrashPointName = (typeof logCrashPointNames)[number]
 
-/** Places where a home on a server gets another owner. */
+/** The crash points during a change of owner, when home is on a database server. */
 export const ownerCrashPointNames = ['take.before-commit', 'take.after-commit', 'leave.before-commit', 'leave.after-commit'] as const
 
 export type OwnerCrashPointName = (typeof ownerCrashPointNames)[number]
 
-/** Places of `headrace backup` and `headrace restore`. */
+/** The crash points in `headrace backup` and `headrace restore`. */
 export const copyCrashPointNames = [
   'backup.between-files',
   'backup.before-end',
@@ -67,7 +70,7 @@ export const copyCrashPointNames = [
 
 export type CopyCrashPointName = (typeof copyCrashPointNames)[number]
 
-/** Places where home takes over the journal of the first release. */
+/** The crash points while home imports the journal of Headrace's first release. */
 export const journalCrashPointNames = [
   'journal.after-redo',
   'journal.between-pages',
@@ -78,7 +81,7 @@ export const journalCrashPointNames = [
 
 export type JournalCrashPointName = (typeof journalCrashPointNames)[number]
 
-/** Places in sagas, TCC and three-phase commit. */
+/** The crash points in sagas, TCC and three-phase commit. */
 export const sagaCrashPointNames = [
   'saga.before-start',
   'saga.after-start',

@@ -1,4 +1,7 @@
-/** Whether a value is a `Date`, also one of another realm: under Jest, those of `structuredClone` and `fs.stat` are. */
+/**
+ * Returns true if a value is a `Date`, including a `Date` from another JavaScript realm. Under Jest, `structuredClone`
+ * and `fs.stat` return such dates.
+ */
 export function isDate(value: unknown): value is Date {
   return value instanceof Date || (typeof value === 'object' && Object.prototype.toString.call(value) === '[object Date]')
 }

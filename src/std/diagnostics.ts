@@ -1,7 +1,6 @@
 /**
- * What the parts tell of themselves, over `node:diagnostics_channel`: nothing
- * is built when nobody listens. Metrics, traces and logs are made outside,
- * in `observe/`.
+ * The events that Headrace's components publish on `node:diagnostics_channel`. An event object is built only if its
+ * channel has subscribers. The code in `observe/` turns these events into metrics, traces and logs.
  */
 import { type Channel, channel } from 'node:diagnostics_channel'
 import type { Entry, StoredOutcome } from '../home/contract.ts'
@@ -9,16 +8,19 @@ import type { Caller, CommandMessage } from '../link/contract.ts'
 import type { GroupCounts } from '../queue/contract.ts'
 
 export interface DiagnosticEvents {
-  /** A command is about to be sent to the owner. Who traces puts a message with its trace, and a caller that hears the end, in their place. */
+  /**
+   * A command is about to be sent to the owner. A tracing subscriber may replace `message` with a copy that carries the
+   * trace context, and `caller` with a wrapper that observes the outcome.
+   */
   'headrace:request': { message: CommandMessage; caller: Caller }
-  /** A command was taken or refused; or refused after it was taken, since too many wait. */
+  /** A command was accepted or refused. Also published when an accepted command is refused later because too many commands are waiting. */
   'headrace:admission': {
     readonly app: string
     readonly command: string
     readonly answer: 'taken' | string
     readonly refused?: { readonly tenant: string; readonly id: string; readonly reason: string }
   }
-  /** A batch was applied. `waitMs` is the queue wait of its oldest command. */
+  /** A batch was applied. `waitMs` is the time that its oldest command waited in the queue. */
   'headrace:batch': {
     readonly app: string
     readonly commands: number
@@ -28,11 +30,11 @@ export interface DiagnosticEvents {
     readonly saveMs: number
     readonly commitMs: number
     readonly waitMs: number
-    /** By command; `repeated` are those that had their outcome before. */
+    /** The outcome of each command in the batch. `repeated` contains the commands that already had an outcome before this batch. */
     readonly outcomes: ReadonlyMap<{ readonly entry: Entry; readonly takenAt: number }, StoredOutcome>
     readonly repeated: ReadonlySet<{ readonly entry: Entry }>
   }
-  /** What the handlers of one attempt at a batch have cost, by command name. The attempt may have failed. */
+  /** The cost of the handlers in one attempt to apply a batch, by command name. Also published for a failed attempt. */
   'headrace:costs': {
     readonly app: string
     readonly costs: readonly {
@@ -44,7 +46,7 @@ export interface DiagnosticEvents {
       readonly fallbacks: readonly { readonly reason: string; readonly count: number }[]
     }[]
   }
-  /** A command got its outcome. */
+  /** A command has finished with an outcome. */
   'headrace:outcome': {
     readonly app: string
     readonly command: string
@@ -53,9 +55,12 @@ export interface DiagnosticEvents {
     readonly ms: number
     readonly repeated: boolean
   }
-  /** A batch failed and is repeated or split. */
+  /** A batch failed, and is retried or split. */
   'headrace:retry': { readonly app: string; readonly commands: number; readonly way: 'whole' | 'split' | 'alone'; readonly error: unknown }
-  /** A batch with this command gave way to another transaction: for a locked row, a deadlock or a serialization failure. */
+  /**
+   * A batch that contains this command conflicted with another transaction and backed off. The cause is a locked row, a
+   * deadlock or a serialization failure.
+   */
   'headrace:conflict': { readonly app: string; readonly command: string }
   'headrace:dead-letter': {
     readonly app: string
@@ -66,14 +71,14 @@ export interface DiagnosticEvents {
     readonly code: string
     readonly message: string
   }
-  /** Commands were written to the queue. */
+  /** Waiting commands were persisted to the queue. */
   'headrace:append': { readonly app: string; readonly commands: number; readonly ms: number }
   'headrace:query': { readonly app: string; readonly query: string; readonly ms: number; readonly ok: boolean }
-  /** A cache has called the load of its user. `cache` is its name: that of the app, for the queries of an app. */
+  /** A cache has called the user's load function. `cache` is the name of the cache. The query cache of an app has the name of the app. */
   'headrace:cache-load': { readonly cache: string; readonly ms: number; readonly ok: boolean }
-  /** What recovery found at start. */
+  /** Startup recovery has finished. The event reports the work that recovery found. */
   'headrace:recovery': { readonly app: string; readonly queued: number; readonly redone: number; readonly ms: number }
-  /** A global transaction ended, or an attempt of one. `branches` counts those that wrote. */
+  /** A global transaction, or one attempt of it, has ended. `branches` is the number of branches that wrote data. */
   'headrace:transaction': {
     readonly deployment: string
     readonly gid: string
@@ -82,15 +87,18 @@ export interface DiagnosticEvents {
     readonly branches: number
     readonly databases: readonly string[]
     readonly attempt: number
-    /** The databases that ended it, and at what; none when its caller, a deadline or a signal did. */
+    /**
+     * The databases whose failure ended the transaction, and the phase in which each failed. Empty if the caller, a
+     * deadline or an abort signal ended the transaction.
+     */
     readonly failures: readonly { readonly database: string; readonly kind: 'statement' | 'prepare' | 'commit' }[]
     readonly prepareMs: number
     readonly decideMs: number
     readonly ms: number
-    /** The code of what ended it, when it did not commit. */
+    /** The code of the error that ended the transaction. Null if the transaction committed. */
     readonly code: string | null
   }
-  /** Recovery ended a prepared branch that another process, or a crash, left behind. */
+  /** Recovery resolved a prepared branch that another process or a crash had left behind. */
   'headrace:recovery-branch': {
     readonly deployment: string
     readonly gid: string
@@ -98,8 +106,8 @@ export interface DiagnosticEvents {
     readonly end: 'committed' | 'aborted' | 'heuristic'
   }
   /**
-   * What one pass of recovery saw. `oldestMs` is how long the oldest branch in doubt has been seen.
-   * `unfinished` covers all open coordinators of the deployment in this process.
+   * The result of one recovery pass. `oldestMs` is the time since the oldest in-doubt branch was first seen.
+   * `unfinished` is the total for all of the deployment's open coordinators in this process.
    */
   'headrace:recovery-pass': {
     readonly deployment: string
@@ -111,7 +119,10 @@ export interface DiagnosticEvents {
     readonly away: readonly string[]
     readonly ms: number
   }
-  /** A saga, TCC or three-phase commit went on. `kind` is 'saga', 'tcc' or 'three-phase'; `code` says why, when something failed. */
+  /**
+   * A saga, TCC transaction or three-phase commit made progress. `kind` is 'saga', 'tcc' or 'three-phase'. After a
+   * failure, `code` is the error code.
+   */
   'headrace:saga': {
     readonly kind: string
     readonly name: string
@@ -129,15 +140,21 @@ export interface DiagnosticEvents {
       | 'parked'
       | 'redriven'
       | 'lost'
-    /** The step or participant, and what is called of it; empty when the event is of the whole. */
+    /**
+     * The step or participant that the event concerns. `operation` is the operation that is called on it. Both are
+     * empty if the event concerns the whole run.
+     */
     readonly branch: string
     readonly operation: string
     readonly attempt: number
     readonly code: string | null
-    /** How long the call took that ended, or how long ago the run was started that ended; 0 where nothing ended. */
+    /** The duration of the call or of the whole run that has just ended, in milliseconds. 0 if the event ends neither a call nor a run. */
     readonly ms: number
   }
-  /** How many runs of each definition of an orchestrator are in its log, going on and parked, whichever process works on them. */
+  /**
+   * The number of running and parked runs in an orchestrator's log, for each definition. The counts include the runs
+   * that other processes work on.
+   */
   'headrace:saga-census': {
     readonly deployment: string
     readonly runs: readonly {
@@ -145,11 +162,11 @@ export interface DiagnosticEvents {
       readonly name: string
       readonly status: 'running' | 'parked'
       readonly count: number
-      /** How long ago the oldest of them was started; 0 when there is none. */
+      /** The age of the oldest of these runs, in milliseconds. 0 if there are no runs. */
       readonly oldestMs: number
     }[]
   }
-  /** An alarm: a run can go neither forward nor back by itself. It waits for redrive(). */
+  /** An alert: a run can neither complete nor be undone automatically. The run stays parked until `redrive()` is called. */
   'headrace:saga-parked': {
     readonly kind: string
     readonly name: string
@@ -160,9 +177,9 @@ export interface DiagnosticEvents {
     readonly message: string
   }
   /**
-   * A lock was asked for, taken, refused, given back or lost. `held` and
-   * `waiting` count the leases and the waiting callers of this process on the
-   * engine; `waitMs` is set when the waiting ended, `heldMs` when the lease did.
+   * A lock was requested, granted, refused, released or lost. `held` is the number of leases that this process holds on
+   * the engine, and `waiting` is the number of its waiting callers. `waitMs` is set when a wait has ended, and `heldMs`
+   * when a lease has ended.
    */
   'headrace:lock': {
     readonly engine: string
@@ -174,9 +191,9 @@ export interface DiagnosticEvents {
     readonly waiting: number
   }
   /**
-   * A consumer got a partition, handled messages, tries one again, gave one up as a
-   * dead letter, or lost the partition. `waitMs` is how long the oldest of the
-   * messages took from published to done; null where there is none.
+   * A consumer leased a partition, handled messages, is retrying a message, moved a message to the dead letters, or
+   * lost the partition. `waitMs` is the time from publication to completion of the oldest message, or null if the event
+   * has no such time.
    */
   'headrace:queue': {
     readonly topic: string
@@ -185,26 +202,29 @@ export interface DiagnosticEvents {
     readonly event: 'leased' | 'handled' | 'retried' | 'dead' | 'lost'
     readonly messages: number
     readonly waitMs: number | null
-    /** Why, for 'retried' and 'dead'. */
+    /** The error code, for the events 'retried' and 'dead'. */
     readonly code: string | null
   }
   /**
-   * Messages became durable by one call to the engine, or a publisher was refused one.
-   * `waitMs` is how long the oldest of them took from publish to durable.
+   * One call to the queue engine persisted messages, or a published message was refused. `waitMs` is the time from the
+   * publish call of the oldest message until it was persisted.
    */
   'headrace:queue-publish': {
     readonly topic: string
     readonly event: 'kept' | 'refused'
     readonly messages: number
-    /** Those of them whose id waited already. */
+    /** The number of messages whose id was already waiting in the queue. */
     readonly duplicates: number
     readonly waitMs: number | null
-    /** Why, for 'refused'. */
+    /** The error code, for the event 'refused'. */
     readonly code: string | null
   }
-  /** Somebody asks the queues of this process how deep they are. Each that is open adds its answer before this returns. */
+  /**
+   * Requests the current depth of all queues in this process. Each open queue calls `add` synchronously, before the
+   * publish call returns.
+   */
   'headrace:queue-look': { readonly add: (engine: string, counts: Promise<readonly GroupCounts[]>) => void }
-  /** Something an operator should read. */
+  /** A message that an operator should read. */
   'headrace:notice': {
     readonly app: string
     readonly level: 'info' | 'warn' | 'error'
@@ -215,7 +235,10 @@ export interface DiagnosticEvents {
 
 export type DiagnosticName = keyof DiagnosticEvents
 
-/** Held as long as the process lives: Node 20 can lose who listens to a channel that was collected as garbage and made anew. */
+/**
+ * Keeps the channels referenced for the life of the process. Node 20 can lose the subscribers of a channel that is
+ * garbage-collected and then created again.
+ */
 const channels = new Map<DiagnosticName, Channel>()
 
 function channelOf(name: DiagnosticName): Channel {
@@ -227,18 +250,18 @@ function channelOf(name: DiagnosticName): Channel {
   return known
 }
 
-/** Publishes an event; `build` runs only when somebody listens. */
+/** Publishes an event. `build` is called only if the channel has subscribers. */
 export function publish<Name extends DiagnosticName>(name: Name, build: () => DiagnosticEvents[Name]): void {
   const target = channelOf(name)
   if (target.hasSubscribers) target.publish(build())
 }
 
-/** Whether somebody listens, for what must be asked for before it can be told. */
+/** Returns true if the channel has subscribers. Use this check when the data for an event must be collected before `publish` is called. */
 export function hasSubscribers(name: DiagnosticName): boolean {
   return channelOf(name).hasSubscribers
 }
 
-/** Listens to an event; returns the way to stop. */
+/** Subscribes to an event. Returns a function that unsubscribes. */
 export function listen<Name extends DiagnosticName>(name: Name, listener: (event: DiagnosticEvents[Name]) => void): () => void {
   const target = channelOf(name)
   const subscriber = (event: unknown): void => listener(event as DiagnosticEvents[Name])

@@ -1,12 +1,15 @@
-/** Hashes and digests: where a key goes, and whether two inputs are the same. */
+/** Hash functions that assign keys to partitions, and digests that show whether two inputs are equal. */
 import { hash } from 'node:crypto'
 
-/** A short digest of a text: 128 bits of SHA-256, base64url. For telling inputs apart, not for secrets. */
+/** Returns a short digest of a text: 128 bits of SHA-256, in base64url. Use it to distinguish inputs, not to protect secrets. */
 export function digestOf(text: string): string {
   return hash('sha256', text, 'base64url').slice(0, 22)
 }
 
-/** 32-bit FNV-1a over UTF-16 units with a final mix (as in MurmurHash3): places a key in a partition, on every node alike. */
+/**
+ * Returns a 32-bit hash that assigns a key to the same partition on every node. The algorithm is FNV-1a over UTF-16
+ * code units, with the final mix of MurmurHash3.
+ */
 export function hash32(text: string): number {
   let state = 0x811c9dc5
   for (let index = 0; index < text.length; index++) {
@@ -17,7 +20,10 @@ export function hash32(text: string): number {
   return (state ^ (state >>> 16)) >>> 0
 }
 
-/** 53 bits of hash, as a safe integer: cyrb53 (public domain), two interleaved multiplicative streams. A secret seed keeps strangers from making texts collide. */
+/**
+ * Returns a 53-bit hash as a safe integer. The algorithm is cyrb53 (public domain), which interleaves two
+ * multiplicative hashes. A secret seed prevents untrusted clients from constructing collisions.
+ */
 export function hash53(text: string, seed = 0): number {
   let high = 0xdeadbeef ^ seed
   let low = 0x41c6ce57 ^ seed
@@ -31,10 +37,10 @@ export function hash53(text: string, seed = 0): number {
   return 4294967296 * (2097151 & low) + (high >>> 0)
 }
 
-/** Six characters for a name. They are stored, so they never change. */
+/** Returns a six-character tag that is derived from a name. Tags are persisted, so this function must never change. */
 export const nameTag = (name: string): string => (hash53(name) % 36 ** 6).toString(36).padStart(6, '0')
 
-/** What Java's producer for Kafka divides by the number of partitions. */
+/** Returns the hash that Kafka's Java producer uses to choose a partition. The partition is this hash modulo the number of partitions. */
 export const partitionHash = (key: string): number => murmur2(Buffer.from(key)) & 0x7fffffff
 
 /** MurmurHash2 (A. Appleby, 2008) with Kafka's seed. https://github.com/apache/kafka, Utils.murmur2 */

@@ -1,26 +1,32 @@
 /**
- * Seeded randomness: the same seed gives the same numbers on every machine, so
- * that a run can be repeated. Not for secrets.
+ * A seeded random number generator. The same seed produces the same numbers on every machine, so that a run can be
+ * reproduced. Do not use it for secrets.
  *
- * xoshiro128** (Blackman and Vigna, 2018), seeded by splitmix32.
+ * The algorithm is xoshiro128** (Blackman and Vigna, 2018), seeded by splitmix32.
  */
 export interface Random {
   readonly seed: number
-  /** A number from 0 up to, but not including, 1. */
+  /** Returns a random number from 0 up to, but not including, 1. */
   next(): number
-  /** A whole number from 0 up to, but not including, `bound`. */
+  /** Returns a random integer from 0 up to, but not including, `bound`. */
   int(bound: number): number
-  /** A whole number from `low` to `high`, both included. */
+  /** Returns a random integer from `low` to `high`, inclusive. */
   between(low: number, high: number): number
-  /** One of the items. Throws a RangeError when there are none. */
+  /** Returns a random item. Throws a RangeError if `items` is empty. */
   pick<T>(items: readonly T[]): T
-  /** A whole number from 0 up to, but not including, `bound`; k in proportion to 1 / (k + 1): a few are hot, most are cold (Zipf's law). */
+  /**
+   * Returns a random integer from 0 up to, but not including, `bound`, following Zipf's law. The probability of k is
+   * proportional to 1 / (k + 1), so a few values are frequent and most are rare.
+   */
   zipf(bound: number): number
-  /** True with the probability given. */
+  /** Returns true with the given probability. */
   chance(probability: number): boolean
-  /** The items in random order; the given array stays as it is. */
+  /** Returns a copy of the items in random order. The input array is not modified. */
   shuffle<T>(items: readonly T[]): T[]
-  /** A generator of its own, that depends on this seed and the name only: what one part draws does not move another. */
+  /**
+   * Returns an independent generator that depends only on this generator's seed and on `name`. Drawing numbers from one
+   * generator does not change the sequence of another.
+   */
   fork(name: string): Random
 }
 
@@ -47,7 +53,7 @@ export function createRandom(seed: number): Random {
 
   const random: Random = {
     seed,
-    // 53 bits, so that large bounds have no holes.
+    // Use 53 random bits, so that `int` can return every value even for a large bound.
     next: () => ((word() >>> 5) * 0x4000000 + (word() >>> 6)) / 2 ** 53,
     int(bound) {
       if (!Number.isSafeInteger(bound) || bound < 1) throw new RangeError(`int() needs a whole number from 1, not ${bound}`)
@@ -87,10 +93,10 @@ export function createRandom(seed: number): Random {
   return random
 }
 
-/** Tables of `zipf` that a generator keeps. */
+/** The maximum number of lookup tables for `zipf` that a generator caches. */
 const zipfTablesMax = 16
 
-/** For each k the sum of 1 / (k + 1) so far. */
+/** Returns the cumulative weights of the Zipf distribution. Entry k is the sum of 1 / (i + 1) for i from 0 to k. */
 function createZipfTable(bound: number): Float64Array {
   if (!Number.isSafeInteger(bound) || bound < 1 || bound > 10_000_000)
     throw new RangeError(`zipf() needs a whole number from 1 to 10,000,000, not ${bound}`)
@@ -105,7 +111,7 @@ function rotate(value: number, bits: number): number {
 }
 
 function splitmix32(seed: number): () => number {
-  // Seeds above 32 bits keep their upper half.
+  // Mix in the upper bits, so that they are not lost if the seed has more than 32 bits.
   let state = (seed ^ Math.floor(seed / 2 ** 32)) | 0
   return () => {
     state = (state + 0x9e3779b9) | 0
@@ -115,7 +121,7 @@ function splitmix32(seed: number): () => number {
   }
 }
 
-/** FNV-1a, 32 bits. */
+/** Returns the 32-bit FNV-1a hash of a text. */
 function hash(text: string): number {
   let value = 0x811c9dc5
   for (let i = 0; i < text.length; i++) value = Math.imul(value ^ text.charCodeAt(i), 0x01000193)

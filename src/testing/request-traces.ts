@@ -1,13 +1,13 @@
-/** Made-up streams of requests, for the tests of caches and their bench. A request is the number of a key. */
+/** Generates synthetic request traces for cache tests and benchmarks. Each request is represented by the number of the requested key. */
 import { createRandom } from '../std/random.ts'
 
-/** Key i is asked for with a weight of 1 / (i + 1)^exponent. */
+/** Returns a trace with a Zipf distribution: key i is requested with a weight of 1 / (i + 1)^exponent. */
 export function zipf(seed: number, keys: number, exponent: number, requests: number): Uint32Array {
   const draw = zipfSampler(seed, keys, exponent)
   return Uint32Array.from({ length: requests }, draw)
 }
 
-/** Zipf, and a run through keys that are asked for once and never again, after every so many requests. */
+/** Returns a Zipf trace that is interrupted by periodic scans. A scan requests a series of keys that are never requested again. */
 export function zipfWithScans(seed: number, keys: number, exponent: number, requests: number): Uint32Array {
   const draw = zipfSampler(seed, keys, exponent)
   const period = Math.max(10, Math.floor(keys / 2))
@@ -16,7 +16,7 @@ export function zipfWithScans(seed: number, keys: number, exponent: number, requ
   return Uint32Array.from({ length: requests }, (_, index) => (index % period < scan ? next++ : draw()))
 }
 
-/** Zipf over a set whose hot keys change: every so many requests all ranks move on to other keys. */
+/** Returns a Zipf trace whose hot keys change over time. At regular intervals, every popularity rank moves to a different key. */
 export function shifting(seed: number, keys: number, exponent: number, requests: number, shifts = 10): Uint32Array {
   const draw = zipfSampler(seed, keys, exponent)
   const period = Math.ceil(requests / shifts)

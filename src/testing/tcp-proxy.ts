@@ -1,7 +1,6 @@
 /**
- * A TCP proxy for tests that breaks the network in the ways it breaks: holding
- * everything back (a black hole), holding one direction back, cutting
- * connections, refusing new ones. What is held back is sent on when it heals.
+ * A TCP proxy that simulates network faults in tests. It can hold back traffic in both directions (a black hole) or in
+ * one direction, reset connections, and refuse new connections. Data that was held back is delivered after `heal()`.
  */
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
@@ -22,7 +21,7 @@ export class TcpProxy {
     this.#targetPort = targetPort
   }
 
-  /** Listens on a free port of 127.0.0.1 and passes everything on to another port of it. */
+  /** Starts a proxy that listens on a free port of 127.0.0.1, and forwards all traffic to `targetPort` on the same address. */
   static async to(targetPort: number): Promise<TcpProxy> {
     const server = createServer()
     const proxy = new TcpProxy(server, targetPort)
@@ -40,19 +39,22 @@ export class TcpProxy {
     return this.#pairs.size
   }
 
-  /** Holds everything back: connections stay open and nothing arrives. `up` is towards the server. */
+  /**
+   * Holds back traffic in the given directions, or in both by default. Connections stay open, but no data is delivered.
+   * `up` is the direction from the client to the server.
+   */
   hold(...directions: readonly Direction[]): void {
     for (const direction of directions.length === 0 ? (['up', 'down'] as const) : directions) this.#heldDirections.add(direction)
     this.#updateFlow()
   }
 
-  /** Cuts all connections and refuses new ones. */
+  /** Resets all open connections, and refuses new connections. */
   cut(): void {
     this.#refusing = true
     this.drop()
   }
 
-  /** Cuts the connections there are; new ones are taken. */
+  /** Resets all open connections, but still accepts new connections. */
   drop(): void {
     for (const { client, target } of this.#pairs) {
       client.resetAndDestroy()
@@ -60,20 +62,26 @@ export class TcpProxy {
     }
   }
 
-  /** The connections there are fall silent for good, as when a firewall forgets them; new ones work, and lead to `targetPort`. */
+  /**
+   * Makes all open connections permanently silent, as when a firewall drops its state for them. New connections work,
+   * and are forwarded to `targetPort`.
+   */
   forget(targetPort = this.#targetPort): void {
     this.#targetPort = targetPort
     for (const pair of this.#pairs) this.#blackholed.add(pair)
     this.#updateFlow()
   }
 
-  /** Leads to another port from now on, as an address does that moves to another server. */
+  /** Resets the open connections and forwards new connections to `targetPort`. This simulates an address that moves to another server. */
   leadTo(targetPort: number): void {
     this.#targetPort = targetPort
     this.drop()
   }
 
-  /** Calls `step` before each piece is passed on, either way: a fault that it makes holds for that piece. Returns what ends this. */
+  /**
+   * Calls `step` before each chunk of data is forwarded, in either direction. A fault that `step` injects already
+   * applies to that chunk. Returns a function that removes the hook.
+   */
   beforeEachPiece(step: () => unknown): () => void {
     this.#beforeChunk = step
     return () => {
@@ -126,7 +134,7 @@ export class TcpProxy {
         target.pause()
         continue
       }
-      // An end is held back, too.
+      // While a direction is held back, the closing of a connection is not forwarded in that direction either.
       if (
         (client.destroyed && (target.destroyed || !this.#heldDirections.has('up'))) ||
         (target.destroyed && !this.#heldDirections.has('down'))

@@ -1,6 +1,6 @@
 /**
- * An app in a test of its author: the real one, on SQLite files in a temporary
- * folder, which goes with it. One definition makes as many as there are tests.
+ * Lets users run their app in tests. A test app is the real app, running on SQLite files in a temporary folder that is
+ * deleted when the app stops. Any number of test apps can be created from one app definition.
  */
 import { rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -30,30 +30,34 @@ export interface TestEvent {
 }
 
 export interface TestAppOptions {
-  /** What `acceptedAt` of a command says, in milliseconds since 1970. Default: the time. */
+  /** The clock that supplies each command's `acceptedAt`, in milliseconds since 1970. Default: the system clock. */
   readonly now?: (() => number) | undefined
-  /** Puts a SQLite file in the place of each database on a server. Its schema and the SQL of the app must fit both. Default: false. */
+  /** If true, replaces each server database with a SQLite file. The app's schema and SQL must then work on both engines. Default: false. */
   readonly onSqlite?: boolean | undefined
 }
 
 export interface TestApp extends App {
-  /** What became of each command, in the order in which they were decided. */
+  /** The outcome of each command, in the order in which the commands were decided. */
   readonly outcomes: readonly Outcome[]
-  /** What the committed commands have emitted, in the order of their commits. */
+  /** The events that committed commands have emitted, in commit order. */
   readonly events: readonly TestEvent[]
-  /** A database of the app, to look at its rows and to fill it. Each call is a transaction of its own. Throws 'stopping' after `stop()`. */
+  /**
+   * Returns one of the app's databases, so that the test can read and insert rows. Each call on the database runs in a
+   * separate transaction. Throws 'stopping' after `stop()`.
+   */
   database(handle: DatabaseHandle): Database
-  /** Stops the app, and forgets everything. */
+  /** Stops the app, and deletes all of its data. */
   stop(): Promise<void>
 }
 
-/** Tries of a failed command follow at once: nobody else is to be spared. */
+/** A failed command is retried almost immediately, because a test has no other traffic that a backoff would protect. */
 const retryMs = 1
 
 /**
- * Starts a copy of the app for one test. The app itself stays as it is, and the
- * files that it names are not touched. Throws 'option-unknown', and 'option-invalid' for an app with
- * databases on servers, unless `onSqlite` is set.
+ * Starts a copy of the app for one test. The original app is not modified, and its database files are not touched.
+ *
+ * Throws 'option-unknown' for an unknown option. Throws 'option-invalid' if the app has a server database and
+ * `onSqlite` is not set.
  */
 export async function createTestApp(app: App, testOptions: TestAppOptions = {}): Promise<TestApp> {
   checkNames('createTestApp', testOptions, ['now', 'onSqlite'])
@@ -127,7 +131,7 @@ function refuseServers({ databases }: Definition): void {
     )
 }
 
-/** The same app, with every database a file in this folder, and no queue in front. */
+/** Returns a copy of the app definition in which every database is a SQLite file in `folder`, and commands do not pass through a queue. */
 function withSqliteInFolder(definition: Definition, folder: string): Definition {
   const { databases, events, options } = definition
   return {
@@ -142,7 +146,7 @@ function withSqliteInFolder(definition: Definition, folder: string): Definition 
   }
 }
 
-/** Home, but that it says what each batch has made true. */
+/** Wraps the function that opens home, so that `onCommit` receives the record of each batch after the batch has committed. */
 function withCommitListener(open: OpenHome, onCommit: (record: BatchRecord) => void): OpenHome {
   return async (options) => {
     const home: Home = await open(options)

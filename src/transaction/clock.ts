@@ -1,30 +1,33 @@
-/** Time as the coordinator uses it: for bounds and pauses, never to decide anything. A simulation hands in its own. */
+/**
+ * The clock of the transaction coordinator. It is used for timeouts and delays, and never to decide the result of a
+ * transaction. A simulation supplies its own clock.
+ */
 import { ioTimeout } from '../std/async/io-timeout.ts'
 import { pause } from '../std/async/backoff.ts'
 import { detach } from '../std/async/detach.ts'
 import { withCancellation } from '../std/async/timeout.ts'
 
 export interface TransactionClock {
-  /** Milliseconds since some moment in the past; monotonic. */
+  /** Returns the monotonic time in milliseconds, from an arbitrary starting point. */
   now(): number
-  /** Resolves after `ms`, or at once when the signal aborts; never rejects. */
+  /** Resolves after `ms`, or as soon as the signal aborts. Never rejects. */
   pause(ms: number, signal?: AbortSignal): Promise<void>
-  /** What `startTimeout` does, where the clock has a better way than `pause`. */
+  /** An optional implementation of `startTimeout`, for a clock that has a better mechanism than `pause`. */
   readonly limit?: ((ms: number, onTimeout: () => void) => () => void) | undefined
 }
 
 export const processClock: TransactionClock = { now: () => performance.now(), pause, limit: ioTimeout }
 
-/** `ioTimeout` on any clock: calls `late` after `ms`. Returns what ends the limit. */
+/** Like `ioTimeout`, but on the given clock. Calls `onTimeout` after `ms`, and returns a function that cancels the timeout. */
 export function startTimeout(clock: TransactionClock, ms: number, onTimeout: () => void): () => void {
   if (clock.limit !== undefined) return clock.limit(ms, onTimeout)
   const stop = new AbortController()
   detach(clock.pause(ms, stop.signal).then(() => (stop.signal.aborted ? undefined : onTimeout())))
-  // With a reason: without one, an error with its stack is made.
+  // Pass a reason, because `abort()` without a reason creates an error with a stack trace.
   return () => stop.abort(null)
 }
 
-/** `within` on any clock: the value, or `late` when it is not there in time. */
+/** Like `withTimeout`, but on the given clock. Resolves to the value, or to `fallback` if the value does not arrive within `ms`. */
 export function withClockTimeout<T, L>(clock: TransactionClock, value: Promise<T>, ms: number, fallback: L): Promise<T | L> {
   return withCancellation(
     value,
@@ -33,10 +36,13 @@ export function withClockTimeout<T, L>(clock: TransactionClock, value: Promise<T
   )
 }
 
-/** What each last step of a `close()` gets when `closeTimeoutMs` is used up: time for a database that answers. */
+/**
+ * The time that each final cleanup step of `close()` gets even after `closeTimeoutMs` has elapsed. It is enough for a
+ * database that is responding.
+ */
 const closeGraceMs = 1_000
 
-/** The time of one `close()`. Work that is not waited for any more goes on by itself. */
+/** The deadline of one `close()` call. Work that has not finished by the deadline continues in the background. */
 export class CloseDeadline {
   readonly #clock: TransactionClock
   readonly #deadline: number
@@ -46,12 +52,12 @@ export class CloseDeadline {
     this.#deadline = clock.now() + timeoutMs
   }
 
-  /** Waits for `work` as long as there is time left. */
+  /** Waits for `work` until the deadline, but allows it at least `msMin`. */
   async wait(work: Promise<unknown>, msMin = 0): Promise<void> {
     await withClockTimeout(this.#clock, work, Math.max(msMin, this.#deadline - this.#clock.now()), undefined)
   }
 
-  /** Waits for what tidies up, also when no time is left. */
+  /** Waits for cleanup work, and allows it at least `closeGraceMs`, even if the deadline has passed. */
   waitWithGrace(work: Promise<unknown>): Promise<void> {
     return this.wait(work, closeGraceMs)
   }

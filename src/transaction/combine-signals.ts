@@ -1,9 +1,15 @@
-/** Several signals as one. `AbortSignal.any` would keep what it made alive as long as its sources. */
+/**
+ * Combines several abort signals into one. `AbortSignal.any` is not used, because it keeps the combined signal in
+ * memory for as long as the source signals exist.
+ */
 import type { TransactionClock } from './clock.ts'
 
 type Signals = readonly (AbortSignal | undefined)[]
 
-/** Aborts with the first of the signals, and with its reason; `unlink` ends that. */
+/**
+ * Returns a controller that aborts as soon as any of the signals aborts, with that signal's reason. `unlink` removes
+ * the listeners from the signals.
+ */
 export function combineSignals(signals: Signals): { readonly controller: AbortController; unlink(): void } {
   const controller = new AbortController()
   const links = signals.flatMap((signal) => (signal === undefined ? [] : [{ signal, abort: () => controller.abort(signal.reason) }]))

@@ -1,4 +1,4 @@
-/** What a coordinator offers: options, transactions, recovery, doubts. */
+/** The public interface of a transaction coordinator: its options, transactions, recovery and in-doubt transactions. */
 import type { Database, DatabaseHandle } from '../databases/contract.ts'
 import type { BranchEnd, PartitionEpoch } from '../databases/participant-contract.ts'
 import type { OldBeginOptions, Site } from '../deprecated/transaction/site.ts'
@@ -14,28 +14,28 @@ import type { Deployment, DeploymentOptions } from './coordinator/deployment.ts'
 import type { TransactionStats } from './coordinator/stats.ts'
 
 export interface CoordinatorOptions extends DeploymentOptions, Optional<CoordinatorLimits> {
-  /** 1 to 10 lower-case letters and digits: who made a transaction, for people. Default: 'n'. */
+  /** A name that shows operators which node created a transaction: 1 to 10 lower-case letters and digits. Default: 'n'. */
   readonly node?: string | undefined
-  /** Part of each gid: the epoch of what this coordinator owns. Default: none. */
+  /** The epoch under which this coordinator owns its data. It becomes part of each global transaction id (gid). Default: none. */
   readonly epoch?: number | undefined
   /**
-   * The database or log that keeps all decisions. Default: for each transaction
-   * one of its own databases, which saves a wait for the disk.
+   * The database or log that stores all commit decisions. By default, each transaction stores its decision in one of
+   * its own databases, which saves one wait for the disk.
    */
   readonly home?: string | undefined
-  /** Runs recovery all the time. Default: true. Without it, call recover(). */
+  /** If true, recovery runs continuously in the background. If false, call `recover()` yourself. Default: true. */
   readonly recovery?: boolean | undefined
   /**
-   * Whether the coordinator that made a gid can never commit again, because all
-   * databases have seen a higher epoch. Then the aborts that recovery decided for
-   * it are dropped as well. Default: never known, and they are kept.
+   * Returns true if the coordinator that created a global transaction id (gid) can never commit again, because all
+   * databases have seen a higher epoch. The abort decisions that recovery recorded for that coordinator are then
+   * deleted too. By default, no coordinator counts as retired, and these decisions are retained.
    */
   readonly isRetired?: ((coordinator: GidParts) => boolean) | undefined
-  /** Default: the monotonic clock of the process. */
+  /** The clock for timeouts and delays. Default: the monotonic clock of the process. */
   readonly clock?: TransactionClock | undefined
-  /** Spreads retries. Default: Math.random. */
+  /** The source of random jitter for retry delays. Default: Math.random. */
   readonly random?: (() => number) | undefined
-  /** Makes gids unique. Default: that of node:crypto. */
+  /** The source of random integers that make global transaction ids unique. Default: `randomInt` from node:crypto. */
   readonly randomInt?: ((bound: number) => number) | undefined
 }
 
@@ -46,46 +46,57 @@ export type OpenedDatabases<Given extends DatabasesGiven> = Given extends readon
   : { readonly [K in keyof Given]: Database }
 
 export interface BeginOptions extends OldBeginOptions {
-  /** Names of the databases it may use. Default: all. */
+  /** The names of the databases that the transaction may use. Default: all databases. */
   readonly databases?: readonly string[] | undefined
-  /** Each branch checks these epochs with its first statement, and keeps them from rising until it ends. */
+  /**
+   * The partition epochs that fence this transaction. Each branch checks them with its first statement, and prevents
+   * them from increasing until the branch ends.
+   */
   readonly epochs?: readonly PartitionEpoch[] | undefined
-  /** Default: timeoutMs of the coordinator. */
+  /** The timeout of the transaction, in milliseconds. Default: the coordinator's `timeoutMs`. */
   readonly timeoutMs?: number | undefined
   readonly statementTimeoutMs?: number | undefined
-  /** The longest that a statement waits for a row that another transaction holds. Default: as long as the statement may take. */
+  /**
+   * The longest time that a statement waits for a row that another transaction has locked, in milliseconds. Default:
+   * the statement timeout.
+   */
   readonly lockTimeoutMs?: number | undefined
-  /** Undoes the transaction until it is decided; its reason is thrown. */
+  /** Aborting this signal rolls back the transaction, unless the commit decision has already been made. The signal's reason is thrown. */
   readonly signal?: AbortSignal | undefined
-  /** The database or log that keeps the decision. Default: that of the coordinator, or one of the databases. */
+  /** The database or log that stores the commit decision. Default: the coordinator's `home`, or else one of the transaction's databases. */
   readonly home?: string | undefined
 }
 
 export interface TransactionOptions<Given extends DatabasesGiven> extends Omit<BeginOptions, 'databases'> {
-  /** Names, or a record of handles, which gives `tx.databases` its names. Default: all. */
+  /**
+   * The databases that the transaction may use: a list of names, or a record of handles whose keys become the names in
+   * `tx.databases`. Default: all databases.
+   */
   readonly databases?: Given | undefined
-  /** Default: retriesMax of the coordinator. */
+  /** The maximum number of retries after a transient failure. Default: the coordinator's `retriesMax`. */
   readonly retriesMax?: number | undefined
 }
 
-/** What the callback of a transaction sees. */
+/** The object that is passed to the callback of a transaction. */
 export interface Transaction<Given extends DatabasesGiven = readonly string[]> {
   readonly gid: string
   readonly databases: OpenedDatabases<Given>
-  /** Aborted when the transaction is out of time, or its caller gives up. */
+  /** Aborted when the transaction times out, or when its caller cancels it. */
   readonly signal: AbortSignal
-  /** From 0; counts repeats. */
+  /** The number of this attempt: 0 for the first attempt, and one more for each retry. */
   readonly attempt: number
   database(name: string): Database
-  /** The client of the driver's library, inside the branch: counts as a write. */
+  /** Returns the database driver's native client, inside this transaction's branch. Calling this counts as a write to that database. */
   client(name: string): Promise<unknown>
   /**
-   * When `run` throws, what it did is undone, in all databases, and the transaction
-   * goes on. What other code has sent meanwhile is undone too, with a warning of the
-   * process: await a savepoint before other statements. Savepoints do not nest.
+   * Runs `run` in a savepoint. If `run` throws, its changes are rolled back in all databases, and the transaction
+   * continues.
+   *
+   * Statements that other code sent in the meantime are rolled back too, and a process warning is emitted. So await a
+   * savepoint before you send other statements. Savepoints cannot be nested.
    */
   savepoint<T>(run: () => Promise<T>): Promise<T>
-  /** What commit would do now, and why. */
+  /** Returns the commit plan that would be used if the transaction committed now, and the reasons for it. */
   explain(): Plan
 }
 
@@ -94,28 +105,40 @@ export interface Coordinator extends AsyncDisposable {
   /** @deprecated Use `deployment`. */
   readonly site: Site
   /**
-   * Runs `run` in one global transaction, commits it in all databases, and
-   * returns what `run` returned. What `run` throws undoes everything, and is
-   * thrown on unchanged. Failures that pass (deadlock, lost connection) repeat
-   * the whole, so `run` must have no effects of its own.
-   * 'transaction-unknown': the commit may have happened; `ended(details.gid)` tells when it is known.
+   * Runs `run` in one global transaction, commits it in all databases, and returns the result of `run`. If `run`
+   * throws, everything is rolled back, and the error is rethrown unchanged.
+   *
+   * After a transient failure, such as a deadlock or a lost connection, the whole transaction is retried. So `run` must
+   * have no side effects outside the transaction.
+   *
+   * The error 'transaction-unknown' means that the commit may have succeeded. Call `ended(details.gid)` to wait for the
+   * result.
    */
   transaction<T, const Given extends DatabasesGiven = readonly string[]>(
     options: TransactionOptions<Given>,
     run: (tx: Transaction<Given>) => Promise<T>,
   ): Promise<T>
-  /** A transaction without callback and retries, for code that commits by itself. Throws 'overloaded' and 'transaction-timeout' while it waits its turn. */
+  /**
+   * Starts a transaction that the caller commits explicitly, with no callback and no retries. Can throw 'overloaded' or
+   * 'transaction-timeout' while the transaction is waiting to start.
+   */
   begin(options?: BeginOptions): Promise<GlobalTransaction>
-  /** One pass of recovery. */
+  /** Runs one pass of recovery, which resolves the transactions that a crash left in doubt. */
   recover(): Promise<RecoveryReport>
-  /** How a transaction ended that was 'transaction-unknown'; waits until it is known. */
+  /** Returns the final result of a transaction that threw 'transaction-unknown'. Waits until the result is known. */
   ended(gid: string): Promise<BranchEnd | 'unknown'>
-  /** What is in doubt now, with the evidence from all databases. */
+  /** Lists the transactions that are currently in doubt, with the evidence from all databases. */
   doubts(): Promise<Doubt[]>
   resolveDoubt(gid: string, verdict: DoubtVerdict): Promise<void>
   stats(): TransactionStats
-  /** Transactions that run, that wait for their turn, whose phase 2 goes on, and whose traces wait to be dropped. */
+  /**
+   * The numbers of transactions that are running, are waiting to start, are still in phase 2 of the commit
+   * (`unfinished`), and have records that are waiting to be deleted (`forgettable`).
+   */
   readonly counts: { readonly running: number; readonly waiting: number; readonly unfinished: number; readonly forgettable: number }
-  /** Waits up to closeTimeoutMs for transactions that run, then undoes them. Recovery finishes those that are decided. Later calls throw 'stopping'. */
+  /**
+   * Waits up to `closeTimeoutMs` for running transactions, then rolls them back. Recovery finishes the transactions
+   * that already have a decision. Later calls to the coordinator throw 'stopping'.
+   */
   close(): Promise<void>
 }

@@ -1,21 +1,30 @@
-/** What `coordinator.begin()` returns: a transaction without callback and retries. */
+/**
+ * The interface of the transaction that `coordinator.begin()` returns. The caller commits it explicitly, with no
+ * callback and no retries.
+ */
 import type { Database } from '../databases/contract.ts'
 import type { Plan } from './coordinator/planner.ts'
 
 export interface PreparedTransaction {
   readonly gid: string
-  /** The participants that are prepared, and follow the decision. Empty: nothing needs one. */
+  /**
+   * The participants that are prepared, and will commit or roll back according to the decision. If the list is empty,
+   * no decision is needed.
+   */
   readonly participants: readonly string[]
 }
 
 export interface CommitOptions<T> {
   /**
-   * Stores the decision in a log outside of the databases: it commits a row with
-   * the gid. Called once, when all branches are prepared. When `decide` throws,
-   * everything is undone; after 'transaction-unknown' the log is asked first, as it
-   * is when `decide` outlasts the time of the transaction by `settleWaitMs`. Needed
-   * when home is a log outside of the databases, and refused otherwise. A log that
-   * stores decisions by itself, such as `etcdDecisions`, refuses it, too.
+   * Stores the commit decision in a log outside the databases, by committing a row with the gid. It is called once,
+   * when all branches are prepared.
+   *
+   * If `decide` throws, everything is rolled back. The exception is 'transaction-unknown', after which the coordinator
+   * first queries the log for the decision. It also queries the log if `decide` is still running `settleWaitMs` after
+   * the transaction's timeout.
+   *
+   * This option is required if home is a log outside the databases, and is rejected otherwise. It is also rejected if
+   * the log stores decisions itself, as `etcdDecisions` does.
    */
   readonly decide?: ((prepared: PreparedTransaction) => Promise<T>) | undefined
 }
@@ -23,37 +32,46 @@ export interface CommitOptions<T> {
 export interface CommitReceipt<T> {
   readonly gid: string
   readonly plan: Plan
-  /** What `decide` returned. */
+  /** The value that `decide` returned. */
   readonly decided: T | undefined
-  /** Whether every branch has confirmed; else phase 2 goes on behind this answer. */
+  /** True if every branch has confirmed the commit. If false, phase 2 of the commit continues in the background. */
   readonly finished: boolean
-  /** Resolves when phase 2 is over: true when every branch has ended as decided. Never rejects. */
+  /** Resolves when phase 2 of the commit has finished, to true if every branch ended according to the decision. Never rejects. */
   readonly finishing: Promise<boolean>
 }
 
 export interface GlobalTransaction extends AsyncDisposable {
   readonly gid: string
-  /** Where the decision is kept, if one is needed. */
+  /** The database or log that stores the commit decision, if a decision is needed. */
   readonly home: string | null
-  /** The databases it may use. */
+  /** The names of the databases that the transaction may use. */
   readonly names: readonly string[]
   database(name: string): Database
-  /** The client of the driver's library, inside the branch: counts as a write. */
+  /** Returns the database driver's native client, inside this transaction's branch. Calling this counts as a write to that database. */
   client(name: string): Promise<unknown>
-  /** Changes `lockTimeoutMs` for the statements that follow, as `Branch.waitForRows` does. Not inside a savepoint. */
+  /** Changes `lockTimeoutMs` for subsequent statements (see `Branch.waitForRows`). Must not be called inside a savepoint. */
   waitForRows?(ms: number): Promise<void>
-  /** Whether a database was called whose branch has not begun, because its login is slow or has failed. Neither is the caller's fault. */
+  /**
+   * Returns true if the transaction has called a database whose branch has not started, because the login is slow or
+   * has failed. The caller is not at fault in either case.
+   */
   isBeginning?(): boolean
   savepoint(): Promise<void>
   rollbackToSavepoint(): Promise<void>
-  /** Throws the error of a statement that failed since the savepoint; the savepoint then stays open. */
+  /** Releases the savepoint. If a statement has failed since the savepoint, throws that statement's error and leaves the savepoint open. */
   releaseSavepoint(): Promise<void>
-  /** Waits for the statements under way, and throws what `releaseSavepoint` would. */
+  /** Waits for the statements that are in flight. If a statement has failed, throws the same error that `releaseSavepoint` would throw. */
   check(): Promise<void>
-  /** What commit would do now, and why. */
+  /** Returns the commit plan that would be used if the transaction committed now, and the reasons for it. */
   explain(): Plan
-  /** Throws the error of the statement, branch or decision that ended it; 'transaction-unknown' carries `details.gid`. */
+  /**
+   * Commits the transaction. On failure, throws the error of the statement, branch or decision that caused the failure.
+   * A 'transaction-unknown' error includes `details.gid`.
+   */
   commit<T = undefined>(options?: CommitOptions<T>): Promise<CommitReceipt<T>>
-  /** Undoes everything. Never throws; does nothing when it has ended. `cause` is told to those who listen. */
+  /**
+   * Rolls back the transaction in all databases. Never throws, and does nothing if the transaction has already ended.
+   * `cause` is reported to listeners.
+   */
   abort(cause?: unknown): Promise<void>
 }

@@ -1,6 +1,6 @@
-/** `headrace/transaction`: transactions over several databases; sagas, TCC and three-phase commit over services. */
+/** `headrace/transaction`: transactions across several databases, and sagas, TCC and three-phase commit across services. */
 
-// Databases that commit together.
+// Atomic transactions across several databases.
 export type { BranchEnd, Decision, DecisionLog } from '../databases/participant-contract.ts'
 export { createCoordinator } from './coordinator/coordinator.ts'
 export type { Coordinator, CoordinatorOptions, Transaction } from './coordinator-contract.ts'
@@ -8,7 +8,7 @@ export type { Deployment } from './coordinator/deployment.ts'
 export type { Doubt, DoubtVerdict } from './coordinator/in-doubt.ts'
 export type { CommitReceipt, GlobalTransaction } from './global-transaction-contract.ts'
 
-// Sagas, TCC and three-phase commit, and what runs them.
+// Sagas, TCC and three-phase commit, and the orchestrator that runs them.
 export {
   defineSaga,
   type FinalSagaSteps,
@@ -32,7 +32,7 @@ export { mysqlSagaSql, postgresSagaSql } from './orchestrator/tables.ts'
 export type { NumberOption } from '../std/options/bounds.ts'
 export type { Optional } from '../std/options/optional.ts'
 
-// Services over HTTP: calling them, and being one.
+// Calling participant services over HTTP, and implementing such a service.
 export { createHttpClient, type HttpClient, type HttpClientOptions } from './http/client.ts'
 export { httpParticipant, type HttpParticipantOptions, httpStep, type HttpStepOptions } from './http/steps.ts'
 export {

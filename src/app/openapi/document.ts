@@ -1,10 +1,9 @@
 /**
- * GET /openapi.json: the description of this app (OpenAPI 3.1), made of the
- * schemas of its commands and queries.
+ * Builds the OpenAPI 3.1 description that GET /openapi.json returns, from the schemas of the app's commands and
+ * queries.
  *
- * A schema library that offers the Standard JSON Schema extension
- * (`schema['~standard'].jsonSchema`) is asked for its schema; where it has
- * none, or cannot say it in JSON Schema, the description permits anything.
+ * Input schemas are converted with the Standard JSON Schema extension (`schema['~standard'].jsonSchema`). If the schema
+ * library lacks this extension, or cannot express a schema in JSON Schema, the description allows any input.
  */
 import type { StandardJSONSchemaV1, StandardSchemaV1 } from '@standard-schema/spec'
 import { type ErrorCode, errorTable } from '../../std/errors/error-table.ts'
@@ -16,7 +15,7 @@ import { parameters, responseHeaders, responses, schemas } from './static-parts.
 
 export type JsonSchema = Record<string, unknown>
 
-/** The schema of what a caller sends, or {} when the library cannot tell. */
+/** Returns the JSON Schema of the input that a caller sends, or {} if the schema library cannot provide one. */
 export function inputSchema(schema: StandardSchemaV1): JsonSchema {
   const standard = schema['~standard'] as StandardSchemaV1.Props & Partial<StandardJSONSchemaV1.Props>
   try {
@@ -27,7 +26,10 @@ export function inputSchema(schema: StandardSchemaV1): JsonSchema {
   }
 }
 
-/** Moves a schema into the document: its own references then start from its new place. */
+/**
+ * Rewrites a schema's internal `$ref` pointers, so that they still resolve when the schema is embedded in the OpenAPI
+ * document at `basePath`.
+ */
 function rebaseRefs(schema: JsonSchema, basePath: string): JsonSchema {
   const rebase = (value: unknown): unknown => {
     if (Array.isArray(value)) return value.map(rebase)
@@ -71,9 +73,12 @@ function problemResponses(...codes: readonly ErrorCode[]): Record<string, JsonSc
   )
 }
 
-/** What the routes have in common that know their caller. */
+/** The security requirements and error codes that all authenticated routes share. */
 interface RouteSecurity {
-  /** Each of the header fields that tell who is calling; how they go together only the app knows. */
+  /**
+   * Lists each header that identifies the caller as a separate alternative, because only the app knows which
+   * combination of headers it requires.
+   */
   readonly security: { readonly security?: readonly JsonSchema[] }
   readonly codes: readonly ErrorCode[]
 }
@@ -86,7 +91,10 @@ function routeSecurityOf({ identify }: DescribedApp): RouteSecurity {
   }
 }
 
-/** The codes that handlers reject with are known to the compiler alone, so these are not all. */
+/**
+ * Describes the 200 response of a command. The list of rejection codes is incomplete, because the codes that handlers
+ * pass to `reject()` are known only at compile time.
+ */
 function outcomeResponse(rejections: readonly string[]): JsonSchema {
   if (rejections.length === 0) return ref('responses', 'Outcome')
   const codes = rejections.map((code) => `\`${code}\``).join(', ')
@@ -169,7 +177,7 @@ function queryPath(query: AnyQuery, { security, codes }: RouteSecurity): JsonSch
       summary: query.definition.summary ?? `Run the query ${query.name}`,
       tags: ['queries'],
       ...security,
-      // For programs that compare what a cache does with what it should do.
+      // Publish the cache TTL for tools that compare the observed caching with the expected caching, such as `headrace load`.
       ...(query.definition.key === undefined ? {} : { 'x-headrace-cache': { ttlMs: query.definition.ttlMs ?? resultTtlMsDefault } }),
       parameters: queryParameters(schema),
       responses: {
@@ -238,7 +246,10 @@ const healthRoutes = {
   },
 }
 
-/** The text of a description, for a server whose probes and metrics are on another port. */
+/**
+ * Removes the health and metrics routes from a serialized OpenAPI description. Used by a server that serves these
+ * routes on another port.
+ */
 export function withoutHealth(text: string): string {
   const document = JSON.parse(text) as { readonly paths: object }
   const paths = Object.entries(document.paths).filter(([path]) => !Object.hasOwn(healthRoutes, path))
@@ -252,7 +263,7 @@ export interface DescribedApp {
   readonly identify: Pick<IdentifyOptions, 'headers'> | null
 }
 
-/** The whole description, as a document; paths lie under `prefix`. */
+/** Builds the complete OpenAPI document of an app. All paths are relative to `prefix`. */
 export function describeApp(app: DescribedApp, prefix: string): JsonSchema {
   const commands = [...app.commands.values()]
   const queries = [...app.queries.values()]

@@ -1,9 +1,9 @@
-/** The parameters of a query in the OpenAPI description, as `edge/routes/query-input.ts` reads them. */
+/** Describes the URL parameters of a query in OpenAPI. The description must match how `edge/routes/query-input.ts` parses them. */
 import { fieldOf } from '../../std/errors/thrown.ts'
 
 const asJson = (schema: unknown) => ({ content: { 'application/json': { schema } } })
 
-/** `schema` is the JSON Schema of the input. */
+/** Returns the OpenAPI parameter objects of a query. `schema` is the JSON Schema of the query's input. */
 export function queryParameters(schema: Readonly<Record<string, unknown>>): object[] {
   const { properties, required } = schema
   if (typeof properties !== 'object' || properties === null)

@@ -1,27 +1,29 @@
 /**
- * The configuration of HAProxy: one backend with a number of slots that nodes
- * take and leave at run time, and, where the program is started here, all that
- * stands around it.
+ * Generates the HAProxy configuration. It has one backend with a fixed number of server entries, called slots, to which
+ * nodes are assigned at run time. It also has the other sections that are needed when Headrace starts HAProxy itself.
  */
 import { formatAddress } from '../../std/net/address.ts'
 import { type Endpoint, headerBufferBytes, type BalancerSettings, type Target } from '../contract.ts'
 
-/** Nodes that a backend can hold at once. */
+/** The maximum number of nodes in the HAProxy backend at one time. */
 const slotsMax = 64
 
-/** Begins the name of the server that is tried when the checks of all nodes fail: `last3` leads where `n3` does. */
+/**
+ * The name prefix of the backup servers, which HAProxy uses when the health checks of all nodes fail. For example,
+ * `last3` has the same address as `n3`.
+ */
 export const backupPrefix = 'last'
 
-/** An address where nothing is: of slots that no node has. */
+/** The placeholder address of server slots that have no node. Nothing listens on this address. */
 const unusedAddress = '127.0.0.1:1'
 
 /**
- * A whole file. `socket` is where it is followed through.
+ * Returns a complete HAProxy configuration file. `socket` is the path of the runtime socket through which the nodes are
+ * updated.
  *
- * A command has one effect whatever happens, since its id is known to all nodes
- * of a home. So a request that a node did not answer goes to another one: also
- * when it was sent already, and when HAProxy itself ends the connection to a
- * node whose checks fail.
+ * A resent command is applied only once, because all nodes that share a home know its id. HAProxy therefore retries an
+ * unanswered request on another node. It does so even if the request was already sent, or if HAProxy itself closed the
+ * connection because the node's health checks failed.
  */
 export function configuration(settings: BalancerSettings, endpoint: Endpoint, socket: string, targets: readonly Target[]): string {
   const { name, algorithm } = settings
@@ -76,6 +78,6 @@ ${slots(backupPrefix, ' no-check backup')}`
 function balanceDirectives(algorithm: BalancerSettings['algorithm']): string {
   if (algorithm === 'least-connections') return '  balance leastconn'
   if (algorithm === 'round-robin') return '  balance roundrobin'
-  // A node that has much more than its share passes requests on to the next one.
+  // `hash-balance-factor` redirects requests to the next node when a node has much more than its share of the load.
   return `  balance hdr(${algorithm.slice('hash:'.length)})\n  hash-type consistent\n  hash-balance-factor 150`
 }

@@ -1,11 +1,11 @@
 /**
- * HAProxy, told over its runtime socket: nothing is loaded anew, and no
- * connection is lost. Each round compares the slots with the nodes and sets what
- * differs, so a HAProxy that was started anew by others has its nodes back in a moment.
+ * Updates HAProxy through its runtime socket, without reloading the configuration or dropping connections. A slot is a
+ * server entry in the backend, to which a node can be assigned. Each update compares the slots with the nodes and
+ * applies the differences. So if HAProxy is restarted externally, its nodes are quickly restored.
  *
- * A slot: maint (free) → ready → drain → maint. A node that leaves drains as
- * long as it is listed. A node that only stopped answering is found by the
- * checks of HAProxy, which go on while it drains, and send its requests elsewhere.
+ * The states of a slot are: maint (free) → ready → drain → maint. A node that is shutting down stays in the drain state
+ * for as long as it is listed. HAProxy's health checks detect a node that has only stopped responding, and HAProxy then
+ * sends that node's requests to other nodes. The health checks continue in the drain state.
  */
 import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -19,12 +19,12 @@ import { runProgram, findProgram, BalancerProcess } from '../balancer-process.ts
 import { configuration } from './configuration.ts'
 import { RuntimeSocket, type Slot } from './runtime-socket.ts'
 
-/** Follows a HAProxy that runs already, and has the backend `name`. */
+/** Manages a HAProxy that is already running and has a backend called `name`. */
 export function adoptHaproxy(socket: string, name: string): Balancer {
   return { setTargets: createTargetSetter(new RuntimeSocket(socket, name)), close: async () => {}, failure: new Promise(() => {}) }
 }
 
-/** Starts HAProxy in front of these nodes. Throws 'balancer-missing' and 'balancer-refused'. */
+/** Starts HAProxy in front of the given nodes. Throws 'balancer-missing' or 'balancer-refused'. */
 export async function startHaproxy(settings: BalancerSettings, endpoint: Endpoint, targets: readonly Target[]): Promise<Balancer> {
   const path = findProgram('haproxy')
   const folder = makeTemporaryFolder(join(tmpdir(), 'headrace-balance-'))
@@ -48,7 +48,7 @@ export async function startHaproxy(settings: BalancerSettings, endpoint: Endpoin
       setTargets,
       failure: program.failure,
       close: async () => {
-        // Soft stop: it listens no more, and ends with its last connection.
+        // SIGUSR1 is a soft stop: HAProxy stops listening, and exits when its last connection closes.
         await program.stop('SIGUSR1')
         await rm(folder, { recursive: true, force: true })
       },
@@ -60,7 +60,10 @@ export async function startHaproxy(settings: BalancerSettings, endpoint: Endpoin
   }
 }
 
-/** By slot that has had a node with a port for operators: where its checks went before. */
+/**
+ * The original health check address of each server slot, by slot name. An entry is saved when the slot is first
+ * assigned to a node that has a separate operator port.
+ */
 type PreviousChecks = Map<string, Slot['check']>
 
 function createTargetSetter(runtime: RuntimeSocket): Balancer['setTargets'] {
@@ -80,7 +83,7 @@ async function applyTargets(runtime: RuntimeSocket, targets: readonly Target[], 
     )
 }
 
-/** What to set so that the slots have these nodes. */
+/** Returns the changes that make HAProxy's server slots match the given nodes. */
 function changesOf(slots: readonly Slot[], targets: readonly Target[], previousChecks: PreviousChecks): string[] {
   const changes: string[] = []
   const unassigned = new Map(slots.map((slot) => [slot.name, slot]))
@@ -112,26 +115,30 @@ function slotChanges(slot: Slot, target: Target, previousChecks: PreviousChecks)
     ...((check.host ?? target.host) === wantedCheck.host ? [] : [`${name} check-addr ${wantedCheck.host}`]),
     ...((check.port ?? target.port) === wantedCheck.port ? [] : [`${name} check-port ${wantedCheck.port}`]),
     ...(weight === target.weight ? [] : [`${name} weight ${target.weight}`]),
-    // A node that leaves, and never had requests, gets none.
+    // If a node is shutting down and its slot was never enabled, the slot stays disabled, so that the node receives no requests.
     ...(state === wantedState || (state === 'maint' && !target.acceptsRequests) ? [] : [`${name} state ${wantedState}`]),
   ]
 }
 
-/** Where a node is checked: at its port for operators, or else where the configuration says. Notes in `previousChecks` what is overwritten. */
+/**
+ * Returns the address for a node's health checks. This is the node's operator port if it has one, and otherwise the
+ * address from HAProxy's configuration. Saves the slot's original address in `previousChecks` before it is overwritten.
+ */
 function resolveCheckEndpoint({ name, check }: Slot, target: Target, previousChecks: PreviousChecks): Endpoint {
   if (target.check === undefined) {
     const { host, port } = previousChecks.get(name) ?? check
     return { host: host ?? target.host, port: port ?? target.port }
   }
-  // What fits this node already was set for it, by a printed configuration or by an earlier process.
+  // If the slot's check port already matches this node, it is not the slot's original setting. It was set for this node, by a
+  // configuration from `--print` or by an earlier process.
   if (!previousChecks.has(name)) previousChecks.set(name, check.port === target.check.port ? { host: null, port: null } : check)
   return target.check
 }
 
 /**
- * The hash of a header field leads to a slot, not to an address. So the address
- * says where to look for a free one first: several balancers then place most
- * nodes alike. Slots in use come last, for nodes that take the place of others.
+ * Selects a server slot for a node. The search starts at a slot that is derived from the node's address, so that
+ * several balancers assign most nodes to the same slots. This matters because HAProxy maps the hash of a header to a
+ * slot, not to an address. A slot that is still enabled for a removed node is used only if no slot is free.
  */
 function findFreeSlot(slots: readonly Slot[], unassigned: ReadonlyMap<string, Slot>, target: Target): Slot | undefined {
   const first = hash32(formatAddress(target)) % slots.length

@@ -1,27 +1,33 @@
 /**
- * The runtime socket of HAProxy: one line of commands goes in, their answers
- * come out. https://docs.haproxy.org/2.6/management.html#9.3
+ * A client for HAProxy's runtime socket. Each request sends one line of commands and reads their responses. See
+ * https://docs.haproxy.org/2.6/management.html#9.3
  */
 import { connect } from 'node:net'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 import { backupPrefix } from './configuration.ts'
 
-/** Longest wait for an answer, in milliseconds. */
+/** The timeout for a response from HAProxy, in milliseconds. */
 const responseTimeoutMs = 5_000
 
-/** A server line of the backend: a place that a node can take. */
+/** A server entry in the HAProxy backend, to which a node can be assigned. */
 export interface Slot {
   readonly name: string
   readonly host: string
   readonly port: number
-  /** Where its checks go; null for what was never set, and is that of the server. */
+  /**
+   * The address of the slot's health checks. A field is null if it was never set, in which case HAProxy uses the
+   * server's own host or port.
+   */
   readonly check: { readonly host: string | null; readonly port: number | null }
   readonly weight: number
   readonly state: 'ready' | 'drain' | 'maint'
 }
 
-/** Bits of srv_admin_state: what a person or this program has set, beside what the configuration began with. */
+/**
+ * The bits of srv_admin_state that an operator or this program can change at run time. The bit that records the initial
+ * state from the configuration file is ignored.
+ */
 const maintenanceBits = 0x01 | 0x02 | 0x20
 const drainingBits = 0x08 | 0x10
 
@@ -34,7 +40,7 @@ export class RuntimeSocket {
     this.#backend = backend
   }
 
-  /** Every slot, as it is at this moment. Throws 'balancer-refused' when there is no such backend. */
+  /** Returns the current state of all server slots, without the backup servers. Throws 'balancer-refused' if the backend does not exist. */
   async listSlots(): Promise<Slot[]> {
     const response = await this.#send(`show servers state ${this.#backend}`)
     const [, names, ...rows] = response.trim().split('\n')
@@ -55,7 +61,7 @@ export class RuntimeSocket {
         name: value('srv_name'),
         host: value('srv_addr'),
         port: Number(value('srv_port')),
-        // HAProxy before 2.4 has no address for checks.
+        // HAProxy versions before 2.4 do not report the health check address.
         check: { host: value('srv_check_addr').replace(/^-$/, '') || null, port: Number(value('srv_check_port')) || null },
         weight: Number(value('srv_uweight')),
         state: admin & maintenanceBits ? 'maint' : admin & drainingBits ? 'drain' : 'ready',
@@ -64,7 +70,10 @@ export class RuntimeSocket {
     return all.filter(({ name }) => !name.startsWith(backupPrefix))
   }
 
-  /** Sets servers, and those that stand in for them: `n3 state drain`. Throws 'balancer-refused' when the socket may not. */
+  /**
+   * Applies changes such as `n3 state drain` to the servers and to their backup servers. Throws 'balancer-refused' if
+   * the socket lacks the permission to change servers.
+   */
   async setServers(changes: readonly string[]): Promise<void> {
     const withBackups = changes.flatMap((change) => (/^n\d+ (?!check-)/.test(change) ? [change, backupPrefix + change.slice(1)] : [change]))
     const response = await this.#send(withBackups.map((change) => `set server ${this.#backend}/${change}`).join('; '))

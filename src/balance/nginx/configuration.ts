@@ -1,15 +1,14 @@
 /**
- * The configuration of nginx: a file with the upstream, which is written anew
- * when the nodes change, and, where the program is started here, all that stands
- * around it.
+ * Generates the nginx configuration. The upstream is in a separate file, which is rewritten when the nodes change. The
+ * rest of the configuration is needed when Headrace starts nginx itself.
  */
 import { formatAddress } from '../../std/net/address.ts'
 import { type Endpoint, headerBufferBytes, type BalancerSettings, type Target } from '../contract.ts'
 
-/** The file that is included where nginx has `http { … }`. */
+/** Returns the contents of the upstream file, which nginx includes in its `http { … }` section. */
 export function upstream({ name, algorithm }: BalancerSettings, targets: readonly Target[]): string {
   const header = algorithm.startsWith('hash:') ? algorithm.slice('hash:'.length) : null
-  // Requests without the header would all go to one node.
+  // Use the request id as the hash key if the header is missing. Otherwise all requests without the header would go to the same node.
   const key =
     header === null
       ? ''
@@ -24,18 +23,18 @@ ${method}${servers.join('') || '  server 127.0.0.1:1 down;\n'}  keepalive 64;
 `
 }
 
-/** Stands beside the include while nginx is about to load it. */
+/** Returns the path of the marker file that exists next to the include file while nginx is about to reload. */
 export const reloadMarkerPath = (include: string): string => `${include}.loading`
 
 /**
- * A command has one effect whatever happens, since its id is known to all nodes
- * of a home. So a request that a node did not answer may go to another one, also
- * when it was sent already.
+ * Returns the `server` block of the nginx configuration.
  *
- * When nginx loads a configuration it closes connections that rest, and a client
- * may be sending on one of them. So for a moment before, each answer says that
- * its connection ends, and clients open new ones. Without an include nothing is
- * loaded anew by itself.
+ * A resent command is applied only once, because all nodes that share a home know its id. nginx may therefore retry an
+ * unanswered request on another node, even if the request was already sent.
+ *
+ * When nginx reloads its configuration, it closes idle connections, although a client may be just starting to send on
+ * such a connection. So for a short time before a reload, every response has `Connection: close`, and clients open new
+ * connections. If `include` is null, there are no automatic reloads, and this handling is omitted.
  */
 export function server(settings: BalancerSettings, endpoint: Endpoint, include: string | null): string {
   const { name } = settings
@@ -81,7 +80,7 @@ ${include === null ? '' : closingLocation}}
 `
 }
 
-/** A whole file; what nginx writes stays in `folder`. */
+/** Returns a complete nginx configuration file. All files that nginx writes are placed in `folder`. */
 export function configuration(settings: BalancerSettings, endpoint: Endpoint, include: string, folder: string): string {
   const temporary = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((kind) => `  ${kind}_temp_path ${folder}/${kind};\n`)
   return `daemon off;

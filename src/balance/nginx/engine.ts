@@ -1,9 +1,9 @@
 /**
- * nginx, told by a file that its configuration includes. The file is written,
- * the whole configuration is tested, and only then nginx loads it; when the test
- * fails, the file gets its old text back, and nginx has noticed nothing.
+ * Updates nginx through a file that its configuration includes. nginx reloads only after the whole configuration has
+ * passed a test with the new file. If the test fails, the file's old contents are restored, and the running nginx is
+ * not affected.
  *
- * written → tested → clients told to open new connections → loaded
+ * write the file → test the configuration → ask clients to open new connections → reload
  */
 import { renameSync, statSync } from 'node:fs'
 import { readFile, rm } from 'node:fs/promises'
@@ -18,19 +18,25 @@ import { runProgram, findProgram, BalancerProcess, removeOnExit } from '../balan
 import { configuration, reloadMarkerPath, upstream } from './configuration.ts'
 import { ReadinessProbe } from './readiness.ts'
 
-/** How long clients are told to open new connections before nginx closes the old ones, and until it has, in milliseconds. */
+/**
+ * How long responses ask clients to open new connections before a reload, and again after it while nginx closes the old
+ * connections, in milliseconds.
+ */
 const reloadGraceMs = 1_000
 
-/** What differs between an nginx that runs and one that is started here. */
+/** The operations that differ between an nginx that was already running and an nginx that this process started. */
 interface NginxControl {
-  /** Writes the include at once, so that nobody reads half of it. */
+  /** Replaces the include file atomically, so that nginx never reads a partly written file. */
   write(text: string): void
-  /** Resolves with the configuration that nginx would load. Throws 'balancer-refused'. */
+  /** Tests the configuration, and resolves with the full text that nginx would load. Throws 'balancer-refused' if the test fails. */
   test(): Promise<string>
   reload(): Promise<void>
 }
 
-/** Follows an nginx that runs already, and includes the file. `config` is its configuration, when it is not the usual one. */
+/**
+ * Manages an nginx that is already running and includes the file `include`. `config` is the path of nginx's
+ * configuration file, if it is not the default path.
+ */
 export function adoptNginx(include: string, settings: BalancerSettings, config: string | undefined): Balancer {
   const path = findProgram('nginx')
   const configArgs = config === undefined ? [] : ['-c', resolve(config)]
@@ -49,10 +55,11 @@ export function adoptNginx(include: string, settings: BalancerSettings, config: 
   }
 }
 
-/** Starts nginx in front of these nodes. Throws 'balancer-missing' and 'balancer-refused'. */
+/** Starts nginx in front of the given nodes. Throws 'balancer-missing' or 'balancer-refused'. */
 export async function startNginx(settings: BalancerSettings, endpoint: Endpoint, targets: readonly Target[]): Promise<Balancer> {
   const path = findProgram('nginx')
-  // The workers of root's nginx are another user: they look for the mark, and keep large bodies in folders of their own here.
+  // If nginx is started as root, its workers run as another user. They need access to this directory to check for the reload
+  // marker file, and to store large request bodies in their subdirectories.
   const folder = makeTemporaryFolder(join(tmpdir(), 'headrace-balance-'), { passable: process.geteuid?.() === 0 })
   const removeFolder = (): Promise<void> => rm(folder, { recursive: true, force: true })
   let started: BalancerProcess | undefined
@@ -64,13 +71,13 @@ export async function startNginx(settings: BalancerSettings, endpoint: Endpoint,
     )
     writeFile(include, initialUpstream)
     writeFile(file, configuration(settings, endpoint, include, folder))
-    // nginx would make it readable to all.
+    // Create the pid file in advance, because nginx would create it readable by all users.
     writeFile(join(folder, 'nginx.pid'), '')
     const configArgs = ['-p', folder, '-c', file]
     await runProgram(path, ['-t', ...configArgs], 'nginx refuses the configuration')
     const program = new BalancerProcess(path, 'nginx', configArgs)
     started = program
-    // It writes its number there when it listens; a test leaves the file empty.
+    // nginx writes its process id to this file once it is listening. The configuration test leaves the file empty.
     await program.waitUntilReady(() => (statSync(join(folder, 'nginx.pid'), { throwIfNoEntry: false })?.size ?? 0) > 0)
     const control: NginxControl = {
       write: (text) => {
@@ -96,7 +103,10 @@ export async function startNginx(settings: BalancerSettings, endpoint: Endpoint,
   }
 }
 
-/** One program writes an include. Throws 'balancer-taken', and 'balancer-refused' where it may not write. */
+/**
+ * Locks the include file, so that only one process writes it. Throws 'balancer-taken' if another process holds the
+ * lock, or 'balancer-refused' if the directory is not writable.
+ */
 function lockInclude(file: string): () => void {
   try {
     return lockFile(`${file}.lock`, file)
@@ -122,7 +132,7 @@ class UpstreamFile {
   readonly #settings: BalancerSettings
   readonly #control: NginxControl
   readonly #readiness = new ReadinessProbe()
-  /** What nginx has loaded from here; null when that is not known. */
+  /** The contents of the include file that nginx has loaded, or null if they are unknown. */
   #loaded: string | null
 
   constructor(file: string, settings: BalancerSettings, control: NginxControl, loaded: string | null) {
@@ -143,7 +153,7 @@ class UpstreamFile {
       if (!fullConfig.includes(text)) {
         throw new HeadraceError('balancer-refused', `nginx does not read ${this.#file}. Add to http { … }:  include ${this.#file};`)
       }
-      // A load that fails may have happened.
+      // A reload that reports an error may still have taken effect, so mark the loaded contents as unknown.
       this.#loaded = null
       await this.#reload()
       this.#loaded = text
@@ -156,10 +166,11 @@ class UpstreamFile {
 
   async #reload(): Promise<void> {
     const marker = reloadMarkerPath(this.#file)
-    // A mark that stays would have nginx close every connection after one answer.
+    // The reload marker file must be deleted even if this process is killed. Otherwise nginx would keep closing every connection
+    // after one response.
     const endWatch = removeOnExit(marker)
     try {
-      // With open_file_cache, the workers of nginx open it.
+      // The marker file must be readable by other users, because the nginx workers open it if open_file_cache is enabled.
       publishFile(marker, '')
       await pause(reloadGraceMs)
       await this.#control.reload()

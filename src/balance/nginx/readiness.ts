@@ -1,17 +1,20 @@
-/** Asks nodes whether they take requests, since nginx only notices those that refuse or hang. */
+/** Probes the readiness of the nodes, because nginx itself detects only nodes that refuse connections or hang. */
 import { formatAddress } from '../../std/net/address.ts'
 import type { Target } from '../contract.ts'
 
-/** Longest wait for an answer, in milliseconds. */
+/** The timeout of a readiness probe, in milliseconds. */
 const responseTimeoutMs = 1_000
-/** Failures in a row after which a node gets no more requests. */
+/** The number of consecutive failed probes after which a node receives no more requests. */
 const failuresMax = 2
 
 export class ReadinessProbe {
-  /** Failures in a row, by address. */
+  /** The number of consecutive failed probes, by node address. */
   #failures = new Map<string, number>()
 
-  /** Those that take requests. When none seems to, all of them: a request may then find one that does. */
+  /**
+   * Returns the nodes that are ready for requests. If no node seems ready, returns all nodes, because a request may
+   * still reach a working node.
+   */
   async filterReady(targets: readonly Target[]): Promise<readonly Target[]> {
     const results = await Promise.all(targets.map((target) => isReady(formatAddress(target.check ?? target))))
     this.#failures = new Map(

@@ -1,13 +1,12 @@
 /**
- * Brings invalidations to the shared stores and to the other nodes, and keeps
- * those that did not get through until they do.
+ * Delivers invalidations to the shared stores and to the other nodes, and retries failed deliveries until they succeed.
  *
- * The store comes first: a node that drops its value must not find the old one in the
- * store, nor the old mark of a tag, and a node that joins after the message has gone out
- * learns from the store only.
+ * The stores are updated before the nodes are notified, for two reasons. A node that drops its value must not find the
+ * old value, or the old state of a tag, in the store. And a node that joins the bus after the message was sent learns
+ * of the invalidation only from the store.
  *
- * Past `pendingChangesMax`, what does not get through is kept as one `clear()` of its
- * namespace, for the stores that have missed it.
+ * If more than `pendingChangesMax` invalidations are pending, further undelivered invalidations are replaced by one
+ * `clear()` of their namespace. That `clear()` is sent to the stores that missed them.
  */
 import type { CacheBus, Change } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -22,26 +21,29 @@ import type { RendezvousHash } from '../l2/rendezvous-hash.ts'
 interface PendingChange {
   readonly namespace: string
   readonly change: Change
-  /** In force here already, and not to be sent yet. */
+  /** True if the invalidation already applies in this process, but must not be sent yet. */
   isDeferred: boolean
-  /** The stores that do not know of it yet. */
+  /** The stores that have not received the invalidation yet. */
   stores: readonly GuardedStore[]
-  /** Whether the bus has brought it: it does so once more when the last store has it. */
+  /** True if the invalidation has been published on the bus. It is published once more when the last store has received it. */
   isPublished: boolean
 }
 
 const retryPauseMs = 50
 const retryPauseMsMax = 2_000
 
-/** Changes in one call of a retry: all that an outage has left would not get through within the time of one call. */
+/**
+ * The maximum number of invalidations in one call during a retry. The whole backlog of an outage could not be delivered
+ * within the timeout of a single call.
+ */
 const retryChangesMax = 200
 
-/** Changes in one call of a store, which has the same time however many they are. */
+/** The maximum number of invalidations in one call to a store. The timeout of a call does not grow with its size. */
 const callChangesMax = 1_000
 
 const clearAllChange: Change = { kind: 'tag', name: allKeysTag, version: null }
 
-/** On top of the time that a publisher waits for other nodes. */
+/** The extra time that a publish on the bus may take, in addition to the time that it waits for other nodes (`trustMs`). */
 const busSlackMs = 1_000
 
 export class Invalidator {
@@ -49,7 +51,10 @@ export class Invalidator {
   readonly #shards: RendezvousHash<GuardedStore> | null
   readonly #bus: CacheBus | null
   readonly #onEraEnded: (namespace: string) => void
-  /** By namespace, kind and name; of two changes of one name with a version the higher one. */
+  /**
+   * The undelivered invalidations, by namespace, kind and name. If a key or tag has two invalidations with a version,
+   * only the higher version is stored.
+   */
   readonly #pending = new Map<string, PendingChange>()
   #cancelRetry: (() => void) | null = null
   #attempt = 0
@@ -62,24 +67,28 @@ export class Invalidator {
     this.#bus = bus
   }
 
-  /** Invalidations without a version that the store does not know of yet: what it holds for them is void. */
+  /**
+   * Returns true if the key or tag has a pending invalidation without a version. In that case, the store's data for
+   * that key or tag must not be used.
+   */
   isCut(namespace: string, kind: 'key' | 'tag', name: string): boolean {
     return this.#pending.size > 0 && this.#pending.has(idOf(namespace, { kind, name, version: null }))
   }
 
-  /** Whether the namespace was cleared, and this store does not know of it yet. */
+  /** Returns true if the namespace was cleared, and this store has not received the `clear()` yet. */
   isCleared(namespace: string, store: GuardedStore): boolean {
     return this.#pending.size > 0 && this.#pending.get(idOf(namespace, clearAllChange))?.stores.includes(store) === true
   }
 
-  /** The floor that a tag is getting, which the store may not know of yet; else 0. */
+  /** Returns the version of the tag's pending invalidation, which the store may not have received yet. Returns 0 if there is none. */
   floorOf(namespace: string, tag: string): number {
     return this.#pending.get(idOf(namespace, { kind: 'tag', name: tag, version: 0 }))?.change.version ?? 0
   }
 
   /**
-   * Resolves when the changes are in force everywhere; they are sent once `after` is
-   * over. Rejects with 'cache-unavailable' or 'cache-busy' when that is not known in time; it goes on trying.
+   * Waits for `after` to resolve, then sends the invalidations. Resolves when they have taken effect on all stores and
+   * nodes. Rejects with 'cache-unavailable' or 'cache-busy' if that is not confirmed in time. Delivery is then retried
+   * in the background.
    */
   async deliver(namespace: string, changes: readonly Change[], after: Promise<void> | null = null): Promise<void> {
     const batch = changes.map((change) => ({
@@ -89,7 +98,7 @@ export class Invalidator {
       stores: this.#storesOf(namespace, change),
       isPublished: false,
     }))
-    // From here on reads of the store know of the cuts.
+    // From this point, reads of the store take the pending invalidations without a version into account (see `isCut`).
     const added = batch.filter((item) => this.#addPending(item))
     if (after !== null) {
       await after
@@ -108,12 +117,12 @@ export class Invalidator {
     }
   }
 
-  /** Tells the other nodes only: the store knows already. */
+  /** Publishes the invalidations only to the other nodes. Use it when the store has already applied them. */
   async tell(namespace: string, changes: readonly Change[]): Promise<void> {
     await this.#sendToBus(changes.map((change) => ({ namespace, change })))
   }
 
-  /** Tries what is left, now. */
+  /** Retries the pending invalidations immediately. */
   retry(): void {
     this.#cancelRetry?.()
     this.#cancelRetry = null
@@ -125,9 +134,12 @@ export class Invalidator {
     return name === allKeysTag ? this.#shards.all : [this.#shards.of(`${namespace}:${name}`)]
   }
 
-  /** Puts one `clear()` in the place of those that still wait. False when none does. */
+  /**
+   * Replaces the given invalidations that are still pending with one `clear()` of the namespace. Returns false if there
+   * was nothing to replace.
+   */
   #collapseIntoClear(namespace: string, items: readonly PendingChange[]): boolean {
-    // A later change of the same name may have the place by now.
+    // Look up each invalidation again, because a later invalidation of the same key or tag may have replaced it.
     const remaining = items
       .flatMap(({ change }) => this.#pending.get(idOf(namespace, change)) ?? [])
       .filter(({ change, isDeferred }) => change.name !== allKeysTag && !isDeferred)
@@ -136,7 +148,7 @@ export class Invalidator {
     const stores = new Set(existingClear?.stores)
     for (const item of remaining) {
       this.#removePending(item)
-      // The values that carry a tag are on all stores.
+      // If a tag invalidation was missed, clear all stores, because values with that tag can be on any store.
       const missed = item.change.kind === 'tag' && item.stores.length > 0 ? this.#storesOf(namespace, clearAllChange) : item.stores
       for (const store of missed) stores.add(store)
     }
@@ -149,7 +161,7 @@ export class Invalidator {
     const stores = this.#sendToStores(batch)
     await Promise.allSettled(stores)
     const done = batch.filter((item) => item.stores.length === 0)
-    // Told at each try, the other nodes would drop their values again and again for as long as a store is out.
+    // Do not publish on every attempt. Otherwise the other nodes would drop their values repeatedly for as long as a store is unavailable.
     const due = batch.filter((item) => item.stores.length === 0 || !item.isPublished)
     const bus = this.#sendToBus(due).then(() => {
       for (const item of due) item.isPublished = true
@@ -161,7 +173,7 @@ export class Invalidator {
     throw failed.reason
   }
 
-  /** For each store that lacks one of the changes, its answer. */
+  /** Sends each store the invalidations that it has not received yet. Returns one promise per store. */
   #sendToStores(batch: readonly PendingChange[]): Promise<void>[] {
     const groups = new Map<GuardedStore, PendingChange[]>()
     for (const item of batch) {
@@ -213,7 +225,7 @@ export class Invalidator {
     }
   }
 
-  /** True when it takes a place that was free. */
+  /** Records an invalidation as pending. Returns true if this added a new entry, and false if an entry with the same id already existed. */
   #addPending(item: PendingChange): boolean {
     const id = idOf(item.namespace, item.change)
     const existing = this.#pending.get(id)
@@ -222,7 +234,10 @@ export class Invalidator {
     return existing === undefined
   }
 
-  /** A cut is done only with the last one of its name; a raise with any that is as high. */
+  /**
+   * Removes a delivered invalidation from the pending map. An entry without a version is removed only when the latest
+   * such invalidation is delivered. An entry with a version is removed when any equal or higher version is delivered.
+   */
   #removePending(item: PendingChange): void {
     const id = idOf(item.namespace, item.change)
     const existing = this.#pending.get(id)
@@ -233,7 +248,10 @@ export class Invalidator {
       this.#pending.delete(id)
   }
 
-  /** A retry that is planned stays as it is: failures that keep coming would put it off for ever. */
+  /**
+   * Schedules a retry, unless a retry is already scheduled or running. If each failure reset the timer, continuous
+   * failures would postpone the retry forever.
+   */
   #scheduleRetry(ms: number): void {
     if (!this.#retrying) this.#cancelRetry ??= this.#core.life.after(ms, 'idle', () => this.#retryPending())
   }
@@ -247,7 +265,7 @@ export class Invalidator {
       try {
         await this.#attemptAll(due.slice(from, from + retryChangesMax))
       } catch {
-        // Counted and told by the store; the schedule below tries again.
+        // The store has already counted and reported the failure. The retry that is scheduled below sends the invalidations again.
         failed = true
       }
     }
@@ -257,7 +275,7 @@ export class Invalidator {
   }
 }
 
-/** Changes with and without a version are two things: neither makes up for the other. */
+/** Invalidations with and without a version get different ids, because neither kind can replace the other. */
 function idOf(namespace: string, { kind, name, version }: Change): string {
   return `${namespace}\0${kind}\0${version === null ? 'cut' : 'raise'}\0${name}`
 }

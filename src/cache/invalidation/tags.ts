@@ -1,35 +1,43 @@
 /**
- * Tags: names that many entries share, so that they fall together.
+ * Tags are names that many cache entries share, so that the entries can be invalidated together.
  *
- * Every tag has a mark: a stamp, which an invalidation without a version
- * changes, and a floor, which one with a version raises. An entry keeps the
- * stamps it was loaded under and a reference to the marks, so that a fallen tag
- * costs nothing but the change of one mark, however many entries carry it.
+ * The current state of a tag is its *mark*, which has two parts. The *stamp* is a string that changes with every
+ * invalidation without a version. The *version floor* is the lowest valid version, and an invalidation with a version
+ * raises it.
+ *
+ * Each entry stores a *snapshot* of each of its tags: the stamp at the time of the load, and a reference to the mark.
+ * Invalidating a tag therefore changes only one mark, however many entries have the tag.
  */
 import { hash32 } from '../../std/hash.ts'
 import type { TagMark } from '../contract.ts'
 import type { VersionFloors } from './version-floors.ts'
 
-/** The tag that every key carries, by which `clear()` lets a whole namespace fall. Users cannot name it. */
+/**
+ * The implicit tag of every key. `clear()` uses it to invalidate a whole namespace. Users cannot specify this tag,
+ * because empty tags are rejected.
+ */
 export const allKeysTag = ''
 
-/** Longer than a load may take: a change that is older concerns none that is under way. */
+/**
+ * How long the time of a tag's last change is relevant. No load may take longer than this, so an older change cannot
+ * affect an in-flight load.
+ */
 const changeRetentionMs = 600_000
 
-/** Tags share so many counts of their changes, by their hashes. */
+/** The number of counters for tag changes. Each tag is hashed to one counter, so several tags can share a counter. */
 const changeCounterCount = 1_024
 
-/** Of a seal that never holds. */
+/** A stamp that matches no tag, so a tag snapshot with this stamp is never valid. */
 export const invalidStamp = 'changed'
 
 interface Mark {
   stamp: string
   floor: number
-  /** Made here, while no shared store could be asked. */
+  /** True if this process created the stamp itself, because no shared store could be queried. */
   own: boolean
 }
 
-/** The mark of a tag, and how it stood when the load began. */
+/** The stamp and version floor that a tag had when a load started, and a reference to the tag's current state (`mark`). */
 export interface TagSnapshot {
   readonly tag: string
   readonly mark: Mark
@@ -39,14 +47,17 @@ export interface TagSnapshot {
 
 export class Tags {
   readonly #marks = new Map<string, Mark>()
-  /** They outlive the marks, and are there for tags that have none yet. */
+  /**
+   * The version floors of the tags. They are stored separately from `#marks`, so a floor survives the removal of a
+   * tag's mark, and can exist before the mark does.
+   */
   readonly #floors: VersionFloors
   readonly #max: number
   readonly #now: () => number
   #lastStampNumber = 0
-  /** When each tag was changed last, also tags that no entry carries; the oldest go first. */
+  /** The time of each tag's last change, including tags that no entry has. The oldest records are evicted first. */
   readonly #changedAt = new Map<string, number>()
-  /** Changes up to here may be forgotten. */
+  /** Changes up to this time may have been evicted from `#changedAt`. */
   #historyEvictedUntil = Number.NEGATIVE_INFINITY
   readonly #changeCounters = new Uint32Array(changeCounterCount)
   #clearCount = 0
@@ -57,14 +68,17 @@ export class Tags {
     this.#now = now
   }
 
-  /** Differs after every change of one of these tags that is made here or told by the bus, and seldom after one of another tag. */
+  /**
+   * Returns a number that changes whenever one of these tags is invalidated, locally or through the bus. In rare cases,
+   * invalidating another tag also changes the number.
+   */
   changesOf(tags: readonly string[]): number {
     let changes = this.#clearCount
     for (const tag of tags) changes += this.#changeCounters[counterIndexOf(tag)] ?? 0
     return changes
   }
 
-  /** The marks of these tags as the shared store has them, or null when one is not known. */
+  /** Returns snapshots of these tags, as last read from the shared store. Returns null if the store's state of any tag is unknown. */
   known(tags: readonly string[]): TagSnapshot[] | null {
     const snapshots: TagSnapshot[] = []
     for (const tag of tags) {
@@ -79,7 +93,7 @@ export class Tags {
     return this.#marks.has(tag)
   }
 
-  /** The marks of these tags; new ones for those that are not known: right when there is no shared store. */
+  /** Returns snapshots of these tags, and creates a local stamp for each unknown tag. This is correct when there is no shared store. */
   sealed(tags: readonly string[]): TagSnapshot[] {
     return tags.map((tag) => {
       let mark = this.#marks.get(tag)
@@ -92,9 +106,9 @@ export class Tags {
   }
 
   /**
-   * The marks of tags that a load has chosen after it began at `since`, known ones
-   * all. A tag that was changed meanwhile gets a stamp that never holds: whether the
-   * load has read what was before the change or after it, nobody knows.
+   * Checks the snapshots of tags that a load declared only after it started, at time `since`. All of these tags must be
+   * known. A tag that changed during the load gets `invalidStamp`, because it is unknown whether the load read its data
+   * before or after the change.
    */
   chosen(snapshots: readonly TagSnapshot[], since: number): TagSnapshot[] {
     return snapshots.map((snapshot) => {
@@ -103,9 +117,9 @@ export class Tags {
     })
   }
 
-  /** Takes over what the shared store says of a tag. */
+  /** Updates the local state of a tag with the state that the shared store returned. */
   learn(tag: string, { stamp, floor, changedMs }: TagMark): void {
-    // The store counts whole milliseconds: by up to one, the change may be later than it says.
+    // The store counts whole milliseconds, so the change may have happened up to 1 ms later than reported.
     if (changedMs < changeRetentionMs) this.#recordChangeTime(tag, this.#now() - changedMs + 1)
     if (floor > 0) this.#floors.raise(tag, floor)
     const mark = this.#marks.get(tag)
@@ -126,7 +140,7 @@ export class Tags {
     if (mark !== undefined && mark.floor < version) mark.floor = version
   }
 
-  /** Lets everything that carries the tag fall. `deleteMark` when the shared store has the next stamp. */
+  /** Invalidates all entries that have the tag. Pass `deleteMark` if the shared store assigns the tag's next stamp. */
   cut(tag: string, deleteMark: boolean): void {
     this.#countChange(tag)
     this.#recordChangeTime(tag, this.#now())
@@ -140,7 +154,10 @@ export class Tags {
     return this.#marks.size > this.#max
   }
 
-  /** Forgets all marks, but not the floors; what was sealed under them falls. */
+  /**
+   * Discards the state of all tags except their version floors. This invalidates all existing tag snapshots, and thus
+   * all tagged entries.
+   */
   clear(): void {
     this.#clearCount++
     for (const mark of this.#marks.values()) mark.stamp = this.#newStamp()
@@ -154,7 +171,7 @@ export class Tags {
 
   #recordChangeTime(tag: string, at: number): void {
     const latest = Math.max(at, this.#changedAt.get(tag) ?? at)
-    // Taken out and put in again, it is the last to go.
+    // Deleting and reinserting the tag moves it to the end of the Map, so it is evicted last.
     this.#changedAt.delete(tag)
     this.#changedAt.set(tag, latest)
     if (this.#changedAt.size <= this.#max) return
@@ -175,7 +192,7 @@ function snapshotOf(tag: string, mark: Mark): TagSnapshot {
   return { tag, mark, stamp: mark.stamp, floor: mark.floor }
 }
 
-/** Whether no tag has changed since the seals were taken. */
+/** Returns true if none of the tags has changed since the snapshots were taken. */
 export function areTagsUnchanged(snapshots: readonly TagSnapshot[]): boolean {
   for (const { mark, stamp, floor } of snapshots) {
     if (mark.stamp !== stamp || mark.floor !== floor) return false
@@ -183,7 +200,7 @@ export function areTagsUnchanged(snapshots: readonly TagSnapshot[]): boolean {
   return true
 }
 
-/** Whether every tag still has the stamp of the load, and no floor above the version. */
+/** Returns true if every tag still has the stamp that it had during the load, and no tag has a version floor above `version`. */
 export function areTagsValid(snapshots: readonly TagSnapshot[], version: number): boolean {
   for (const { mark, stamp } of snapshots) {
     if (mark.stamp !== stamp || mark.floor > version) return false
@@ -191,7 +208,7 @@ export function areTagsValid(snapshots: readonly TagSnapshot[], version: number)
   return true
 }
 
-/** The highest floor among the tags, as it was when the seals were taken. */
+/** Returns the highest version floor that the tags had when the snapshots were taken. */
 export function highestTagFloor(snapshots: readonly TagSnapshot[]): number {
   let highest = 0
   for (const { floor } of snapshots) highest = Math.max(highest, floor)

@@ -1,14 +1,14 @@
 /**
- * What keeps a load from bringing back a value that a write made old: every key
- * has a floor, the lowest version that a cached value of it may have. A write
- * raises the floor, and it only grows. A value below the floor is neither served
- * nor stored, however late its load ends.
+ * Version floors prevent a load from restoring a value that a write has invalidated. The version floor of a key is the
+ * lowest version that a cached value of the key may have. A write raises the floor, and a floor never decreases. A
+ * value below the floor is neither served nor stored, however late its load finishes.
  *
- * These are the floors that this process knows of; the shared store keeps its own
- * beside each value. Past `max` the floor that was raised longest ago goes. That
- * is safe for loads under way, which keep the floors raised in their time
- * themselves. What is left is a load that begins afterwards and reads from a
- * replica that lags by more than `max` raises.
+ * This class holds the floors that this process knows. The shared store has its own floors, stored together with each
+ * value.
+ *
+ * Beyond `max` floors, the least recently raised floor is evicted. This is safe for in-flight loads, because each load
+ * records the floors that are raised while it runs. One risk remains: a load that starts after the eviction may read
+ * from a replica that lags by more than `max` raises.
  */
 export class VersionFloors {
   readonly #floors = new Map<string, number>()
@@ -22,12 +22,12 @@ export class VersionFloors {
     return this.#floors.get(key) ?? 0
   }
 
-  /** Raises a floor; false when it is there already. */
+  /** Raises the version floor of a key. Returns false if the floor is already at or above `version`. */
   raise(key: string, version: number): boolean {
     const floor = this.#floors.get(key)
     if (floor !== undefined) {
       if (floor >= version) return false
-      // Taken out and put in again, it is the last to go.
+      // Deleting and reinserting the key moves it to the end of the Map, so it is evicted last.
       this.#floors.delete(key)
     } else if (this.#floors.size >= this.#max) {
       const oldest = this.#floors.keys().next()

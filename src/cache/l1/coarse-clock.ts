@@ -1,10 +1,10 @@
 /**
- * A clock of whole milliseconds that costs little, for hits: reading the real one costs more than all
- * the rest of a hit. It stands still within one turn of the event loop, and for
- * `readsMax` reads at most, so that a long loop without a turn sees time pass.
+ * A cheap clock in whole milliseconds, for cache hits. Reading the real clock costs more than all the rest of a hit.
+ * This clock caches the time for one turn of the event loop, but for at most `readsMax` reads, so that time also
+ * advances during a long synchronous loop.
  *
- * A value may so be served for the rest of the turn in which its time ends. What
- * must be exact (trust in L1) does not go by this clock.
+ * As a result, a value may be served until the end of the turn in which it expires. Checks that must be exact, such as
+ * whether L1 can still be trusted, do not use this clock.
  */
 import { toIntegerMs } from './entry.ts'
 

@@ -1,4 +1,4 @@
-/** One value in L1, and when it may be served. */
+/** One value in the in-process tier (L1), with the data that determines when it may be served. */
 import { DefensiveCopies } from '../defensive-copies.ts'
 import { QueueNode } from './s3-fifo.ts'
 import type { TagSnapshot } from '../invalidation/tags.ts'
@@ -6,34 +6,35 @@ import type { TagSnapshot } from '../invalidation/tags.ts'
 export interface EntryContent {
   readonly value: unknown
   readonly version: number
-  /** On the monotonic clock, in milliseconds. */
+  /** The time at which the value expires, in milliseconds on the monotonic clock. */
   readonly freshUntil: number
-  /** How long its load took, in milliseconds: what an early refresh goes by. */
+  /** How long the load of the value took, in milliseconds. This determines how early the value is refreshed. */
   readonly loadMs: number
   readonly seals: readonly TagSnapshot[]
 }
 
 export class Entry extends QueueNode {
   /**
-   * Until here a hit needs no other question than the time, in whole milliseconds:
-   * the value is fresh, not near its end, not below its floor, has no tags, is not copied,
-   * and L1 does not depend on the bus. 0 when it is not so.
-   * A small integer, since a hit reads it each time.
+   * Before this time, in whole milliseconds, a hit needs to check only the clock. This fast path requires that the
+   * value is fresh, is not close to expiry, is not below its version floor, has no tags and needs no copy, and that L1
+   * does not depend on the bus. Otherwise the field is 0.
+   *
+   * It is stored as a small integer, because every hit reads it.
    */
   plainUntil: number
-  /** As `valueForReader` takes it. */
+  /** The value in its stored form. Pass it through `valueForReader` before returning it to a caller. */
   readonly value: unknown
   readonly index: Map<string, Entry>
   readonly key: string
   readonly version: number
   readonly freshUntil: number
-  /** Until here a hit needs no dice: it is too far from its end for an early refresh. */
+  /** Before this time, the value is too far from expiry for an early refresh, so a hit needs no random number. */
   readonly calmUntil: number
   readonly loadMs: number
   readonly seals: readonly TagSnapshot[] | null
-  /** When the floor went above the version; 0 while it is not. */
+  /** The time at which the version floor rose above this entry's version, or 0 if the entry is not below the floor. */
   belowSince = 0
-  /** After a failed load: not before this moment again. */
+  /** After a failed load, the earliest time at which the load may be retried. */
   retryAt = 0
 
   constructor(
@@ -58,25 +59,28 @@ export class Entry extends QueueNode {
     if (allowsFastPath && this.seals === null && !(this.value instanceof DefensiveCopies)) this.plainUntil = toIntegerMs(this.calmUntil)
   }
 
-  /** The floor went above it. */
+  /** Records that the version floor has risen above this entry's version. */
   fall(now: number): void {
     if (this.belowSince === 0) this.belowSince = now
     this.plainUntil = 0
   }
 }
 
-/** Rounded down; as a small integer while that is possible, which is for 24 days of the clock. */
+/**
+ * Rounds a time down to whole milliseconds. The result is a 32-bit integer when possible, which is the case for the
+ * first 24 days of the clock.
+ */
 export function toIntegerMs(ms: number): number {
   return ms > -(2 ** 31) && ms < 2 ** 31 ? ms | 0 : Math.floor(ms)
 }
 
-/** -ln(x) is above this for one x in nine million. */
+/** A practical upper bound for the random factor -ln(x) of an early refresh. Only one random x in nine million exceeds it. */
 const randomFactorMax = 16
 
 /**
- * Whether to load anew before the end, by chance: the nearer the end and the
- * longer the load, the likelier (XFetch: "Optimal probabilistic cache stampede
- * prevention", Vattani, Chierichetti and Lowenstein, VLDB 2015).
+ * Decides at random whether to reload a value before it expires. The probability increases as the expiry approaches,
+ * and is higher for slower loads (XFetch: "Optimal probabilistic cache stampede prevention", Vattani, Chierichetti and
+ * Lowenstein, VLDB 2015).
  */
 export function shouldRefreshEarly(freshUntil: number, loadMs: number, earlyRefresh: number, now: number, random: () => number): boolean {
   return earlyRefresh > 0 && now - loadMs * earlyRefresh * Math.log(1 - random()) >= freshUntil

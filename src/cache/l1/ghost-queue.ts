@@ -1,12 +1,10 @@
 /**
- * The ghost queue of S3-FIFO: remembers which keys were evicted lately, by
- * their hash and nothing else.
+ * The ghost queue of S3-FIFO: it records which keys were evicted recently, and stores only their hashes.
  *
- * A table of fixed slots: each holds a hash and the number of the eviction that
- * put it there. A slot counts only while its number is among the last
- * `span` evictions, so nothing ever has to be taken out. Two hashes that meet in
- * one slot cost the older its place, which the hit rate does not notice at two
- * slots per remembered key.
+ * It is a hash table with one entry per slot. Each slot holds a hash and the sequence number of the eviction that wrote
+ * it. A slot is valid only while its number is among the last `span` evictions, so old entries never need to be
+ * removed. If two hashes collide in a slot, the older hash is overwritten. With two slots per recorded key, this does
+ * not noticeably affect the hit rate.
  */
 export class GhostQueue {
   #hashes: Uint32Array
@@ -21,7 +19,7 @@ export class GhostQueue {
     this.#mask = size - 1
   }
 
-  /** Remembers a key as evicted now. `span` is how many evictions it should be remembered for. */
+  /** Records that a key has just been evicted. `span` is the number of evictions for which the record should be retained. */
   add(hash: number, span: number): void {
     if (span * 2 > this.#hashes.length && this.#hashes.length < slotsMax) this.#grow(span * 2)
     this.#evictions++
@@ -31,7 +29,7 @@ export class GhostQueue {
     this.#evictionNumbers[slot] = this.#evictions
   }
 
-  /** Whether the key is among the last `span` evicted; it is forgotten by the question. */
+  /** Returns true if the key is among the last `span` evicted keys, and in that case removes its record. */
   take(hash: number, span: number): boolean {
     const slot = hash & this.#mask
     const number = this.#evictionNumbers[slot] ?? 0
@@ -62,5 +60,5 @@ export class GhostQueue {
   }
 }
 
-/** 32 MiB of slots: enough to remember two million keys. */
+/** This many slots take 32 MiB, and are enough to record two million keys. */
 const slotsMax = 2 ** 22

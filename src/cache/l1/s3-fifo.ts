@@ -1,32 +1,35 @@
 /**
- * Which entries stay: S3-FIFO ("FIFO queues are all you need for cache
- * eviction", Yang, Zhang, Qiu, Yue and Rashmi, SOSP 2023, section 4).
+ * The eviction policy of the in-process tier (L1): S3-FIFO ("FIFO queues are all you need for cache eviction", Yang,
+ * Zhang, Qiu, Yue and Rashmi, SOSP 2023, section 4).
  *
- * New entries go into a small queue that holds a tenth. One that is asked for
- * again while it is there moves to the main queue; the others leave and are
- * remembered as ghosts. A ghost that comes back goes to the main queue at
- * once. The main queue lets an entry go around again as often as it was asked
- * for, three times at most. A scan therefore passes through the small queue and
- * never reaches the main one; and a hit changes one small number, no list.
+ * A new entry goes into the small queue, which has a tenth of the capacity. If the entry is requested again while it is
+ * there, it is promoted to the main queue. Otherwise it is evicted, and its key is recorded in the ghost queue. A key
+ * that is added again while it is in the ghost queue goes directly to the main queue. The main queue reinserts an entry
+ * once for each hit, at most three times. As a result, a scan passes through the small queue and never reaches the main
+ * queue. A hit only increments a small counter, and modifies no list.
  *
- * Two things differ from the paper, both by measured hit rate. Once more is enough
- * to move to main, not twice. And when the set of hot keys changes, the main queue
- * is full of what was hot: this shows in the share of entries that leave the
- * small queue for main, which jumps. Then, for a while, main forgets in one round,
- * the small queue has twice its share, and ghosts are remembered four times as long.
+ * There are two differences from the paper, both chosen by measuring the hit rate:
+ * - One hit is enough for promotion to the main queue, instead of two.
+ * - The policy adapts when the set of hot keys changes, which leaves the main queue full of formerly hot entries. Such
+ *   a shift shows as a jump in the promotion rate from the small queue. For a while after the jump, the main queue
+ *   reinserts an entry only once, the small queue gets twice its share, and ghost records are retained four times as
+ *   long.
  *
- * What must hold after every call: the sums of bytes and entries are those of
- * the nodes in the queues, and neither is above its bound.
+ * Invariant: after every call, the totals of bytes and entries match the nodes in the queues, and neither total exceeds
+ * its limit.
  */
 import { GhostQueue } from './ghost-queue.ts'
 
-/** What an entry carries for its place in a queue. Only S3Fifo writes these, but for `frequency`. */
+/** The fields that link a cache entry into an eviction queue. Only `S3Fifo` writes them, except for `frequency`. */
 export abstract class QueueNode {
-  /** Bytes. */
+  /** The size of the entry, in bytes. */
   size: number
-  /** A 32-bit hash of the key, for the ghosts. */
+  /** A 32-bit hash of the key, for the ghost queue. */
   readonly hash: number
-  /** How often it was asked for since it was last looked at; a hit adds one, up to frequencyMax. */
+  /**
+   * The access count, which the eviction policy decrements or resets when it examines the entry. Each hit adds one, up
+   * to `frequencyMax`.
+   */
   frequency = 0
   queue: Queue | null = null
   newer: QueueNode | null = null
@@ -40,7 +43,7 @@ export abstract class QueueNode {
 
 export const frequencyMax = 3
 
-/** A list of nodes in the order they came. */
+/** A doubly linked list of nodes in insertion order. */
 interface Queue {
   newest: QueueNode | null
   oldest: QueueNode | null
@@ -53,17 +56,27 @@ export interface Bounds {
   readonly entriesMax: number
 }
 
-/** The share of the small queue. A tenth is best over the traces of the paper. */
+/** The small queue's share of the capacity. A tenth gives the best results on the traces in the S3-FIFO paper. */
 const smallShare = 0.1
 
-/** The share that moves to main, averaged over so many leaving the small queue: of late, and before. */
+/**
+ * The windows of the two moving averages (recent and baseline) of the promotion rate to the main queue. Both are
+ * measured in entries that leave the small queue.
+ */
 const recentWindow = 1_000
 const baselineWindow = 20_000
-/** The hot keys have changed when the share of late is so much above the usual one, and by so many standard deviations. Not judged before there is a usual one. */
+/**
+ * The set of hot keys is considered to have shifted when the recent promotion rate exceeds the baseline rate by this
+ * fraction, and by `shiftDeviationsMin` standard deviations. The check starts only when the baseline has enough
+ * samples.
+ */
 const shiftRiseMin = 0.3
 const shiftDeviationsMin = 5
 const baselineSamplesMin = baselineWindow / 10
-/** How it then goes on, for so many new entries as a part of all. */
+/**
+ * The parameters that apply after the set of hot keys has shifted. They apply until the number of newly added entries
+ * reaches `shiftDurationShare` of all entries.
+ */
 const shiftSmallShare = 0.2
 const shiftGhostFactor = 4
 const shiftDurationShare = 0.3
@@ -93,12 +106,12 @@ export class S3Fifo<Node extends QueueNode> {
     return this.#small.entries + this.#main.entries
   }
 
-  /** The largest entry that is taken; a larger one would push out too much else. */
+  /** The size limit for one entry, in bytes. A larger entry would evict too many other entries. */
   get sizeMax(): number {
     return this.bounds.bytesMax / 4
   }
 
-  /** Puts in a node that is in no queue, and pushes others out until the bounds hold. False when it is too large. */
+  /** Adds a node that is in no queue, and evicts entries until the limits are met. Returns false if the node is too large. */
   add(node: Node): boolean {
     if (node.size > this.sizeMax) return false
     node.frequency = 0
@@ -108,7 +121,10 @@ export class S3Fifo<Node extends QueueNode> {
     return true
   }
 
-  /** Puts a node in the place of another, so that a value loaded anew keeps its standing. False when it is too large; then both are out. */
+  /**
+   * Replaces `old` with `node`, so that a reloaded value keeps its queue position and access count. If the new node is
+   * too large, returns false, and neither node remains in a queue.
+   */
   replace(old: Node, node: Node): boolean {
     const queue = old.queue
     if (queue === null || node.size > this.sizeMax) {
@@ -131,21 +147,27 @@ export class S3Fifo<Node extends QueueNode> {
     return true
   }
 
-  /** Takes a node out that was not pushed out. One of the main queue comes back to it when it comes back soon. */
+  /**
+   * Removes a node for a reason other than eviction. If the node was in the main queue and its key is added again soon,
+   * it returns directly to the main queue.
+   */
   remove(node: Node): void {
     if (node.queue === null) return
     if (node.queue === this.#main) this.#ghost.add(node.hash, this.#ghostSpan())
     unlink(node.queue, node)
   }
 
-  /** Nodes from the newest to the oldest, the main queue first. */
+  /** Iterates over the main queue and then the small queue, each from the newest node to the oldest. */
   *nodes(): Generator<Node> {
     for (const queue of [this.#main, this.#small]) {
       for (let node = queue.newest; node !== null; node = node.older) yield node as Node
     }
   }
 
-  /** As many ghosts as there are entries in the main queue; at least what the small queue holds, while the main one fills. */
+  /**
+   * Returns how many evicted keys the ghost queue should retain: as many as the main queue has entries. While the main
+   * queue is still filling, the size of the small queue is the minimum.
+   */
   #ghostSpan(): number {
     return Math.max(this.#main.entries * (this.#isHotSetShifting ? shiftGhostFactor : 1), this.#small.entries, 16)
   }
@@ -183,7 +205,7 @@ export class S3Fifo<Node extends QueueNode> {
     this.#drop(node)
   }
 
-  /** Whether the hot keys have changed of late. */
+  /** True if the set of hot keys has changed recently. */
   get #isHotSetShifting(): boolean {
     return this.#addedCount <= this.#shiftUntil
   }

@@ -1,18 +1,18 @@
 /**
- * How many bytes a value takes in memory, estimated, and the freezing of it.
+ * Estimates how many bytes a value takes in memory, and freezes the value.
  *
- * A cached value is handed to everybody who asks: one who changed it would
- * change it for all. So plain objects and arrays are frozen, all the way down,
- * in the same walk that measures them. The rest is copied (`../defensive-copies.ts`).
+ * All callers receive the same cached value, so a caller that modified it would modify it for all callers. Plain
+ * objects and arrays are therefore deeply frozen, in the same traversal that measures them. Values that cannot be
+ * frozen are copied instead (`../defensive-copies.ts`).
  */
 import { types } from 'node:util'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isBytes, isPlain, itemsOf } from '../defensive-copies.ts'
 
-/** What an entry costs besides its key and value: the node, its place in the map, and the slack of both. */
+/** The memory that an entry needs in addition to its key and value: the queue node, its slot in the map, and the unused space of both. */
 export const entryOverheadBytes = 240
 
-/** Past this many objects, a value is no value for a cache. */
+/** A value that contains more objects than this cannot be cached. */
 const objectsMax = 1_000_000
 
 const beyondLatin1 = /[\u0100-\uffff]/
@@ -22,13 +22,16 @@ export function stringBytes(text: string): number {
 }
 
 interface Measurement {
-  /** As V8 lays the value out on 64 bits, roughly. */
+  /** The approximate size of the value in V8's memory layout on a 64-bit system. */
   readonly bytes: number
-  /** Whether it has only what can be frozen. */
+  /** True if the value contains only primitives, arrays and plain objects, so that it can be frozen completely. */
   readonly isPlain: boolean
 }
 
-/** Freezes the value when asked to. Throws 'cache-value-invalid' for functions, symbols and values without end. */
+/**
+ * Measures a value, and also freezes it if `freeze` is true. Throws 'cache-value-invalid' if the value contains a
+ * function, a symbol or more than `objectsMax` objects.
+ */
 export function measure(value: unknown, freeze: boolean): Measurement {
   return typeof value === 'object' && value !== null ? measureObject(value, freeze) : { bytes: primitiveBytes(value), isPlain: true }
 }
@@ -49,7 +52,7 @@ function primitiveBytes(value: unknown): number {
   }
 }
 
-/** Breadth first with a list of its own, so that a deep value does not end the stack. */
+/** The traversal is breadth-first and iterative, so a deeply nested value cannot overflow the stack. */
 function measureObject(root: object, freeze: boolean): Measurement {
   let bytes = 0
   let allPlain = true

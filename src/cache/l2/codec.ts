@@ -1,11 +1,11 @@
 /**
- * A value as bytes for the shared store:
+ * The binary encoding of a value for the shared store:
  *
- *     byte 0       format, 1
- *     byte 1       kind (0 value, 1 null, 2 undefined), + 4 when compressed
- *     bytes 2..9   how long the load took, in milliseconds, float64
- *     byte 10      length of the format's name (serializer and era), then the name
- *     1 byte       number of tags, then for each: 2 bytes length, tag, 1 byte length, stamp
+ *     byte 0       format version, always 1
+ *     byte 1       kind (0 value, 1 null, 2 undefined), plus 4 if compressed
+ *     bytes 2..9   duration of the load in milliseconds, float64
+ *     byte 10      length of the format name (serializer id and namespace era), then the name
+ *     1 byte       number of tags, then for each tag: length (2 bytes), tag, length (1 byte), stamp
  *     the rest     the value, as the serializer wrote it
  */
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
@@ -17,7 +17,7 @@ const nameOffset = 11
 const kinds = { value: 0, null: 1, undefined: 2 } as const
 const compressedBit = 4
 
-/** A value that grows beyond this when it is unpacked is not ours. */
+/** The size limit for a decompressed value. A larger value cannot have been written by this cache. */
 const unpackedBytesMax = 1024 ** 3
 
 export interface Envelope {
@@ -26,7 +26,10 @@ export interface Envelope {
   readonly tags: readonly { readonly tag: string; readonly stamp: string }[]
 }
 
-/** `name` is what a reader must give to read it. Throws 'cache-value-invalid' when the serializer cannot write the value. */
+/**
+ * Encodes a value for the shared store. `unpack` decodes the result only if it is given the same `name`. Throws
+ * 'cache-value-invalid' if the serializer cannot write the value.
+ */
 export function pack({ value, loadMs, tags }: Envelope, serializer: Serializer, name: string, compressOverBytes: number): Uint8Array {
   let kind: number = value === null ? kinds.null : value === undefined ? kinds.undefined : kinds.value
   let payload: Uint8Array = kind === kinds.value ? write(value, serializer) : new Uint8Array(0)
@@ -64,7 +67,7 @@ function write(value: unknown, serializer: Serializer): Uint8Array {
   }
 }
 
-/** Null when the bytes were not written under this name, or are damaged. */
+/** Decodes a value from the shared store. Returns null if the bytes were encoded with a different `name`, or are corrupt. */
 export function unpack(bytes: Uint8Array, serializer: Serializer, name: string): Envelope | null {
   try {
     const body = asBuffer(bytes)
@@ -87,7 +90,7 @@ export function unpack(bytes: Uint8Array, serializer: Serializer, name: string):
   }
 }
 
-/** Compared in place: this is part of every hit in the store. */
+/** Compares the format name in place, without allocating a string, because this runs on every hit in the shared store. */
 function hasFormatName(body: Buffer, nameBytes: number, name: string): boolean {
   if (nameBytes !== name.length) return false
   for (let index = 0; index < nameBytes; index++) {
@@ -103,19 +106,22 @@ function read(kind: number, payload: Uint8Array, serializer: Serializer): unknow
 }
 
 /**
- * How values become bytes for the shared store. The id is part of the
- * namespace: apps that share a namespace must share it.
+ * Converts values to and from bytes for the shared store. The `id` is registered with the namespace, so apps that share
+ * a namespace must use the same id.
  */
 export interface Serializer {
-  /** Names the format, and its version where that changed: 'json', 'msgpack-2'. At most 32 visible ASCII characters. */
+  /**
+   * The name of the format, with a version if the format has changed, for example 'json' or 'msgpack-2'. At most 32
+   * visible ASCII characters.
+   */
   readonly id: string
-  /** Throws when the value cannot be written. */
+  /** Serializes a value. Throws if the value cannot be serialized. */
   write(value: unknown): Uint8Array
-  /** The value of the bytes. Throws when they are not of this format. */
+  /** Deserializes a value. Throws if the bytes are not in this serializer's format. */
   read(bytes: Uint8Array): unknown
 }
 
-/** Plain JSON: a Date comes back as a string, and a Map as `{}`. */
+/** A serializer for plain JSON. A Date is read back as a string, and a Map as `{}`. */
 export const json: Serializer = Object.freeze({
   id: 'json',
   write(value: unknown): Uint8Array {
@@ -128,7 +134,7 @@ export const json: Serializer = Object.freeze({
   },
 })
 
-/** The same bytes as a Buffer; most are one already. */
+/** Returns the bytes as a Buffer, without copying. In most cases they already are a Buffer. */
 function asBuffer(bytes: Uint8Array): Buffer {
   return Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 }

@@ -1,4 +1,7 @@
-/** One store behind its timeout and its breaker: a call answers in time, or says that the store is out. Never rejects. */
+/**
+ * Wraps one shared store with a timeout and a circuit breaker. A call either returns its result in time, or returns
+ * null to indicate that the store is unavailable. A call never rejects.
+ */
 import type { CacheStore } from '../contract.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -14,9 +17,9 @@ export class GuardedStore {
   readonly #breaker: CircuitBreaker
   readonly #onRecovered: () => void
   readonly #timeoutMs: number
-  /** Why the last call failed; null after one that went well. */
+  /** The error of the last call, or null if the last call succeeded. */
   lastError: unknown = null
-  /** Later than the end of the cache, whose last calls give leases back. */
+  /** Set later than the cache's own closed state, because a closing cache still calls the store to release its leases. */
   #isClosed = false
 
   constructor(driver: CacheStore, core: CacheCore, onRecovered: () => void) {
@@ -27,7 +30,10 @@ export class GuardedStore {
     this.#breaker = new CircuitBreaker(core.limits.breakerFailures, core.limits.breakerPauseMs, core.now)
   }
 
-  /** What the call answered, or null when the store is out. An answer that comes too late goes to `releaseLate`, which must not fail. */
+  /**
+   * Returns the result of the call, or null if the store is unavailable. A result that arrives after the timeout is
+   * passed to `releaseLate`, which must not fail.
+   */
   call<T>(run: (driver: CacheStore) => Promise<T>, releaseLate?: Release<T>): Promise<T | null> {
     if (this.#isClosed) return Promise.resolve(null)
     if (!this.#breaker.allowsCall()) {
@@ -60,7 +66,7 @@ export class GuardedStore {
     })
   }
 
-  /** Makes no more calls. */
+  /** Stops all further calls to the store. */
   close(): void {
     this.#isClosed = true
   }
@@ -73,7 +79,7 @@ export class GuardedStore {
     }
   }
 
-  /** The error for a caller who must know that the store was not reached. */
+  /** Returns the error to throw when a caller must be informed that the store could not be reached. */
   unavailable(): HeadraceError {
     if (this.#isClosed) return new HeadraceError('cache-unavailable', `The cache was closed before ${this.driver.name} had answered.`)
     const { lastError } = this
@@ -110,11 +116,11 @@ export class GuardedStore {
 }
 
 /**
- * Leaves a store alone that does not answer.
+ * Suspends calls to a store that does not respond.
  *
- * closed: calls go through. After `failuresMax` failures in a row: open, no call
- * goes through for `pauseMs`. Then half open: one call is let through; its
- * success closes the breaker, its failure opens it again.
+ * - Closed: all calls are allowed. After `failuresMax` consecutive failures, the breaker opens.
+ * - Open: no call is allowed for `pauseMs`. Then the breaker is half open.
+ * - Half open: one probe call is allowed. Its success closes the breaker, and its failure opens the breaker again.
  */
 export class CircuitBreaker {
   readonly #failuresMax: number
@@ -134,7 +140,10 @@ export class CircuitBreaker {
     return this.#failures >= this.#failuresMax
   }
 
-  /** Whether a call may be made. Each true is answered by one `recordSuccess` or `recordFailure`. */
+  /**
+   * Returns true if a call may be made. Each time it returns true, the caller must later call either `recordSuccess` or
+   * `recordFailure` once.
+   */
   allowsCall(): boolean {
     if (!this.isOpen) return true
     if (this.#probing || this.#now() < this.#openUntil) return false
@@ -142,7 +151,7 @@ export class CircuitBreaker {
     return true
   }
 
-  /** Returns true when this closed the breaker. */
+  /** Returns true if this success closed the circuit breaker. */
   recordSuccess(): boolean {
     const wasOpen = this.isOpen
     this.#failures = 0
@@ -150,7 +159,7 @@ export class CircuitBreaker {
     return wasOpen
   }
 
-  /** Returns true when this opened the breaker. */
+  /** Returns true if this failure opened the circuit breaker. */
   recordFailure(): boolean {
     const wasOpen = this.isOpen
     this.#failures++

@@ -1,17 +1,18 @@
 /**
- * Of the values that are set for one key, the last one that was called wins,
- * whatever each has to look up on its way to the store. So one is stored at a time,
- * and of those that come meanwhile only the last, which is then in force for all of
- * them: nobody waits for more than two.
+ * Orders concurrent `set` calls for one key, so that the last call wins, however long each call takes to reach the
+ * store.
+ *
+ * Only one write per key is sent to the store at a time. If several writes arrive in the meantime, only the last write
+ * is sent, and it completes on behalf of all of them. So no caller waits for more than two writes.
  */
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 
 interface Write<Stored, End> {
-  /** Whether it raises the floor; that holds also when a later write has taken its place. */
+  /** True if the write raises the key's version floor. The floor must be raised even if a later write supersedes this write. */
   readonly raisesFloor: boolean
-  /** Rejects when there is nothing that could be stored. */
+  /** Sends the value to the store. Rejects if there is no value that could be stored. */
   store(): Promise<Stored>
-  /** Makes it known everywhere. With null, only that whatever was there is old. */
+  /** Announces the write to all nodes. If `stored` is null, it only invalidates the previous value. */
   finish(stored: Stored | null): Promise<End>
 }
 
@@ -21,20 +22,22 @@ interface QueuedWrite<Stored, End> extends Write<Stored, End> {
 }
 
 interface KeyWrites<Stored, End> {
-  /** Whether the write that is being stored raises the floor, and when it is over. */
+  /** True if the write in progress raises the key's version floor. `whenStored` resolves when that write has finished. */
   raisesFloor: boolean
   whenStored: Promise<void>
   next: QueuedWrite<Stored, End> | null
 }
 
 export class LastWriteWins<Stored, End> {
-  /** By key, while one is being stored. */
+  /** The state of each key that has a write in progress. */
   readonly #byKey = new Map<string, KeyWrites<Stored, End>>()
 
   /**
-   * When what is being stored now cannot land any more, for a change that must not be
-   * undone by it. Null when there is nothing to wait for: two that raise the floor
-   * (`raisesFloor`) may land in any order.
+   * Returns a promise that resolves when the key's write in progress can no longer reach the store. An invalidation
+   * waits for this promise, so that the write cannot undo the invalidation.
+   *
+   * Returns null if there is no need to wait. Two operations that both raise the version floor (`raisesFloor`) may
+   * reach the store in any order.
    */
   whenStored(key: string, raisesFloor: boolean): Promise<void> | null {
     const writes = this.#byKey.get(key)
@@ -42,7 +45,7 @@ export class LastWriteWins<Stored, End> {
     return writes.whenStored
   }
 
-  /** Null when a later write has taken the place of this one, and is in force. */
+  /** Runs or queues a write. Resolves to null if a later write has superseded this write and has taken effect. */
   write(key: string, write: Write<Stored, End>): Promise<End | null> {
     const queued = { ...write, result: deferred<End | null>(), hasFailed: false }
     const writes = this.#byKey.get(key)
@@ -56,13 +59,15 @@ export class LastWriteWins<Stored, End> {
     superseded?.result.resolve(
       queued.result.promise.then(
         (result) => {
-          // A floor is still to be raised; or the store has kept what it had, which the write without a version was to replace.
+          // The superseded write must still invalidate the key in two cases. Either it raises the version floor and the later
+          // write does not. Or it has no version, and the store rejected the later write and kept the old value.
           const mustFinish = superseded.raisesFloor ? !queued.raisesFloor : queued.raisesFloor && result === null
           return mustFinish ? superseded.finish(null) : null
         },
         (error: unknown) => {
           if (!queued.hasFailed) throw error
-          // Nothing took its place. Its value may be gone, but nothing older may stay.
+          // The later write failed, so nothing replaced the superseded write. The superseded value may be lost, but older values
+          // must still be invalidated.
           return superseded.finish(null)
         },
       ),

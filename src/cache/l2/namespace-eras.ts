@@ -1,9 +1,9 @@
 /**
- * What each store has said of a namespace: its serializer, and its era.
+ * Tracks the serializer and the era that each shared store has recorded for a namespace.
  *
- * A value is good only in the *era* in which its load began. The era of a
- * namespace is a name that each store keeps; `clear()` changes it. This process
- * knows it as long as the bus is in touch, and asks again from time to time.
+ * The *era* of a namespace is a random token that each store holds, and that `clear()` changes. A value is valid only
+ * in the era in which its load started. This process can rely on its cached era as long as the bus is connected, and
+ * fetches the era again periodically.
  */
 import { detach } from '../../std/async/detach.ts'
 import { publish } from '../../std/diagnostics.ts'
@@ -15,17 +15,20 @@ import type { Serializer } from './codec.ts'
 import { newToken } from './record.ts'
 import type { GuardedStore } from './guarded-store.ts'
 
-/** What one store has said of the namespace. */
+/** The era that one store last returned for the namespace. */
 interface EraState {
   readonly era: string
-  /** Names the serializer and the era: what does not begin with it is not read. */
+  /** The serializer id and the namespace era. A stored value is read only if its header contains this string. */
   readonly format: string
   readonly fetchedAt: number
-  /** How often L1 had been emptied by then. */
+  /** The number of times that L1 had been emptied when the fetch of this era started. */
   readonly flushes: number
 }
 
-/** How long an era is taken as known while the bus is in touch: asking keeps the store from dropping it. */
+/**
+ * How long a fetched namespace era is cached while the bus is connected. Fetching it regularly also prevents it from
+ * expiring in the store.
+ */
 const eraTtlMs = 60_000
 
 export class NamespaceEras {
@@ -34,7 +37,7 @@ export class NamespaceEras {
   readonly #serializer: Serializer
   readonly #eras = new Map<GuardedStore, EraState>()
   readonly #pendingFetches = new Map<GuardedStore, { readonly flushes: number; readonly result: Promise<boolean> }>()
-  /** Set when another app uses the namespace with another serializer; the store is left out then. */
+  /** The error that is set if another app uses the namespace with a different serializer. The shared store is then bypassed. */
   refused: HeadraceError | null = null
 
   constructor(core: CacheCore, local: LocalState, serializer: Serializer) {
@@ -43,26 +46,33 @@ export class NamespaceEras {
     this.#serializer = serializer
   }
 
-  /** Makes sure that the namespace is written with this serializer only, on all stores. False while one is out, or when it is not so. */
+  /**
+   * Registers this serializer for the namespace on all stores. Returns false if a store is unavailable, or has a
+   * different serializer registered.
+   */
   async claim(stores: readonly GuardedStore[]): Promise<boolean> {
     const results = await Promise.all(stores.map(async (store) => this.stands(store)))
     return results.every(Boolean)
   }
 
-  /** Whether the namespace is ours on this store, and its era is known. Never rejects. */
+  /** Returns true if this store has our serializer registered for the namespace, and the namespace's era is known. Never rejects. */
   stands(store: GuardedStore): true | Promise<boolean> {
     const known = this.#eras.get(store)
-    // A `clear()` may have been acknowledged at any moment, also since a question that is on its way.
+    // While the bus is disconnected, a `clear()` may have completed at any time, even after a pending fetch was sent. So always
+    // start a new fetch.
     if (!this.#core.trusted()) return this.#fetch(store, known)
     if (known !== undefined && this.#isRecent(known, 1)) {
-      // Asked in time, so that no hit has to wait for the answer.
+      // Refresh the era in the background before it expires, so that no hit has to wait for the fetch.
       if (!this.#isRecent(known, 0.5)) detach(this.#fetchOnce(store, known))
       return true
     }
     return this.#fetchOnce(store, known)
   }
 
-  /** A question from before L1 was emptied is not joined: its answer may be the era that `clear()` has ended. */
+  /**
+   * Shares one fetch of the namespace era among concurrent callers. A fetch that started before L1 was emptied is not
+   * shared, because it may return the era from before a `clear()`.
+   */
   #fetchOnce(store: GuardedStore, known: EraState | undefined): Promise<boolean> {
     const { flushes } = this.#local
     const pending = this.#pendingFetches.get(store)
@@ -74,7 +84,10 @@ export class NamespaceEras {
     return result
   }
 
-  /** Whether no `clear()` can have been missed since, but for so many periods. */
+  /**
+   * Returns true if L1 has not been emptied since the era was fetched, and the fetch is less than `periods` TTLs old. A
+   * `clear()` can then have been missed only within that time.
+   */
   #isRecent({ fetchedAt, flushes }: EraState, periods: number): boolean {
     const ttlMs = this.#core.busInTouch() ? eraTtlMs : this.#core.limits.l1TtlMsWithoutBus
     return flushes === this.#local.flushes && this.#core.now() - fetchedAt < ttlMs * periods
@@ -84,7 +97,8 @@ export class NamespaceEras {
     const { namespace, flushes } = this.#local
     const fetchedAt = this.#core.now()
     const serializerId = this.#serializer.id
-    // A store that has dropped the era gets it back from whoever knew it a moment ago: its values are good.
+    // If the store has lost the namespace era, restore the era that this process fetched recently. The values stored under that
+    // era are still valid.
     const proposed = known !== undefined && this.#isRecent(known, 2) ? known.era : newToken()
     const found = await store.call((driver) =>
       Promise.all([driver.claim(namespace, serializerId), driver.mark(`${namespace}:${allKeysTag}`, proposed)]),
@@ -106,7 +120,10 @@ export class NamespaceEras {
     return false
   }
 
-  /** Before a store has answered nothing can be read from it, and what is written is never read. */
+  /**
+   * Returns the format name for values in this store. Until the store has returned its era, the name contains no era.
+   * No stored value can then be read, and a value written with that name is never read.
+   */
   formatOf(store: GuardedStore): string {
     return this.#eras.get(store)?.format ?? this.#serializer.id
   }

@@ -1,19 +1,19 @@
 /**
- * A key of the cache as one run of bytes, the same in every store: all that
- * belongs to the key is read with one get, and lost together.
+ * The binary record of one cache key, which is the same in every store. The record contains all state of the key, so
+ * one get reads all of it, and an eviction loses all of it together.
  *
- *     bytes  0..1    'H', format
- *     bytes  2..9    floor
- *     bytes 10..17   version of the value; -1 when there is none
- *     bytes 18..25   fresh until
- *     bytes 26..33   below its floor since; 0 while it is not
- *     bytes 34..41   lease until; 0 when there is none
+ *     bytes  0..1    'H', format version
+ *     bytes  2..9    version floor: the lowest version that the value may have
+ *     bytes 10..17   version of the value; -1 if there is no value
+ *     bytes 18..25   time at which the value expires
+ *     bytes 26..33   time at which the floor rose above the value; 0 if it has not
+ *     bytes 34..41   time at which the load lease expires; 0 if there is no lease
  *     bytes 42..57   token of the lease
- *     bytes 58..65   floor when the lease was given
+ *     bytes 58..65   version floor at the time when the lease was granted
  *     from  66       the value
  *
- * Numbers are float64, big end first; times are milliseconds since 1970 on the
- * clock that the store goes by. Redis reads and writes the same layout in Lua.
+ * Numbers are big-endian float64. Times are milliseconds since 1970, on the clock that the store uses. The Redis
+ * scripts read and write the same layout in Lua.
  */
 import { randomBytes } from 'node:crypto'
 import { emptyRead, type StoreRead } from '../contract.ts'
@@ -39,7 +39,7 @@ export function emptyRecord(): CacheRecord {
   return { floor: 0, version: -1, freshUntil: 0, belowSince: 0, leaseUntil: 0, token: noToken, leaseFloor: 0, body: new Uint8Array(0) }
 }
 
-/** What is not of this layout reads as nothing. */
+/** Returns null if the bytes are missing or do not have the record layout. */
 export function decodeRecord(bytes: Buffer | null): CacheRecord | null {
   if (bytes === null || bytes.length < headerBytes || bytes[0] !== magic || bytes[1] !== recordFormat) return null
   return {
@@ -69,9 +69,12 @@ export function encodeRecord({ floor, version, freshUntil, belowSince, leaseUnti
   return bytes
 }
 
-/** The record as a reader sees it at this moment of the store's clock. What is not of this layout reads as nothing. */
+/**
+ * Decodes a record for a read at time `now` on the store's clock. Bytes that do not have the record layout are treated
+ * as a missing key.
+ */
 export function viewRecord(bytes: Buffer | null, now: number): StoreRead {
-  // The few fields that a hit needs, without building the rest.
+  // Read only the few fields that a hit needs, without building a whole `CacheRecord`.
   if (bytes === null || bytes.length < headerBytes || bytes[0] !== magic || bytes[1] !== recordFormat) return emptyRead
   const version = bytes.readDoubleBE(10)
   const belowSince = bytes.readDoubleBE(26)
@@ -82,7 +85,7 @@ export function viewRecord(bytes: Buffer | null, now: number): StoreRead {
   }
 }
 
-/** 16 characters that nobody else draws. */
+/** Returns a unique random token of 16 characters. */
 export function newToken(): string {
   return randomBytes(12).toString('base64url')
 }

@@ -1,10 +1,9 @@
 /**
- * Which of several stores a key lives in: rendezvous hashing ("highest random
- * weight", Thaler and Ravishankar, 1998). Taking one of n stores away moves the
- * keys of that one and no others, and they spread evenly.
+ * Assigns each key to one of several stores by rendezvous hashing ("highest random weight", Thaler and Ravishankar,
+ * 1998). Removing a store moves only the keys of that store, and spreads them evenly over the remaining stores.
  *
- * A store that is down keeps its keys: they are loaded from the database
- * meanwhile. Moving them would leave two stores with two floors for one key.
+ * The keys of an unavailable store are not reassigned. They are loaded from the database until the store is back.
+ * Reassigning a key would leave two stores with different version floors for that key.
  */
 import { hash32 } from '../../std/hash.ts'
 
@@ -36,7 +35,7 @@ export class RendezvousHash<Store> {
   }
 }
 
-/** The final mix of MurmurHash3 over both hashes. */
+/** Combines the two hashes with the finalizer of MurmurHash3. */
 function mix(key: number, seed: number): number {
   let state = Math.imul(key ^ seed, 0x9e3779b1) ^ Math.imul(seed, 0x85ebca6b)
   state = Math.imul(state ^ (state >>> 16), 0x85ebca6b)

@@ -1,6 +1,6 @@
 /**
- * A namespace in the shared store: values packed and unpacked, calls bounded.
- * Every method answers null when the store is out.
+ * A cache namespace in the shared store (L2). It encodes and decodes values, and every call to the store has a timeout.
+ * Methods return null when the store is unavailable.
  */
 import type { CacheStore, Change, FillAnswer, FillRequest, LeaseAnswer, StoreRead } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -20,15 +20,15 @@ import type { GuardedStore } from './guarded-store.ts'
 import { NamespaceEras } from './namespace-eras.ts'
 
 export interface SharedValue {
-  /** Null when there is no value that this namespace can read. */
+  /** Null if the store has no value that this namespace can decode. */
   readonly content: Omit<EntryContent, 'seals'> | null
   readonly tags: readonly { readonly tag: string; readonly stamp: string }[]
   readonly floor: number
-  /** On the clock of this process; 0 while the value is not below its floor. */
+  /** The time at which the version floor rose above the value's version, on this process's clock. 0 if the value is not below the floor. */
   readonly belowSince: number
 }
 
-/** The right to load a key, and the format in which the value is to be written. */
+/** The right to load a key, and the format name with which the loaded value must be written. */
 export interface LoadLease {
   readonly state: 'leased'
   readonly token: string
@@ -41,24 +41,27 @@ export type SharedLease =
   | { readonly state: 'hit'; readonly read: SharedValue }
   | { readonly state: 'wait'; readonly read: SharedValue; readonly filled: (forMs: number, signal?: AbortSignal) => Promise<void> }
 
-/** What became of a value that the caller sets: the answer of the store, null without one, and the value as others read it. */
+/**
+ * The result of storing the value of a `set`. `result` is the store's response, or null if there was none. `loaded` is
+ * the value as other processes will read it.
+ */
 interface PutResult {
   readonly result: FillAnswer | null
   readonly loaded: LoadResult
 }
 
-/** A `set` under way. */
+/** A `set` call that is in progress. */
 export interface PendingSet {
-  /** Of `InFlightLoads.watch`: told what falls meanwhile. */
+  /** Created by `InFlightLoads.trackSet`. It records the invalidations that arrive during the `set`. */
   readonly flight: Flight
   readonly version: number | null
-  /** What the others are told. */
+  /** The invalidations to send to the other nodes. */
   readonly changes: readonly Change[]
 }
 
 const emptyList: readonly never[] = Object.freeze([])
 
-/** How often marks are read again when a tag changes while they are read. */
+/** The maximum number of attempts to read the state of tags from the store. The read is repeated if a tag changes during the read. */
 const markReadsMax = 3
 
 export class SharedNamespace {
@@ -106,7 +109,7 @@ export class SharedNamespace {
     return result.state === 'leased' ? { ...result, format, read } : { ...result, read }
   }
 
-  /** Keeps a lease while its load runs. Returns the way to stop. */
+  /** Extends a lease periodically while its load runs. Returns a function that stops the extensions. */
   extendWhileLoading(key: string, token: string): () => void {
     const name = this.#storeKey(key)
     const { leaseMs } = this.#core.limits
@@ -117,8 +120,9 @@ export class SharedNamespace {
   }
 
   /**
-   * Stores what was loaded. `loaded` is the value as other processes will read
-   * it, so that all see the same. `replaces` as in `FillRequest`. Throws 'cache-value-invalid'.
+   * Writes the result of a load to the store. The returned `loaded` is the value after serialization and
+   * deserialization, so that all processes see the same value. See `FillRequest` for `replaces`. Throws
+   * 'cache-value-invalid'.
    */
   fill(
     key: string,
@@ -151,7 +155,10 @@ export class SharedNamespace {
     return { loaded: roundTripped, answer: store.call((driver) => driver.fill(request)) }
   }
 
-  /** Ends a lease without a value. Where no bus tells of invalidations, the answer does, as that of a fill would. */
+  /**
+   * Releases a lease without storing a value. If no bus is connected to deliver invalidations, the result also shows
+   * whether the key was invalidated during the load, as the result of a fill would.
+   */
   #releaseUnfilled(key: string, token: string, version: number): Promise<FillAnswer | null> {
     if (this.#core.busInTouch()) return this.release(key, token).then(() => 'too-large')
     const name = this.#storeKey(key)
@@ -172,15 +179,16 @@ export class SharedNamespace {
   }
 
   /**
-   * Puts a value that the caller sets, with the changes that `afterSets` names; the
-   * floor goes up with its version. Null when the store has a newer one. Rejects when
-   * it is not certain that no older one is served.
+   * Stores the value of a `set`, and publishes `changes`, the invalidations from `afterSets`. If the value has a
+   * version, the key's version floor is raised to it. Returns null if the store has a newer value. Rejects if it cannot
+   * confirm that no older value is served.
    */
   set({ flight, version, changes }: PendingSet, value: unknown, freshMs: number, settings: Settings): Promise<LoadResult | null> {
     const store = (): Promise<PutResult> => this.#put(flight, version, value, freshMs, settings)
     const finish = async (stored: PutResult | null): Promise<LoadResult | null> => {
       const isBelowFloor = stored?.result === 'below-floor'
-      // The store knows; should the other nodes not be reached, the change is delivered as any other, until it is done.
+      // If the store has applied the write, only the other nodes need to be notified. If that fails, deliver the change like a
+      // normal invalidation, which is retried until it succeeds.
       const isPublished =
         (isBelowFloor || stored?.result === 'stored') &&
         (await this.#invalidator.tell(this.#local.namespace, changes).then(
@@ -194,9 +202,12 @@ export class SharedNamespace {
   }
 
   /**
-   * What a change comes to when a `set` of its key that was called before may land
-   * after it, and when that is over. Null when there is none. A value without a version
-   * gets the floor that it finds, be it the new one: only a cut is sure to drop it.
+   * Orders an invalidation after an earlier `set` of the same key that could otherwise reach the store later. Returns
+   * the invalidations to apply, and a promise that resolves when that `set` has finished. Returns null if there is no
+   * such `set`.
+   *
+   * An invalidation without a version is always included. A value that is set without a version takes the store's
+   * current version floor as its version, even a newly raised floor, so raising the floor alone may not drop the value.
    */
   afterSets(change: Change): { readonly changes: readonly Change[]; readonly stored: Promise<void> } | null {
     const stored = change.kind === 'key' ? this.#sets.whenStored(change.name, change.version !== null) : null
@@ -204,7 +215,7 @@ export class SharedNamespace {
     return { changes: change.version === null ? [change] : [{ ...change, version: null }, change], stored }
   }
 
-  /** Stores a value that the caller sets, if the store can take it and none of its tags has changed since. */
+  /** Writes the value of a `set` to the store, if the store can accept the value and none of its tags has changed since the call. */
   async #put(flight: Flight, version: number | null, value: unknown, freshMs: number, settings: Settings): Promise<PutResult> {
     const { key, tags } = flight
     const name = this.#storeKey(key)
@@ -236,21 +247,24 @@ export class SharedNamespace {
     return { result: await store.call((driver) => driver.fill(request)), loaded }
   }
 
-  /** The floor that the store has for a key; 0 when it is out. */
+  /** Returns the version floor that the store has for a key, or 0 if the store is unavailable. */
   async floorOf(key: string): Promise<number> {
     return (await this.read(key))?.floor ?? 0
   }
 
-  /** The tags of a load that begins now, as they stand. */
+  /** Returns snapshots of the current state of the tags, for a load that is about to start. */
   async seals(tags: readonly string[]): Promise<readonly TagSnapshot[]> {
     if (tags.length === 0) return emptyList
     const known = this.#core.busInTouch() ? this.#local.tags.known(tags) : null
     if (known !== null) return known
-    // Without the store the seals are of this process only, and fall when the store is back.
+    // If the store is unavailable, use snapshots that are local to this process. They become invalid when the store is available again.
     return (await this.#fetchTagMarks(tags)) ?? this.#local.seal(tags)
   }
 
-  /** The seals of a stored value, or null when one of its tags has fallen or is not to be had. */
+  /**
+   * Returns the tag snapshots of a stored value. Returns null if one of its tags has been invalidated, or if the state
+   * of a tag cannot be read.
+   */
   async sealsOf({ content, tags }: SharedValue): Promise<readonly TagSnapshot[] | null> {
     const names = tags.map(({ tag }) => tag)
     const current = (this.#core.busInTouch() ? this.#local.tags.known(names) : null) ?? (await this.#fetchTagMarks(names))
@@ -259,14 +273,17 @@ export class SharedNamespace {
     return areTagsValid(snapshots, Number.MAX_SAFE_INTEGER) ? snapshots : null
   }
 
-  /** Without a bus a value must not stay long in L1: nobody tells when it falls. */
+  /**
+   * Limits how long a value stays in L1 if there is no bus, because this process is then not notified when other
+   * processes invalidate the value.
+   */
   forL1(content: EntryContent): EntryContent {
     const { bus, l1, limits, now } = this.#core
     if (bus !== null || !l1) return content
     return { ...content, freshUntil: Math.min(content.freshUntil, now() + limits.l1TtlMsWithoutBus) }
   }
 
-  /** What a record means to this namespace, on the clock of this process. */
+  /** Decodes a record from the store with this namespace's serializer, and converts its times to this process's clock. */
   decode(key: string, { entry, floor, belowMs }: StoreRead): SharedValue {
     const now = this.#core.now()
     const packed =
@@ -282,7 +299,10 @@ export class SharedNamespace {
     }
   }
 
-  /** Whether the store may be asked about a name: not while it does not know that it fell, nor before the namespace is ours. */
+  /**
+   * Returns true if the store may be queried for a key or tag. It may not be queried while it has yet to receive an
+   * invalidation that drops the key or tag, or before our serializer is registered for the namespace.
+   */
   #isUsable(kind: 'key' | 'tag', name: string, store: GuardedStore): boolean | Promise<boolean> {
     const { namespace } = this.#local
     if (this.standings.refused !== null || this.#invalidator.isCut(namespace, kind, name) || this.#invalidator.isCleared(namespace, store))
@@ -293,7 +313,8 @@ export class SharedNamespace {
   async #fetchTagMarks(tags: readonly string[]): Promise<readonly TagSnapshot[] | null> {
     const { tags: local } = this.#local
     for (let read = 0; read < markReadsMax; read++) {
-      // In this order: a cut either waits for the store already, or is counted after this.
+      // Read the change count before calling `#isUsable`. An invalidation is then either already pending, which `#isUsable`
+      // detects, or it changes the count afterwards.
       const before = local.changesOf(tags)
       for (const tag of tags) {
         if (!(await this.#isUsable('tag', tag, this.#shards.of(this.#storeKey(tag))))) return null
@@ -305,7 +326,7 @@ export class SharedNamespace {
         }),
       )
       if (marks.includes(null)) return null
-      // A tag that fell while its mark was read: the mark may be the old one.
+      // If a tag was invalidated during the read, the state that the store returned may be outdated, so read again.
       if (local.changesOf(tags) !== before) continue
       for (const [index, tag] of tags.entries()) {
         const mark = marks[index]
@@ -334,7 +355,7 @@ export class SharedNamespace {
   }
 }
 
-/** How long the store keeps a value: also while it may be served stale. */
+/** Returns how long the store retains a value: the time for which it is fresh, plus the time for which it may be served stale. */
 function keepMsOf(freshMs: number, { staleMs, staleIfErrorMs }: Settings): number {
   return freshMs + Math.max(staleMs, staleIfErrorMs)
 }

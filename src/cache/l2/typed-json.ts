@@ -1,13 +1,14 @@
 /**
- * The default serializer: JSON that also keeps Date, Map, Set, bytes, bigint, undefined,
- * NaN, the infinities and -0.
+ * The default serializer: JSON that also preserves Date, Map, Set, binary data, bigint, undefined, NaN, the infinities
+ * and -0.
  *
- * A value without any of these is plain JSON. Any other is `!` and a JSON text in which
- * each array begins with the name of its type: `!{"at":["Date",0],"ids":["Array",1,2]}`.
- * That is no JSON, so the id can be that of `json`: a node that knows only JSON shares
- * the namespace and its invalidations, and takes such a value for a miss.
+ * A value that contains none of these is written as plain JSON. Any other value is written as `!` followed by JSON in
+ * which each array starts with the name of its type: `!{"at":["Date",0],"ids":["Array",1,2]}`. That text is not valid
+ * JSON, so this serializer can use the same id as `json`. A node that reads only plain JSON shares the namespace and
+ * its invalidations, and treats such a value as a miss.
  *
- * Not `node:v8`: it ignores `toJSON`, and its format changes with the version of Node.
+ * The serializer of `node:v8` is not used, because it ignores `toJSON` and its format changes between versions of
+ * Node.js.
  */
 import { types } from 'node:util'
 import { isBytes } from '../defensive-copies.ts'
@@ -26,7 +27,7 @@ export const typedJson: Serializer = Object.freeze({
 })
 
 class TypeTagger {
-  /** Whether plain JSON would lose something of what was seen. */
+  /** True if the encoded value contains something that plain JSON cannot represent. */
   isNeeded = false
   readonly #ancestors = new Set<object>()
 
@@ -113,7 +114,7 @@ function restore(tagged: unknown): unknown {
 const viewTypes = /^(DataView|(Int|Uint|Float|BigInt|BigUint)\d+(Clamped)?Array)$/
 
 function restoreBytes(type: string, base64: string): unknown {
-  // Memory of its own: a small Buffer lies in a pool, at any offset.
+  // Copy the bytes into a separate ArrayBuffer, because a small Buffer is a slice of a shared pool, at an arbitrary offset.
   const { buffer } = new Uint8Array(Buffer.from(base64, 'base64'))
   if (type === 'ArrayBuffer') return buffer
   if (type === 'Buffer') return Buffer.from(buffer)

@@ -1,12 +1,15 @@
 /**
- * Timeouts that hardly ever come true, and so must cost little: most waits are
- * over long before. Waits of the same length run out in the order they began, so
- * one timer does for all of them; it is left running when a wait ends early.
+ * Cheap timeouts for waits that almost always finish long before their timeout. Timeouts of the same duration expire in
+ * the order in which they started, so one timer serves all of them. The timer is left running when a wait finishes
+ * early.
  */
 import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { Deque } from '../../std/collections/deque.ts'
 
-/** Something that waits. Whoever ends the wait sets `over`; `late` is called at most once, and not after that. */
+/**
+ * A wait with a timeout. The code that finishes the wait sets `over`. On timeout, `late` is called at most once, and
+ * never if the wait has already finished.
+ */
 export interface TimedWait {
   over: boolean
   late(): void
@@ -28,7 +31,7 @@ class DeadlineQueue {
   }
 
   push(wait: TimedWait): void {
-    // What is over goes at once, so that the queue is as long as what really waits.
+    // Remove finished waits from the front now, so that the queue's length stays close to the number of pending waits.
     while (this.#waits.peek()?.wait.over === true) this.#waits.shift()
     this.#waits.push({ deadline: performance.now() + this.#ms, wait })
     this.#cancelTimeout ??= ioTimeout(this.#ms, this.#expire)
@@ -55,7 +58,7 @@ class DeadlineQueue {
   }
 }
 
-/** Lengths that have a queue of their own; a wait of any other length gets a timer. */
+/** The maximum number of distinct timeout durations that get a queue. A wait with any other duration gets its own timer. */
 const queuesMax = 32
 
 export class Deadlines {
@@ -74,7 +77,7 @@ export class Deadlines {
     queue.push(wait)
   }
 
-  /** What still waits is late now: nothing else would end it. */
+  /** Times out all queued waits immediately, because nothing else would finish them. */
   close(): void {
     for (const queue of this.#queues.values()) queue.clear()
   }

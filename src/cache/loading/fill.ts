@@ -1,19 +1,20 @@
 /**
- * How a miss becomes a value: shared store, lease, load, fill.
+ * Handles a cache miss: reads the shared store, acquires a lease, loads the value and fills the cache.
  *
- *     read the shared store ── a hit ──────────────────────────────> answer
- *        │ none, old, or below the floor
+ *     read the shared store ── hit ──> return the value
+ *        │ missing, expired, or below the version floor
  *        ▼
- *     ask for the lease ── filled meanwhile ──> answer
- *        │        └─ another loads ──> wait for its push, ask again
- *        ▼ leased
- *     load ── below the floor it was given ──> load again
+ *     request the lease ── filled in the meantime ──> return the value
+ *        │        └─ another process is loading ──> wait for its notification, request again
+ *        ▼ lease granted
+ *     load ── result is below the version floor that the load received ──> load again
  *        ▼
- *     fill the store, keep it in L1, answer
+ *     write the value to the store and to L1, and return it
  *
- * A store that does not answer is left out: the load runs alone. What a load
- * returns is stored only at or above the floor of its key as it stands then
- * (`cache/invalidation/version-floors.ts`): that keeps a fill from bringing back an old value.
+ * A *flight* is an in-flight load with its waiting callers (`single-flight.ts`). If the store does not respond, it is
+ * bypassed, and the load runs without a lease. The result of a load is stored only if it is at or above the key's
+ * version floor at that time (`cache/invalidation/version-floors.ts`). This prevents a fill from restoring an
+ * invalidated value.
  */
 import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { detach } from '../../std/async/detach.ts'
@@ -30,22 +31,25 @@ import type { LocalState } from '../local-state.ts'
 import type { LoadLease, SharedNamespace, SharedValue } from '../l2/shared-namespace.ts'
 import { invalidStamp, type TagSnapshot, highestTagFloor, areTagsValid } from '../invalidation/tags.ts'
 
-/** A load below its floor is repeated after this pause, doubling up to the second. */
+/** The delay before repeating a load whose result was below the version floor. The delay doubles each time, up to `repeatPauseMsMax`. */
 const repeatPauseMs = 2
 const repeatPauseMsMax = 200
 
 const noSnapshots: readonly TagSnapshot[] = Object.freeze([])
 
-/** What a flight is for: a caller who has nothing, or a value that is to be replaced before its end. */
+/** The reason for a load: a get found no fresh value ('miss'), or a value is being reloaded before it expires ('refresh'). */
 export type LoadPurpose = 'miss' | 'refresh'
 
 export class Filler {
   readonly #core: CacheCore
   readonly #local: LocalState
   readonly #shared: SharedNamespace | null
-  /** Whether other processes invalidate without a word to this one, and a get is to see it all the same. */
+  /**
+   * True if the cache has neither a bus nor L1. This process is then not notified of invalidations by other processes,
+   * but every get must still reflect them.
+   */
   readonly #missesInvalidations: boolean
-  /** Whether only the store knows what has become of a value in L1. */
+  /** True if the cache has L1 and a shared store, but no bus. Only the store then knows whether a value in L1 has been invalidated. */
   readonly #mustRevalidate: boolean
 
   constructor(core: CacheCore, local: LocalState, shared: SharedNamespace | null) {
@@ -56,27 +60,33 @@ export class Filler {
     this.#mustRevalidate = core.bus === null && core.l1 && shared !== null
   }
 
-  /** The entry as a stale value, if it may be served without a question to the store. */
+  /** Returns the entry as a stale value if it may be served without checking the shared store. Otherwise returns null. */
   staleIfTrusted(entry: Entry, now: number): StaleValue | null {
-    // In the pause after a failed load the store has just been asked.
+    // During the pause after a failed load, the entry can be trusted, because the store has just been checked.
     const known = this.#mustRevalidate ? now < entry.retryAt : this.#core.trusted()
     return known ? this.#local.staleOf(entry, now) : null
   }
 
-  /** The stale value of a key whose store cannot be asked, being out or behind a bound: what L1 has is the best that is known. */
+  /**
+   * Returns the key's L1 entry as a stale value when the store cannot be checked, because it is unavailable or a limit
+   * has been reached. The L1 entry is then the best information available.
+   */
   staleWithoutStore(key: string): StaleValue | null {
     const entry = this.#mustRevalidate ? this.#local.index.get(key) : undefined
     return entry === undefined ? null : this.#local.staleOf(entry, this.#core.now())
   }
 
-  /** Starts a flight, unless the loads are at their bound. */
+  /**
+   * Starts an in-flight load for the key. Returns an error instead if the cache is closed, or has reached its limit of
+   * loads or waiting gets.
+   */
   start(key: string, loader: Loader, settings: Settings, purpose: LoadPurpose): Flight | HeadraceError {
     const refusal = this.#core.admit(loader.batched !== true)
     if (refusal !== null) return refusal
     const flight = new Flight(key, settings.minVersion, this.#core, this.#local.forMany)
     if (loader.batched !== true) this.#core.stats.loading++
     const hasStarted = this.#local.flights.start(flight, () => detach(this.#run(flight, loader, settings, purpose)))
-    // The other keys of its batch do not wait for the loads that are in its way.
+    // This load is queued behind earlier loads of the same key. The other keys of its `getMany` batch should not wait for it.
     if (!hasStarted) loader.onSkip?.()
     return flight
   }
@@ -131,7 +141,7 @@ export class Filler {
       const read = await shared.read(key)
       if (read !== null) {
         const value = shared.decode(key, read)
-        // Awaited only where there are tags: a hit in the store should cost little more than the trip.
+        // Await only if the value has tags, so that a hit in the shared store costs little more than the round trip.
         const found =
           value.tags.length === 0
             ? this.#useIfValid(shared, flight, value, noSnapshots, settings)
@@ -139,7 +149,7 @@ export class Filler {
         if (found !== null) return found
       }
       flight.answering = false
-      // A store that did not answer is not asked for a lease as well: one timeout is enough.
+      // If the store did not respond to the read, do not request a lease, which could add a second timeout.
       if (read === null) return this.#loadWithoutStore(flight, loader, settings)
     }
     return this.#core.life.track(this.#fillWithLease(shared, flight, loader, settings, purpose))
@@ -171,11 +181,11 @@ export class Filler {
         return found
       }
       flight.answering = false
-      // Somebody loads it already: an early refresh has nothing more to do.
+      // Another load of this key already holds the lease, so the early refresh has nothing to do.
       if (purpose === 'refresh' && lease.state === 'wait' && flight.waiters === 0) {
         detach(lease.filled(0))
         flight.open = false
-        // Else every hit would ask the store again for as long as that load takes.
+        // Postpone further refreshes. Otherwise every hit would query the store again until the other load finishes.
         const entry = this.#local.index.get(key)
         if (entry !== undefined) entry.retryAt = Math.min(this.#core.now() + this.#core.limits.leaseMs, entry.freshUntil)
         return { value: undefined, shouldRefresh: false }
@@ -190,12 +200,16 @@ export class Filler {
           'cache-load-timeout',
           `The load of cache key ${JSON.stringify(key)} by another process did not finish within loadTimeoutMs (${settings.loadTimeoutMs}).`,
         )
-      // Fresh by its time and floor, yet not good here: one of its tags has fallen.
+      // The store reported a hit by expiry time and version floor, but one of the value's tags has been invalidated. Request the
+      // lease despite the hit.
       refresh = lease.state === 'hit'
     }
   }
 
-  /** Takes the value of the shared store when it is good, else offers it as stale. */
+  /**
+   * Returns the value from the shared store if it is valid. Otherwise returns null, and offers the value to the waiting
+   * callers as a stale value where possible.
+   */
   async #useStoredValue(shared: SharedNamespace, flight: Flight, read: SharedValue, settings: Settings): Promise<FillResult | null> {
     return this.#useIfValid(shared, flight, read, read.tags.length === 0 ? noSnapshots : await shared.sealsOf(read), settings)
   }
@@ -207,7 +221,7 @@ export class Filler {
     snapshots: readonly TagSnapshot[] | null,
     settings: Settings,
   ): FillResult | null {
-    // A tag may have fallen since the seals were looked at.
+    // A tag may have been invalidated since the snapshots were checked.
     const validSnapshots = snapshots !== null && areTagsValid(snapshots, Number.MAX_SAFE_INTEGER) ? snapshots : null
     flight.seals = validSnapshots ?? noSnapshots
     if (content === null || validSnapshots === null) {
@@ -218,7 +232,7 @@ export class Filler {
     const requiredVersion = Math.max(this.#local.floorOf(flight.key, validSnapshots), flight.minVersion, floor)
     if (!areTagsValid(validSnapshots, content.version) || content.version < requiredVersion || content.freshUntil <= now) {
       if (this.#mustRevalidate) {
-        // Should the load fail, what is in L1 stands in for a while: that must be what the store has.
+        // If the load fails, the L1 entry is served as a stale value for a while. So the L1 entry must match the value in the store.
         this.#local.forget(flight.key)
         if (content.version >= floor && this.#local.storable(flight, content.version, validSnapshots))
           this.#local.put(flight.key, shared.forL1({ ...content, seals: validSnapshots }), settings.earlyRefresh)
@@ -253,7 +267,8 @@ export class Filler {
       const replaces = lease.read.content === null || snapshots === null
       let loaded = await this.#load(flight, loader, settings, lease.read.floor)
       if (this.#core.busInTouch()) {
-        // The callers of this flight asked before any invalidation that the store knows and the bus has not brought.
+        // There is no need to wait for the store's response. If the store has an invalidation that the bus has not delivered yet,
+        // all waiting gets started before that invalidation completed.
         const fill = shared.fill(flight.key, lease, loaded, settings, replaces)
         loaded = fill.loaded
         this.#storeInL1(flight, loaded, settings)
@@ -267,7 +282,8 @@ export class Filler {
         const result = await fill.answer
         if (result === 'below-floor' || result === 'superseded') {
           this.#core.stats.refusedFills++
-          // Callers that come from now on start a flight of their own. For those of this flight, a load that begins now is new enough.
+          // The store refused the value, so load once more. New callers must start a separate load. For the callers that are
+          // already waiting, a load that starts now is recent enough.
           if (!isLastAttempt) {
             flight.open = false
             flight.answering = false
@@ -287,7 +303,7 @@ export class Filler {
     }
   }
 
-  /** Calls the user's load until what it returns has reached the floor it was given. */
+  /** Calls the user's load function, and repeats the call until its result has reached the version floor that it was given. */
   async #load(flight: Flight, { load }: Loader, settings: Settings, floorHint: number): Promise<LoadResult> {
     const { now, stats } = this.#core
     const deadline = now() + settings.loadTimeoutMs
@@ -312,13 +328,14 @@ export class Filler {
       }
       const loadMs = now() - startedAt
       this.#publishLoadEvent(loadMs, true)
-      // Whoever comes from now on may know of a change that the marks do not tell of.
+      // Without a bus and L1, no more callers may join this load. A later caller may know of an invalidation that the tag
+      // snapshots do not reflect.
       flight.answering = this.#missesInvalidations
       if (this.#missesInvalidations) flight.overtaken = hasChangedTag(await this.#snapshotTagsSince(settings.tags, startedAt))
       if (!(result instanceof Cached)) return { value: result, version: floor, freshMs: ttlOf(result, settings), loadMs, seals: snapshots }
       const { value, about } = result as Cached<unknown>
       const declaredTags = await this.#snapshotTagsSince(about.tags ?? [], startedAt)
-      // The tags that it has chosen may have a floor of their own, which it could not know.
+      // The tags that the load declared in its result may have their own version floors, which the load could not know in advance.
       known = Math.max(known, highestTagFloor(declaredTags))
       flight.overtaken ||= hasChangedTag(declaredTags)
       const version = about.version ?? Math.max(floor, known)
@@ -347,7 +364,7 @@ export class Filler {
     return this.#shared === null ? this.#local.seal(tags) : this.#shared.seals(tags)
   }
 
-  /** The tags of a load that has ended, with a stamp that never holds for those that were changed since it began. */
+  /** Returns snapshots of the tags of a finished load. A tag that changed after the load started gets `invalidStamp`. */
   async #snapshotTagsSince(tags: readonly string[], startedAt: number): Promise<readonly TagSnapshot[]> {
     return tags.length === 0 ? noSnapshots : this.#local.tags.chosen(await this.#snapshotTags(tags), startedAt)
   }
@@ -356,7 +373,7 @@ export class Filler {
     publish('headrace:cache-load', () => ({ cache: this.#core.name, ms, ok }))
   }
 
-  /** Puts what was loaded in L1, if it is still good. */
+  /** Stores the result of a load in L1, unless it was invalidated during the load. */
   #storeInL1(flight: Flight, loaded: LoadResult, settings: Settings): void {
     const { key } = flight
     if (!this.#local.storable(flight, loaded.version, loaded.seals)) {
@@ -373,11 +390,11 @@ const hasChangedTag = (snapshots: readonly TagSnapshot[]): boolean => snapshots.
 
 interface FillResult {
   readonly value: unknown
-  /** Load it anew in the background: it is near its end. */
+  /** True if the value is close to expiry and should be reloaded in the background. */
   readonly shouldRefresh: boolean
 }
 
-/** Runs the user's load, for so long and no longer. */
+/** Calls the user's load function, and aborts it after `leftMs`. */
 function loadWithTimeout(flight: Flight, load: Load<unknown>, floor: number, leftMs: number, timeoutMs: number): Promise<unknown> {
   const { key, signal } = flight
   const cancelTimeout = ioTimeout(Math.max(leftMs, 0), () =>

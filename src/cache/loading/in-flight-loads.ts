@@ -1,9 +1,8 @@
 /**
- * The loads of a namespace that are under way (`single-flight.ts`), by key.
+ * The in-flight loads of a namespace, by key. Each load is a `Flight` (see `single-flight.ts`).
  *
- * At most two flights of a key load at once; a third begins when one of them has
- * ended. So a key that is written all the time is loaded at most twice at once,
- * and nobody waits longer than two loads.
+ * At most two loads of a key run concurrently, even if the key is invalidated continuously. A third load is queued, and
+ * starts when one of the two has finished. So no caller waits longer than the duration of two loads.
  */
 import { Flight, type FlightDependencies } from './single-flight.ts'
 import { allKeysTag } from '../invalidation/tags.ts'
@@ -19,7 +18,10 @@ export class InFlightLoads {
   readonly #keys = new Map<string, KeyFlights>()
   readonly #pendingSets = new Set<Flight>()
 
-  /** The flight that a waiter may join, or null. Unless `trusted`, anything may have fallen unheard: only one that has not begun will do. */
+  /**
+   * Returns a load of the key that a new caller may join, or null. If `trusted` is false, any invalidation may have
+   * been missed, so the caller may join only a load that has not started yet.
+   */
   findJoinable(key: string, minVersion: number, trusted: boolean): Flight | null {
     const flights = this.#keys.get(key)
     if (flights === undefined) return null
@@ -27,18 +29,21 @@ export class InFlightLoads {
     if (open !== undefined) return open
     if (flights.waiting === null) return null
     if (!trusted) flights.waiting.flight.stale = null
-    // The flight has not begun, so it can still aim at what this caller needs.
+    // The queued load has not started, so its minimum version can still be raised to the version that this caller needs.
     flights.waiting.flight.minVersion = Math.max(flights.waiting.flight.minVersion, minVersion)
     return flights.waiting.flight
   }
 
-  /** Whether a load is under way whose result can still be stored, or one waits to begin. */
+  /** Returns true if the key has a running load whose result can still be stored, or a queued load. */
   isLoading(key: string): boolean {
     const flights = this.#keys.get(key)
     return flights !== undefined && (flights.waiting !== null || flights.loading.some((flight) => flight.takes(0)))
   }
 
-  /** Starts the flight, now (true) or when there is room. Only while none waits: after `findJoinable` has answered null, or `isLoading` false. */
+  /**
+   * Starts the load and returns true, or queues it and returns false if the key already has two running loads. Call
+   * this only if the key has no queued load, that is, after `findJoinable` returned null or `isLoading` returned false.
+   */
   start(flight: Flight, start: () => void): boolean {
     let flights = this.#keys.get(flight.key)
     if (flights === undefined) {
@@ -54,7 +59,10 @@ export class InFlightLoads {
     return true
   }
 
-  /** The flight of a `set`, which nobody joins: it is only told what falls meanwhile. */
+  /**
+   * Registers a `set` as a `Flight` that no caller can join. Its only purpose is to record the invalidations that
+   * arrive during the `set`.
+   */
   trackSet(key: string, tags: readonly string[], core: FlightDependencies): Flight {
     const flight = new Flight(key, 0, core)
     flight.open = false
@@ -74,7 +82,7 @@ export class InFlightLoads {
     if (index >= 0) flights.loading.splice(index, 1)
     const next = flights.waiting
     if (next !== null) {
-      // The end of a `set` makes no room for a load.
+      // Count only real loads, because a finished `set` does not free a slot for the queued load.
       if (flights.loading.filter((each) => !this.#pendingSets.has(each)).length >= flightsPerKeyMax) return
       flights.waiting = null
       flights.loading.push(next.flight)
@@ -87,7 +95,8 @@ export class InFlightLoads {
   raise(key: string, version: number): void {
     const flights = this.#keys.get(key)
     if (flights === undefined) return
-    // Later callers still join the flight that waits, and would be offered its stale value as one above the floor.
+    // Discard the queued load's stale value if it is below the new version floor. Callers can still join that load, and would be
+    // offered the value as if it were not below the floor.
     const next = flights.waiting?.flight
     if (next?.stale?.belowSince === 0 && next.stale.version < version) next.stale = null
     for (const flight of flights.loading) {
@@ -106,19 +115,19 @@ export class InFlightLoads {
     }
   }
 
-  /** A tag was changed: the values under it that are being set are from before. */
+  /** Marks each pending `set` that has this tag as outdated, because its value is from before the tag's invalidation. */
   overtakeSets(tag: string): void {
     for (const flight of this.#pendingSets) {
       if (tag === allKeysTag || flight.tags.includes(tag)) flight.overtaken = true
     }
   }
 
-  /** Cuts all: anything may have been missed. */
+  /** Prevents all running loads from storing their results, because any invalidation may have been missed. */
   cutAll(): void {
     for (const key of this.#keys.keys()) this.cut(key)
   }
 
-  /** Ends all waiting, and tells the loads to stop. */
+  /** Rejects all waiting callers, and aborts the signals of all loads. */
   close(error: unknown): void {
     for (const { loading, waiting } of this.#keys.values()) {
       for (const flight of waiting === null ? loading : [...loading, waiting.flight]) {

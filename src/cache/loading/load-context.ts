@@ -1,4 +1,4 @@
-/** What the code of the user sees of a load, and the loads of many keys in one call. */
+/** The types that the user's load functions work with, and the batching of many keys into one load call. */
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { withAbort } from '../../std/async/timeout.ts'
@@ -8,13 +8,16 @@ import type { TagSnapshot } from '../invalidation/tags.ts'
 
 export interface LoadContext {
   readonly key: string
-  /** The version that the value must have at least; 0 when nothing is known. A load that would read from a replica behind it should read from the primary. */
+  /**
+   * The minimum version that the loaded value must have, or 0 if no minimum is known. If a replica has not reached this
+   * version, the load should read from the primary.
+   */
   readonly floor: number
-  /** Aborts when the load has run out of time, or the cache is closed. */
+  /** Aborted when the load times out or the cache is closed. */
   readonly signal: AbortSignal
 }
 
-/** A value, and what its load says of it. Made by `cached`. */
+/** A loaded value together with its metadata (version, TTL and tags). Created by `cached`. */
 export class Cached<T> {
   readonly value: T
   readonly about: About
@@ -26,9 +29,11 @@ export class Cached<T> {
 }
 
 /**
- * What a load returns that knows more than the value:
- * `return cached(post, { version: post.position, tags: [`author:${post.author}`] })`.
- * Throws 'option-invalid', 'option-unknown' and 'cache-key-invalid'.
+ * Attaches a version, a TTL or tags to the value that a load function returns:
+ *
+ *     return cached(post, { version: post.position, tags: [`author:${post.author}`] })
+ *
+ * Throws 'option-invalid', 'option-unknown' or 'cache-key-invalid'.
  */
 export function cached<T>(value: T, about: About): Cached<T> {
   return new Cached(value, checkLoadMetadata(about))
@@ -37,19 +42,19 @@ export function cached<T>(value: T, about: About): Cached<T> {
 export type Load<T> = (context: LoadContext) => Promise<T | Cached<T>> | T | Cached<T>
 
 export interface LoadManyContext {
-  /** For each key the version that its value must have at least. */
+  /** For each key, the minimum version that its loaded value must have. */
   readonly floors: ReadonlyMap<string, number>
-  /** Aborts when the load has run out of time, or the cache is closed. */
+  /** Aborted when the load times out or the cache is closed. */
   readonly signal: AbortSignal
 }
 
-/** Loads several keys at once. What the answer leaves out does not exist. */
+/** Loads several keys in one call. A key that is missing from the returned map is treated as nonexistent. */
 export type LoadMany<T> = (
   keys: readonly string[],
   context: LoadManyContext,
 ) => Promise<ReadonlyMap<string, T | Cached<T>>> | ReadonlyMap<string, T | Cached<T>>
 
-/** What a load has brought, as the tiers keep it. */
+/** The result of a load, in the form in which the cache tiers store it. */
 export interface LoadResult {
   readonly value: unknown
   readonly version: number
@@ -60,17 +65,18 @@ export interface LoadResult {
 
 export interface Loader {
   readonly load: Load<unknown>
-  /** True for a key that is loaded with others in one call: the call is counted, not the key. */
+  /** True if the key is loaded together with other keys in one call. The call counts toward `loadsMax`, and the single key does not. */
   readonly batched?: boolean
-  /** Called once it is certain that this flight does not load now: others need not wait for it. */
+  /** Called as soon as it is certain that this key will not be loaded now, so that the other keys of its batch need not wait for it. */
   readonly onSkip?: () => void
 }
 
 /**
- * Turns the loads of many keys into one call: it waits until every key has said
- * whether it needs a load (or found its value on the way), then loads those
- * that do. A key that has passed and needs a load all the same, since what it found
- * was too old, is loaded with all that find so in the same turn.
+ * Combines the loads of many keys into one call. It waits until every key has either requested a load or been skipped,
+ * for example because the shared store had its value. Then it loads the requested keys.
+ *
+ * A skipped key can still need a load later, if the value that it found was too old. Such a key is loaded together with
+ * all other keys that request a load in the same turn of the event loop.
  */
 export class BatchLoader {
   readonly #core: CacheCore
@@ -122,7 +128,7 @@ export class BatchLoader {
   async #run(): Promise<void> {
     const requests = this.#requests
     this.#requests = new Map()
-    // A key whose load has ended while it waited for the others would abort theirs.
+    // Drop the keys whose load was aborted while they waited for the batch. Otherwise their signals would abort the load of the other keys.
     for (const [key, { signal }] of requests) if (signal.aborted) requests.delete(key)
     if (requests.size === 0) return
     const floors = new Map<string, number>()
@@ -136,7 +142,7 @@ export class BatchLoader {
     }
   }
 
-  /** One of `loadsMax`, until it ends or is told to. */
+  /** Calls the batch load function. The call counts as one load toward `loadsMax`, until it finishes or is aborted. */
   async #loadWithinLimit(keys: readonly string[], context: LoadManyContext): Promise<ReadonlyMap<string, unknown>> {
     const refusal = this.#core.admitLoad()
     if (refusal !== null) throw refusal

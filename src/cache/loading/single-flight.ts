@@ -1,16 +1,15 @@
 /**
- * A load under way, and those who wait for it (single-flight).
+ * A *flight* is one in-flight load of a key, together with the callers that wait for it (the single-flight pattern).
  *
- * A flight is one load. It is *open* until an invalidation of its key comes: what
- * it has read may be older than what the invalidation tells of. From then on no
- * new caller joins it. Those who joined before get its result, since their reads
- * overlap the write. The result is stored only when it reached the floor as it
- * stands at the end, and never when an invalidation without a version *cut* it.
+ * A flight is *open* until its key is invalidated. After that, no new caller may join, because the load may have read
+ * its data before the write. Callers that joined earlier still receive the result, because their reads are concurrent
+ * with the write. The result is stored only if it is at or above the key's version floor when the load finishes. It is
+ * never stored if the flight was *cut*, that is, invalidated without a version.
  *
- * Which tags its value carries, a load may say at its end. When one of them was
- * changed meanwhile, the flight is *overtaken*: those who joined after the load began
- * may have come after that change. They go on to another flight, and that calls a load
- * of theirs: what the first caller's load reads from may be closed once he has his answer.
+ * A load may declare the tags of its value when it returns. If one of these tags changed during the load, the flight is
+ * *overtaken*. Callers that joined after the load started may have arrived after that change, so they move to another
+ * flight. The new flight uses the load function of one of these callers, because the first caller may close its data
+ * source as soon as it has its result.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { valueForReader } from '../defensive-copies.ts'
@@ -21,36 +20,40 @@ import { type TagSnapshot, areTagsValid, areTagsUnchanged } from '../invalidatio
 
 const noTags: readonly string[] = Object.freeze([])
 
-/** A value that is over its time or below its floor, and may be better than none. */
+/** A value that has expired or is below its version floor, but may still be served as a fallback. */
 export interface StaleValue {
   readonly value: unknown
   readonly version: number
   readonly freshUntil: number
-  /** When the floor went above it; 0 while it is not. */
+  /** The time at which the version floor rose above the value's version, or 0 if the value is not below the floor. */
   readonly belowSince: number
   readonly seals: readonly TagSnapshot[] | null
-  /** Whether it comes from L1, and so is ready for many readers. */
+  /** True if the value comes from L1, and is therefore already prepared for sharing between callers. */
   readonly isKept?: boolean
 }
 
-/** Whether a waiter takes a stale value now, by staleMs or staleIfErrorMs, or by staleAfterRaiseMs when it is below its floor. */
+/**
+ * Returns true if a caller accepts this stale value now. An expired value must be within `withinMs`, which comes from
+ * `staleMs` or `staleIfErrorMs`. A value below its version floor must be within `staleAfterRaiseMs`.
+ */
 export function acceptsStale(stale: StaleValue, settings: Settings, withinMs: number, now: number): boolean {
   if (stale.version < settings.minVersion) return false
-  // One of its tags may have fallen since it was found. Being below the floor of a tag is in `belowSince`, if it was so then.
+  // One of the value's tags may have been invalidated since the value was found. If the value was already below a tag's version
+  // floor at that time, `belowSince` records it.
   if (stale.seals !== null && !areTagsValid(stale.seals, stale.belowSince > 0 ? Number.MAX_SAFE_INTEGER : stale.version)) return false
   if (stale.belowSince > 0 && now - stale.belowSince >= settings.staleAfterRaiseMs) return false
   return now < stale.freshUntil || now - stale.freshUntil < withinMs
 }
 
-/** A caller that waits for a flight. `late` is its hard timeout. */
+/** A caller that waits for an in-flight load. `late` is called when its `hardTimeoutMs` expires. */
 class Waiter implements TimedWait {
   over = false
-  /** How many loads of the flight had begun when it joined. */
+  /** The number of load attempts that had already started when this caller joined. */
   joinedAfter = 0
   readonly settings: Settings
   readonly resolve: (value: unknown) => void
   readonly reject: (error: unknown) => void
-  /** Finds another flight for it. */
+  /** Finds or starts another load for this caller. */
   readonly goOn: Rejoin
   flight: Flight
   softTimer: NodeJS.Timeout | undefined = undefined
@@ -69,10 +72,10 @@ class Waiter implements TimedWait {
   }
 }
 
-/** The flight that a caller joins next, or why there is none. */
+/** Returns the load that a caller should join next, or an error if no load can be joined or started. */
 type Rejoin = () => Flight | HeadraceError
 
-/** What a flight needs of its cache. */
+/** The parts of the cache that a `Flight` needs. */
 export interface FlightDependencies {
   readonly stats: CacheStats
   readonly deadlines: Deadlines
@@ -81,28 +84,31 @@ export interface FlightDependencies {
 
 export class Flight {
   readonly key: string
-  /** The version that it aims at; waiters who need a higher one go on when it ends. */
+  /** The minimum version that this load must return. Callers that need a higher version move to another load when this load finishes. */
   minVersion: number
   open = true
   cut = false
-  /** The tags as they stood when it last began to read; null before. */
+  /** The snapshots of the tags from when the latest read started. Null before the first read. */
   seals: readonly TagSnapshot[] | null = null
-  /** The highest floor that was raised while it loads. */
+  /** The highest version to which the key's version floor was raised during this load. */
   raisedTo = 0
   stale: StaleValue | null = null
-  /** How many loads it has begun. */
+  /** The number of times that the load function has been called. */
   loads = 0
   overtaken = false
-  /** Of a `set`: which tags its value carries. */
+  /** The tags of the value being stored, if this object tracks a `set`. */
   tags: readonly string[] = noTags
-  /** From when the shared store is asked until its answer turns out to be no good: nobody tells what falls meanwhile, so who asks now needs a newer one. */
+  /**
+   * True from the moment when the shared store is queried until its response turns out to be unusable. Used when no bus
+   * reports invalidations: a caller that arrives during this time needs a newer response, and must not join.
+   */
   answering = false
   #controller: AbortController | null = null
   readonly #waiters = new Set<Waiter>()
   readonly #core: FlightDependencies
   readonly #toShareable: (value: unknown) => unknown
 
-  /** `toShareable` makes of a value what `valueForReader` takes. */
+  /** `toShareable` converts a value into the stored form that `valueForReader` expects. */
   constructor(key: string, minVersion: number, core: FlightDependencies, toShareable = (value: unknown): unknown => value) {
     this.#toShareable = toShareable
     this.key = key
@@ -110,12 +116,15 @@ export class Flight {
     this.#core = core
   }
 
-  /** Whether its result is good enough for one who asks now. */
+  /** Returns true if a new caller may join this load, because the result will be recent enough for that caller. */
   takes(minVersion: number): boolean {
     return this.open && !this.answering && this.minVersion >= minVersion && (this.seals === null || areTagsUnchanged(this.seals))
   }
 
-  /** Aborts when the load has run out of time or the cache is closed. Made only when somebody asks: a hit in the shared store needs none. */
+  /**
+   * Aborted when the load times out or the cache is closed. The signal is created lazily, because a hit in the shared
+   * store does not need one.
+   */
   get signal(): AbortSignal {
     this.#controller ??= new AbortController()
     return this.#controller.signal
@@ -130,14 +139,20 @@ export class Flight {
     return this.#waiters.size
   }
 
-  /** Aims no higher than this version if that is enough for a waiter, who is not to fail by what another one needs. */
+  /**
+   * Lowers the load's minimum version to `version` and returns true, if at least one waiting caller accepts that
+   * version. A caller must not fail because another caller needs a higher version.
+   */
   settlesFor(version: number): boolean {
     if (![...this.#waiters].some(({ settings }) => settings.minVersion <= version)) return false
     this.minVersion = Math.min(this.minVersion, version)
     return true
   }
 
-  /** Waits for the result as these settings say. `goOn` is asked when the result is too old for this caller. */
+  /**
+   * Waits for the result of the load, with the caller's timeouts and stale settings. Calls `rejoin` to find another
+   * load if the result is too old for this caller.
+   */
   wait(settings: Settings, rejoin: Rejoin): Promise<unknown> {
     return new Promise((resolve, reject) => {
       const { signal, hardTimeoutMs } = settings
@@ -163,14 +178,20 @@ export class Flight {
     if (this.stale !== null) this.#offerStaleTo(waiter, this.stale)
   }
 
-  /** A stale value was found on the way: waiters who take one get it, at once or after their soft timeout. */
+  /**
+   * Offers a stale value to the waiting callers. Each caller that accepts stale values receives it, immediately or
+   * after its soft timeout.
+   */
   offer(found: StaleValue): void {
     const stale = found.isKept === true ? found : { ...found, value: this.#toShareable(found.value) }
     this.stale = stale
     for (const waiter of [...this.#waiters]) this.#offerStaleTo(waiter, stale)
   }
 
-  /** Answers all for whom the value is new enough; the others go on. Only when it has ended, so that nobody can join it again. */
+  /**
+   * Returns the value to every waiting caller for which it is recent enough, and moves the other callers to another
+   * load. Call this only after the load has been removed from `InFlightLoads`, so that no caller can join it again.
+   */
   resolve(loaded: unknown): void {
     const value = this.#waiters.size > 1 ? this.#toShareable(loaded) : loaded
     for (const waiter of [...this.#waiters]) {
@@ -206,7 +227,7 @@ export class Flight {
     waiter.softTimer = setTimeout(() => this.#resolveWithStale(waiter, stale), settings.softTimeoutMs)
   }
 
-  /** The hard timeout of an waiter. */
+  /** Handles the hard timeout of a waiting caller: serves a stale value if allowed, and otherwise rejects with 'cache-load-timeout'. */
   late(waiter: Waiter): void {
     if (this.#tryStaleFallback(waiter)) return
     this.#removeWaiter(waiter)

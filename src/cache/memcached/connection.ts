@@ -1,12 +1,14 @@
 /**
- * A connection to Memcached: gets, cas, add and set on bytes, under our keys.
+ * A connection to Memcached. It offers the commands `get`, `gets`, `cas`, `add` and `set` on binary values, and adds
+ * our prefix to every key.
  *
- * Built on memcache-client, which has compare-and-swap, a bound on every call,
- * and a parser that works on buffers. (memjs speaks the binary protocol, which
- * Memcached has deprecated, and has no compare-and-swap; memcached was last
- * released in 2016; memcache needs a newer Node than we do.)
+ * It is built on the package memcache-client, which has compare-and-swap, a timeout on every call, and a parser that
+ * works on buffers. The alternatives do not fit:
+ * - memjs has no compare-and-swap, and uses the binary protocol, which Memcached has deprecated.
+ * - memcached was last released in 2016.
+ * - memcache requires a newer version of Node.js than Headrace does.
  *
- * What must hold: no call waits longer than `timeoutMs`, and all errors are ours.
+ * Invariants: no call waits longer than `timeoutMs`, and every error is a `HeadraceError`.
  */
 import { createHash } from 'node:crypto'
 import { MemcacheClient } from 'memcache-client'
@@ -18,21 +20,21 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 
 export interface MemcachedOptions extends OldMemcachedOptions {
-  /** With `?sslmode=require` for TLS. Default: memcached://127.0.0.1:11211 */
+  /** The URL of the server. Add `?sslmode=require` for TLS. Default: memcached://127.0.0.1:11211 */
   readonly url?: string | undefined
-  /** Starts every key: 1 to 32 of letters, digits, `:`, `_`, `.`, `-`. Default: 'headrace:' */
+  /** The prefix of every key: 1 to 32 letters, digits, `:`, `_`, `.` or `-`. Default: 'headrace:' */
   readonly prefix?: string | undefined
-  /** Longest time for one call, in milliseconds. Default: 1000. */
+  /** The timeout of one call, in milliseconds. Default: 1000. */
   readonly timeoutMs?: number | undefined
-  /** Connections at most. Default: 2. */
+  /** The maximum number of connections. Default: 2. */
   readonly connectionsMax?: number | undefined
-  /** The largest item that the server takes (its option -I), in bytes. Default: one MiB. */
+  /** The size of the largest item that the server accepts (its `-I` option), in bytes. Default: 1 MiB. */
   readonly itemBytesMax?: number | undefined
 }
 
-/** Memcached's own bound is 250; the rest is for what it adds. */
+/** Memcached limits keys to 250 bytes. The difference is reserved for bytes that are added to the key. */
 const keyBytesMax = 240
-/** Longer times are taken for a date. */
+/** Memcached interprets a larger expiration value as a Unix timestamp instead of a duration. */
 const relativeSecondsMax = 30 * 86_400
 
 export interface Item {
@@ -79,7 +81,7 @@ export class MemcachedConnection {
     return bufferOf(found)
   }
 
-  /** With the mark that `cas` asks for. */
+  /** Like `get`, but also returns the compare-and-swap token that `cas` requires. */
   async gets(key: string): Promise<Item | null> {
     const found = (await this.#call('reading the cache', () => this.#client.gets<Buffer>(this.#serverKey(key)))) as
       | { casUniq?: string | number }
@@ -88,12 +90,12 @@ export class MemcachedConnection {
     return value === null ? null : { value, cas: String(found?.casUniq) }
   }
 
-  /** Writes unless somebody else has written since `gets`. */
+  /** Writes the value, unless another client has written the key since the `gets` call. */
   cas(key: string, { cas }: Item, value: Buffer, keepMs: number): Promise<WriteResult> {
     return this.#store(() => this.#client.cas(this.#serverKey(key), value, { casUniq: cas, lifetime: expirationOf(keepMs) }))
   }
 
-  /** Writes unless there is something. */
+  /** Writes the value only if the key does not exist. */
   add(key: string, value: Buffer, keepMs: number): Promise<WriteResult> {
     return this.#store(() => this.#client.add(this.#serverKey(key), value, { lifetime: expirationOf(keepMs) }))
   }
@@ -147,7 +149,10 @@ export class MemcachedConnection {
     return new HeadraceError('engine-unavailable', `${where} cannot be reached while ${operation}: ${message.slice(0, 200)}.`, details)
   }
 
-  /** Memcached takes 250 bytes without blanks and control characters; other keys go by their digest. */
+  /**
+   * Memcached accepts only keys of up to 250 bytes without spaces or control characters. Any other key is replaced by
+   * its SHA-256 digest.
+   */
   #serverKey(key: string): string {
     const plain = this.#prefix + key
     if (plain.length <= keyBytesMax && /^[\x21-\x7e]+$/.test(plain)) return plain

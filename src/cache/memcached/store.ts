@@ -1,15 +1,15 @@
 /**
- * The shared store of the cache on Memcached: the protocol of the record
- * (`cache/l2/record.ts`) by compare-and-swap, since Memcached has no
- * scripts. Every step reads the record, works out the next one, and writes it
- * unless somebody else was first; then it starts over.
+ * The cache's shared store on Memcached. Memcached has no scripts, so the operations on a record (`cache/l2/record.ts`)
+ * use compare-and-swap. Each operation reads the record, computes the new record and writes it. If another client wrote
+ * the record first, the operation starts again.
  *
- * What Memcached cannot do: it does not push, so waiters look again, at growing
- * pauses; it has no clock to read, so times go by the clocks of the nodes, which
- * must agree to a few milliseconds of a time to live; and it evicts floors with
- * their keys. A load under way is evicted with them, so it cannot fill; a load
- * that begins afterwards on a replica that lags is stopped only by the floors
- * that its own node remembers.
+ * Limitations of Memcached:
+ * - It has no notifications, so callers that wait for a load poll at increasing intervals.
+ * - It has no clock that clients can read, so times come from the clocks of the nodes. These clocks must agree to
+ *   within a few milliseconds for TTLs to be accurate.
+ * - It evicts a key's version floor together with the key. The lease of an in-flight load is evicted too, so that load
+ *   cannot store its result. But if a later load reads from a lagging replica, only the version floors in its own
+ *   node's memory can stop the outdated value.
  */
 import { setTimeout as pause } from 'node:timers/promises'
 import {
@@ -31,19 +31,19 @@ const emptyKeepMs = 60_000
 const tagKeepMs = 7 * 86_400_000
 const claimKeepMs = 30 * 86_400_000
 
-/** Tries of one step while others write the same key. */
+/** The maximum number of compare-and-swap attempts for one operation while other clients write the same key. */
 const attemptsMax = 100
 const retryPauseMsMax = 4
 
-/** A waiter looks again after 4 ms, then twice as long each time, up to 64. */
+/** A caller that waits for another load polls after 4 ms, and then doubles the interval each time, up to 64 ms. */
 const pollIntervalMs = 4
 const pollIntervalMsMax = 64
 
-/** What Memcached needs of an item besides its value: key, flags, links. */
+/** The space that Memcached needs for an item in addition to its value: the key, flags and list pointers. */
 const itemOverheadBytes = 512
 
 interface RecordUpdate<T> {
-  /** Null leaves the record as it is. */
+  /** The new record to write, or null to leave the record unchanged. */
   readonly record: CacheRecord | null
   readonly keepMs: number
   readonly result: T
@@ -53,11 +53,11 @@ interface LeaseStep {
   readonly record: CacheRecord
   readonly state: LeaseAnswer['state']
   readonly leftMs: number
-  /** Whose lease it is. */
+  /** The token of the current lease holder. */
   readonly holder: string
 }
 
-/** The shared tier on Memcached: `createCache({ store: memcachedCache({ url }) })`. */
+/** Creates the shared cache tier on Memcached: `createCache({ store: memcachedCache({ url }) })`. */
 export function memcachedCache(options: MemcachedOptions = {}): CacheStore {
   return new MemcachedCacheStore(options)
 }
@@ -68,9 +68,12 @@ class MemcachedCacheStore implements CacheStore {
   readonly name: string
   readonly bodyBytesMax: number
   readonly #connection: MemcachedConnection
-  /** The longest that a cache on this store has asked for: what is written sets the time of its key anew. */
+  /**
+   * The longest retention time for version floors that any cache has requested from this store. It must be remembered,
+   * because every write resets the expiry of its key.
+   */
   #floorKeepMs = 0
-  /** The same for a value that is over its time. */
+  /** The longest retention time for expired values that any cache has requested from this store. */
   #staleKeepMs = emptyKeepMs
 
   constructor(options: MemcachedOptions) {
@@ -170,7 +173,8 @@ class MemcachedCacheStore implements CacheStore {
             raise(record, version, now)
             return { record, keepMs: this.#ttlMsOf(record, now), result: undefined }
           }
-          // Without a record there is no lease, but there may be a `set` on its way that has found none, too.
+          // Write an empty record even if none exists. There is no lease to revoke then, but a concurrent `set` may also have
+          // found no record, and its write must conflict.
           return { record: { ...emptyRecord(), floor: record.floor }, keepMs: found ? this.#floorKeepMs : emptyKeepMs, result: undefined }
         })
       }),
@@ -194,7 +198,7 @@ class MemcachedCacheStore implements CacheStore {
     return this.#connection.close()
   }
 
-  /** One step on a record. `step` may change the record it is given. */
+  /** Updates a record atomically with compare-and-swap, and retries on a conflict. `step` may modify the record that it receives. */
   async #update<T>(key: string, step: (record: CacheRecord, found: boolean) => RecordUpdate<T>, tooLarge?: T): Promise<T> {
     const name = `k:${key}`
     for (let attempts = 0; attempts < attemptsMax; attempts++) {
@@ -220,7 +224,7 @@ class MemcachedCacheStore implements CacheStore {
     throw this.#contentionError(key)
   }
 
-  /** The value does not fit: those who wait for it need not. */
+  /** Clears the value and the lease after a value turned out to be too large, so that other callers stop waiting for it. */
   async #resetRecord(key: string): Promise<void> {
     await this.#update(key, ({ floor }) => {
       const record = { ...emptyRecord(), floor }
@@ -228,12 +232,15 @@ class MemcachedCacheStore implements CacheStore {
     })
   }
 
-  /** How long a record that is written again is kept: Memcached does not tell what was left of its time. */
+  /**
+   * Returns the TTL for a record that is rewritten. The TTL must be recomputed, because Memcached does not report an
+   * item's remaining TTL.
+   */
   #ttlMsOf({ freshUntil, floor }: CacheRecord, now: number): number {
     return Math.max(freshUntil - now + this.#staleKeepMs, emptyKeepMs, floor > 0 ? this.#floorKeepMs : 0)
   }
 
-  /** The mark of a tag is "stamp floor changed-at". */
+  /** Reads or updates the state of a tag, which is stored as the text "stamp floor changed-at". */
   async #mark(tag: string, proposed: string, to: number | 'look' | 'cut'): Promise<TagMark> {
     const name = `t:${tag}`
     for (let attempts = 0; attempts < attemptsMax; attempts++) {
@@ -254,7 +261,7 @@ class MemcachedCacheStore implements CacheStore {
     throw this.#contentionError(tag)
   }
 
-  /** Waits until the lease is no longer that of `holder`. */
+  /** Polls until `holder` no longer holds the lease, for at most `forMs`. */
   async #pollLease(key: string, holder: string, forMs: number, signal?: AbortSignal): Promise<void> {
     const until = performance.now() + forMs
     for (let pauseMs = pollIntervalMs; ; pauseMs = Math.min(2 * pauseMs, pollIntervalMsMax)) {
@@ -265,7 +272,7 @@ class MemcachedCacheStore implements CacheStore {
         const record = decodeRecord(await this.#connection.get(`k:${key}`))
         if (record === null || record.token !== holder) return
       } catch {
-        // The caller finds out by itself.
+        // Stop waiting. The caller's next request to the store will detect the failure.
         return
       }
     }

@@ -1,10 +1,11 @@
 /**
- * Whom a publisher waits for. A wait is over when every node that holds trust
- * has said that it applied the message, or its trust has run out: then it has
- * either seen the message or stopped trusting its L1.
+ * Tracks the acknowledgements that the publisher of an invalidation waits for. A node's *trust* is a lease during which
+ * the node may rely on its L1. The wait finishes when every node with a trust lease has acknowledged the message, or
+ * its lease has expired. Each node has then either applied the message or stopped trusting its L1.
  *
- * While an epoch is younger than the trust may be, there can be nodes that are
- * not in its list: then as many nodes must answer as have heard the message.
+ * Shortly after a new epoch of the bus has started, nodes can still hold leases from the previous epoch, and be missing
+ * from the server's list. Until those leases have expired, the publisher needs as many acknowledgements as there were
+ * subscribers that received the message.
  */
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
@@ -14,16 +15,22 @@ const sweepMs = 10
 interface PendingAck {
   readonly epoch: string
   readonly number: number
-  /** Node → the moment its trust is over. */
+  /** The nodes that have not acknowledged yet, each with the time at which its trust lease expires. */
   readonly nodes: Map<string, number>
-  /** Answers still needed from nodes whether or not they are in the list, until `unlistedUntil`. */
+  /**
+   * Until the time `until`, the publisher also needs acknowledgements from `needed` nodes, whether or not the server
+   * listed those nodes.
+   */
   readonly unlisted: { readonly needed: number; readonly until: number; readonly acknowledged: Set<string> }
   readonly done: Deferred<void>
 }
 
 export class BusAcknowledgements {
   readonly #waits = new Set<PendingAck>()
-  /** The last message that each node has applied: an answer may overtake that of the server. Numbers begin anew with an epoch. */
+  /**
+   * The last message that each node has acknowledged. It is recorded because an acknowledgement can arrive before the
+   * server's reply to the publish. Message numbers restart with each epoch.
+   */
   readonly #applied = new Map<string, { readonly epoch: string; readonly number: number }>()
   readonly #lifetime: Lifetime
   #stopSweeping: (() => void) | null = null
@@ -32,7 +39,10 @@ export class BusAcknowledgements {
     this.#lifetime = lifetime
   }
 
-  /** Resolves when the wait is over. Rejects when the bus is closed before: other nodes may still serve the old value. */
+  /**
+   * Resolves when every node has acknowledged the message or lost its trust lease. Rejects if the bus is closed first,
+   * because other nodes may then still serve the old value.
+   */
   until(
     epoch: string,
     number: number,
@@ -42,7 +52,7 @@ export class BusAcknowledgements {
     const acknowledged = new Set<string>()
     for (const [node, applied] of this.#applied) {
       if (applied.epoch === epoch && applied.number >= number) acknowledged.add(node)
-      // Of no use to later messages either, and its node may be gone for good.
+      // This acknowledgement is too old for later messages too, and its node may have left permanently, so delete it.
       else this.#applied.delete(node)
     }
     const pendingNodes = new Map([...nodes].filter(([node]) => !acknowledged.has(node)))

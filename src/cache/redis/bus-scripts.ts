@@ -1,18 +1,22 @@
 /**
- * The bus of the cache as scripts, over one hash:
+ * The Lua scripts of the cache's invalidation bus. They operate on one Redis hash with these fields:
  *
- *   e    epoch: a random name, made when the hash is
- *   b    when the epoch began
- *   s    number of the last message of the epoch
- *   n<client>   until when the client trusts its L1
+ *   e           the epoch: a random name that is chosen when the hash is created
+ *   b           the time at which the epoch began
+ *   s           the sequence number of the last message in the epoch
+ *   n<client>   the time until which the client may trust its L1
  *
- * Times are milliseconds of the server. Messages are numbered in the step that
- * publishes them, so every listener gets them in order, without a hole. A client that
- * has seen a higher number than the server knows begins a new epoch: a replica that
- * was behind has taken over, and would give numbers a second time.
+ * Times are milliseconds on the server's clock. One atomic script numbers and publishes a message, so every subscriber
+ * receives the messages in order and without gaps.
+ *
+ * A client starts a new epoch if it has seen a higher sequence number than the server has. In that case a lagging
+ * replica has taken over, and would assign the same numbers again.
  */
 
-/** ARGV: client, epoch to begin if one is needed, trustMs, epoch and number of the last message that the client has seen. */
+/**
+ * The start of both scripts. ARGV: the client, the name for a new epoch if one is needed, trustMs, and the epoch and
+ * number of the last message that the client has seen.
+ */
 const prelude = `
 local B = KEYS[1]
 local time = redis.call('TIME')
@@ -25,16 +29,18 @@ if not epoch or (epoch == ARGV[4] and tonumber(redis.call('HGET', B, 's')) < ton
 end
 `
 
-/** Answers epoch and number of the last message. */
+/** Renews the client's trust lease. Returns the epoch and the number of the last message. */
 const renew = `
 redis.call('HSET', B, 'n' .. ARGV[1], text(now + tonumber(ARGV[3])))
 return { epoch, tonumber(redis.call('HGET', B, 's')) }
 `
 
 /**
- * ARGV: those of the prelude, then the message. Answers epoch,
- * number, how long trust from before the epoch may last, how many heard it, and
- * for every other client that has trust its name and the rest of it.
+ * Numbers and publishes a message. ARGV: the arguments of `prelude`, then the message. Returns:
+ * - the epoch and the number of the message,
+ * - how long trust leases from before this epoch may still last,
+ * - the number of subscribers that received the message,
+ * - the name and the remaining lease time of every other client with a trust lease.
  */
 const publish = (channel: string): string => `
 local number = redis.call('HINCRBY', B, 's', 1)

@@ -1,23 +1,24 @@
 /**
- * The bus of the cache over Redis: pub/sub with numbers, so that a gap is seen,
- * and with trust, so that a publisher knows when nobody serves the old value.
+ * The cache's invalidation bus on Redis pub/sub. Messages are numbered, so that a node can detect a gap. Each node
+ * holds a *trust lease*, during which it may rely on its L1. The leases let a publisher know when no node serves the
+ * old value any more.
  *
- *     apart ── subscribed, then renewed ──> in touch ── a third of trustMs later ──> renewed
- *       ^                                      │
- *       └── connection lost, or not renewed ───┘ (lost)
+ *     disconnected ── subscribe, then renew ──> connected ── every trustMs / 3 ──> renew
+ *        ^                                          │
+ *        └── connection lost, or lease expired ─────┘ (calls `lost`)
  *
- * A message that is not the next one, another epoch, or a number from the server
- * that does not arrive here: something was missed. Then L1 starts empty. What does
- * not look like a message of the bus is somebody else's, and left alone.
+ * A node has missed a message if it receives a number out of sequence, if the epoch changes, or if a message that the
+ * server has numbered does not arrive. The node then empties its L1. Messages that do not have the format of this bus
+ * belong to other software, and are ignored.
  *
- * Renewing counts only once every message that the server had numbered at that
- * moment has been applied here. Trust is measured from before the renewal was
- * sent, so it ends here before it ends for the others. The monotonic clock stands
- * still while the machine sleeps: trust lasts only as long as the wall clock agrees.
+ * A renewal takes effect only when this node has applied every message that the server had numbered at the time of the
+ * renewal. The lease is measured from before the renewal was sent, so it expires on this node before the other nodes
+ * consider it expired. The monotonic clock stops while the machine sleeps, so the lease is also checked against the
+ * wall clock.
  *
- * A channel is the same for all databases of a server, and for every `keyPrefix`.
- * So the name of a node ends in its *scope*, by which other apps leave its messages
- * alone. A name without one is of any scope.
+ * Redis channels are shared by all databases of a server, and `keyPrefix` does not apply to them. Each node's name
+ * therefore ends in a *scope*, a hash of its database and `keyPrefix`. Nodes ignore messages from other scopes. A name
+ * without a scope matches every scope.
  */
 import { randomBytes } from 'node:crypto'
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
@@ -41,22 +42,25 @@ import { RedisSubscription } from '../../connections/redis/subscription.ts'
 import { unpipelined } from '../../connections/redis/unpipelined-commands.ts'
 
 export interface RedisCacheBusOptions extends RedisConnectionOptions {
-  /** Starts every key and channel; the same in all nodes. Default: 'headrace:bus:'. */
+  /** The prefix of every key and channel. It must be the same on all nodes. Default: 'headrace:bus:'. */
   readonly prefix?: string | undefined
-  /** How long a node trusts its L1 without word from Redis, and so how long a dead node holds an invalidation up, in milliseconds; the same in all nodes. Default: 2000. */
+  /**
+   * How long a node trusts its in-process tier (L1) without a response from Redis, in milliseconds. This is also the
+   * longest time that a dead node can delay an invalidation. It must be the same on all nodes. Default: 2000.
+   */
   readonly trustMs?: number | undefined
 }
 
-/** When trust ends, by `performance.now()` and by `Date.now()`. */
+/** The time at which a trust lease expires, on both clocks: `performance.now()` and `Date.now()`. */
 interface Trust {
   readonly until: number
   readonly untilDate: number
 }
 
-/** Invalidations in one message. */
+/** The maximum number of invalidations in one bus message. */
 const changesPerMessageMax = 1_000
 
-/** The bus on Redis: `createCache({ bus: redisCacheBus({ url }) })`. */
+/** Creates the cache's invalidation bus on Redis: `createCache({ bus: redisCacheBus({ url }) })`. */
 export function redisCacheBus(options: RedisCacheBusOptions = {}): CacheBus {
   return new RedisCacheBus(options)
 }
@@ -75,21 +79,24 @@ class RedisCacheBus implements CacheBus {
   readonly #acknowledgements = new BusAcknowledgements(this.#lifetime)
   #listener: BusListener | null = null
   #subscription: RedisSubscription | null = null
-  /** One stretch of listening without a break; null while apart. */
+  /** The current session, which is one uninterrupted period of being subscribed. Null while this node is not subscribed. */
   #session: { renewal: Promise<void> | null } | null = null
-  /** Null from the start of a stretch until the server has named it. */
+  /** The current epoch of the bus. Null from the start of a session until the server has reported the epoch. */
   #epoch: string | null = null
-  /** The epoch of `#lastSeenNumber`. */
+  /** The epoch to which `#lastSeenNumber` belongs. */
   #lastEpoch = ''
-  /** Any other epoch has taken the place of one in which nodes may still hold trust. */
+  /** The first epoch that this node saw. Any other epoch has replaced an earlier epoch, from which nodes may still hold trust leases. */
   #firstEpoch: string | null = null
   #lastSeenNumber = 0
   #trust: Trust | null = null
   #isConnected = false
   #hasMissedMessages = true
-  /** A renewal that waits for messages on their way. */
+  /** A renewed trust lease that takes effect when all messages up to `number` have arrived. */
   #pendingTrust: { readonly number: number; readonly trust: Trust; readonly requestedAt: number } | null = null
-  /** Answers to publishers, gathered for one turn: epoch and number of the last message. */
+  /**
+   * The acknowledgements to send, collected during one turn of the event loop. Maps each publisher to the epoch and
+   * number of the last applied message.
+   */
   readonly #pendingAcks = new Map<string, string>()
 
   constructor(options: RedisCacheBusOptions) {
@@ -158,7 +165,8 @@ class RedisCacheBus implements CacheBus {
     const now = performance.now()
     const nodes = new Map<string, number>()
     for (let index = 0; index + 1 < trusted.length; index += 2) nodes.set(String(trusted[index]), now + Number(trusted[index + 1]))
-    // The server counts neither those who listen on another node of a cluster, nor those who still trust the server before it.
+    // The server's count of receivers omits subscribers on other nodes of a Redis cluster, and nodes that still hold a trust
+    // lease from the previous server.
     const uncounted = this.#connection.cluster || (this.#listener?.strict === true && epoch !== (this.#firstEpoch ?? epoch))
     const needed = uncounted ? Number.POSITIVE_INFINITY : Number(receiverCount) - (this.#session === null ? 0 : 1)
     await this.#acknowledgements.until(epoch, Number(number), nodes, { needed, until: now + Number(previousEpochTrustMs) })
@@ -192,7 +200,10 @@ class RedisCacheBus implements CacheBus {
     this.#lastSeenNumber = number
   }
 
-  /** False when nobody can tell what the message lets fall. */
+  /**
+   * Applies the invalidations in a message. Returns false if the message cannot be parsed or applied, so that it is
+   * unknown which keys it invalidates.
+   */
   #apply(text: string): boolean {
     try {
       for (const message of JSON.parse(text) as BusMessage[]) this.#listener?.apply(message)
@@ -202,7 +213,10 @@ class RedisCacheBus implements CacheBus {
     }
   }
 
-  /** One answer for all messages of a turn: whoever has applied the last one has applied all. */
+  /**
+   * Queues one acknowledgement per publisher for all messages in this turn of the event loop. Acknowledging the last
+   * message also acknowledges all earlier messages.
+   */
   #queueAck(publisher: string): void {
     if (this.#pendingAcks.size === 0) setImmediate(() => this.#sendAcks())
     this.#pendingAcks.set(publisher, `${this.#epoch} ${this.#lastSeenNumber}`)
@@ -210,7 +224,7 @@ class RedisCacheBus implements CacheBus {
 
   #sendAcks(): void {
     for (const [publisher, applied] of this.#pendingAcks) {
-      // Lost answers cost the publisher our trust's time, no more.
+      // Errors can be ignored. If an acknowledgement is lost, the publisher only waits until this node's trust lease expires.
       this.#connection
         .call('acknowledging an invalidation', (client) => client.publish(this.#ackChannelPrefix + publisher, `${applied} ${this.#client}`))
         .catch(() => {})
@@ -223,7 +237,10 @@ class RedisCacheBus implements CacheBus {
     detach(this.#renew()?.catch(() => {}))
   }
 
-  /** One at a time. An answer counts only for the stretch in which it was asked: at its end this node left the list of the server. */
+  /**
+   * Renews the trust lease, with at most one renewal in flight. A response counts only in the session that sent the
+   * request, because this node removes itself from the server's list when a session ends.
+   */
   #renew(): Promise<void> | undefined {
     const session = this.#session
     if (session === null || this.#lifetime.isClosed) return undefined
@@ -270,13 +287,16 @@ class RedisCacheBus implements CacheBus {
     this.#listener?.regained(missed)
   }
 
-  /** The server has numbered messages that do not arrive: the subscription is dead, though nobody said so. */
+  /**
+   * Reconnects when messages that the server has numbered do not arrive. The subscription is then broken, although no
+   * error was reported.
+   */
   #resubscribe(): void {
     this.#endSession('messages do not arrive')
     this.#subscription?.reconnect()
   }
 
-  /** Something was missed while in touch: L1 starts empty, and everything before is made up for. */
+  /** Reports that messages were missed while the bus was connected. The listener empties L1, which covers all missed invalidations. */
   #reportMissedMessages(): void {
     this.#hasMissedMessages = false
     this.#listener?.regained(true)
@@ -292,9 +312,13 @@ class RedisCacheBus implements CacheBus {
     detach(this.#deregister())
   }
 
-  /** Spares publishers the wait for this node. When it fails they wait until its trust is over. */
+  /**
+   * Removes this node from the server's list, so that publishers do not wait for it. If this fails, publishers wait
+   * until this node's trust lease expires.
+   */
   async #deregister(): Promise<void> {
-    // No script: one that the server does not know is sent again, behind the next renewal.
+    // Use a plain command instead of a script. A script that the server has not cached is resent, and could then run after the
+    // next renewal.
     await this.#connection
       .call('leaving the cache bus', (client) => unpipelined(client, 'hdel').text(this.#key, `n${this.#client}`))
       .catch(() => {})
@@ -318,7 +342,7 @@ class RedisCacheBus implements CacheBus {
   }
 }
 
-/** Messages of at most so many changes each. */
+/** Splits the messages into batches of at most `changesPerMessageMax` invalidations. */
 function* splitMessages(messages: readonly BusMessage[]): Generator<BusMessage[]> {
   let batch: BusMessage[] = []
   let count = 0

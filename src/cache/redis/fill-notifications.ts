@@ -1,17 +1,21 @@
 /**
- * Who in this process waits for a key that another loads. A fill tells each
- * client that waits, on its own channel; lost messages cost at most one lease.
+ * Tracks the callers in this process that wait for a key that another client is loading. When the key is filled, Redis
+ * notifies each waiting client on that client's own channel. A lost notification delays a caller by at most the
+ * duration of one lease.
  */
 import type { RedisConnection } from '../../connections/redis/connection.ts'
 import { RedisSubscription } from '../../connections/redis/subscription.ts'
 import { Wakeup } from '../../std/async/wakeup.ts'
 
-/** How long to wait before looking again while nothing can be heard. */
+/** The polling interval that is used while the subscription to fill notifications is not active. */
 const pollIntervalMs = 50
 
-/** Announced before the store is asked, so that a push which overtakes the answer is not lost. */
+/**
+ * A caller that waits for a key to be filled. It is registered before the lease is requested, so that a notification
+ * that arrives before the store's response is not lost.
+ */
 export interface Waiter {
-  /** Resolves at the push, or after `forMs`; never rejects. */
+  /** Resolves when the notification arrives, or after `forMs`. Never rejects. */
   wait(forMs: number, signal?: AbortSignal): Promise<void>
   unregister(): void
 }
@@ -28,7 +32,7 @@ export class FillNotifications {
     this.#channel = channel
   }
 
-  /** Waits for the first try to listen, however that ends: a client that cannot listen looks again instead. */
+  /** Waits for the first attempt to subscribe, whether it succeeds or fails. A client that cannot subscribe polls instead. */
   ready(): Promise<void> {
     this.#subscription ??= new RedisSubscription(this.#connection, 'listening for cache fills', [this.#channel], {
       message: (_channel, key) => this.#wakeWaiters(key),
@@ -51,7 +55,7 @@ export class FillNotifications {
       if (waiters.size === 0 && this.#waiters.get(key) === waiters) this.#waiters.delete(key)
     }
     const wait = async (forMs: number, signal?: AbortSignal): Promise<void> => {
-      // Each early refresh that meets another one comes here with 0: that needs no timer.
+      // Avoid creating a timer when `forMs` is 0. Every early refresh that finds another load in progress passes 0.
       if (forMs > 0) await wakeup.wait({ signal, ms: isListening ? forMs : Math.min(forMs, pollIntervalMs) })
       unregister()
     }

@@ -1,18 +1,20 @@
 /**
- * The cache protocol as scripts: Redis runs each as one step, alone. The layout
- * of a record is in `cache/l2/record.ts`.
+ * The operations of the cache's shared store, as Lua scripts. Redis runs each script atomically. `cache/l2/record.ts`
+ * describes the layout of a record.
  *
- * Each script has one key, the record, and makes the name of the set of waiters
- * from it; both share a hash tag, so a slot of a cluster. A waiter is a client
- * that listens on a channel of its own; a fill tells each of them once.
+ * Each script receives one key, the record, and derives from it the name of the set of waiters. Both keys have the same
+ * hash tag, so they are in the same slot of a cluster. A waiter is a client that subscribes to its own channel. A fill
+ * notifies each waiter once.
  *
- * The lease is judged by the server's clock. A jump of that clock can let two
- * clients load at once; it cannot let an old value in, since a fill needs the
- * token of the latest lease.
+ * Leases expire according to the server's clock. If that clock jumps, two clients may load a key concurrently. An
+ * outdated value still cannot be stored, because a fill requires the token of the latest lease.
  */
 import { recordFormat } from '../l2/record.ts'
 
-/** `write` keeps a record for at least `keep` more milliseconds. */
+/**
+ * The Lua helpers that the record scripts share. `write` saves the record's header, and ensures that the record lives
+ * for at least `keep` more milliseconds.
+ */
 const prelude = (channel: string): string => `
 local K = KEYS[1]
 local W = K .. ':w'
@@ -62,7 +64,11 @@ local function endLease()
 end
 `
 
-/** ARGV: floor, minVersion, leaseMs, refresh, token, client, keepMs, floorKeepMs. Answers state, now, milliseconds of the lease, record. */
+/**
+ * Requests the lease to load a key. ARGV: floor, minVersion, leaseMs, refresh, token, client, keepMs, floorKeepMs.
+ * Returns the state (0 hit, 1 leased, 2 wait), the server's time, the remaining milliseconds of the lease, and the
+ * record.
+ */
 const lease = `
 local asked, least, leaseMs, keep = tonumber(ARGV[1]), tonumber(ARGV[2]), tonumber(ARGV[3]), tonumber(ARGV[7])
 read(true)
@@ -87,7 +93,12 @@ write(math.max(keep, 2 * leaseMs))
 return { 1, now, leaseMs, head() .. string.sub(record, 67) }
 `
 
-/** The floor stays for as long as it would have without the value. ARGV: token or '', version or '', raise, freshMs, keepMs, body, least time for a floor, until when or '', replaces. Answers 1 stored, 2 below the floor, 3 superseded; and now. */
+/**
+ * Stores a value. Storing it never shortens the retention of the key's version floor.
+ *
+ * ARGV: token or '', version or '', raise, freshMs, keepMs, body, minimum retention of a floor, deadline or '',
+ * replaces. Returns the result (1 stored, 2 below the floor, 3 superseded) and the server's time.
+ */
 const fill = `
 read(false)
 if ARGV[1] ~= '' and ARGV[1] ~= token then return { 3, now } end
@@ -108,7 +119,7 @@ wake()
 return { 1, now }
 `
 
-/** ARGV: token, keepMs. */
+/** Releases a lease without storing a value, and notifies the waiters. ARGV: token, keepMs. */
 const release = `
 read(false)
 if ARGV[1] ~= token then return 0 end
@@ -118,7 +129,7 @@ wake()
 return 1
 `
 
-/** ARGV: token, leaseMs. */
+/** Extends a lease if the token still matches. ARGV: token, leaseMs. */
 const extend = `
 read(false)
 if ARGV[1] ~= token then return 0 end
@@ -127,7 +138,7 @@ write(2 * tonumber(ARGV[2]))
 return 1
 `
 
-/** ARGV: version or '', keepMs. */
+/** Invalidates a key: raises its version floor, or drops its value if no version is given. ARGV: version or '', keepMs. */
 const change = `
 local keep = tonumber(ARGV[2])
 read(false)
@@ -150,7 +161,13 @@ wake()
 return 1
 `
 
-/** The mark of a tag is "stamp floor changed-at"; one of the first format has no time. ARGV: version, '' for a cut or '?' to look; new stamp, keepMs. Answers stamp, floor and milliseconds since the change. */
+/**
+ * Reads or updates the state of a tag, which is stored as the text "stamp floor changed-at". The first storage format
+ * has no "changed-at".
+ *
+ * ARGV: the operation (a version to raise the floor, '' to change the stamp, or '?' to read), a new stamp, keepMs.
+ * Returns the stamp, the version floor, and the milliseconds since the last change.
+ */
 const mark = `
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
@@ -167,7 +184,7 @@ redis.call('SET', KEYS[1], string.format('%s %.0f %.0f', stamp, floor, changed),
 return { stamp, string.format('%.0f', floor), now - changed }
 `
 
-/** Writes a text unless there is one, and keeps it. ARGV: text, keepMs. Answers what is there. */
+/** Stores a text unless the key already exists, and renews the key's TTL. ARGV: text, keepMs. Returns the text that the key then has. */
 const claim = `
 local found = redis.call('GET', KEYS[1])
 if not found then
@@ -178,7 +195,10 @@ redis.call('PEXPIRE', KEYS[1], ARGV[2])
 return found
 `
 
-/** `channel` starts the name of every waiter's channel; letters, digits, `:`, `_`, `.`, `-` only, since it becomes part of a script. */
+/**
+ * `channel` is the prefix of every waiter's channel name. It may contain only letters, digits, `:`, `_`, `.` and `-`,
+ * because it is inserted into the Lua source.
+ */
 export function cacheScripts(channel: string) {
   const start = prelude(channel)
   return { lease: start + lease, fill: start + fill, release: start + release, extend: start + extend, change: start + change, mark, claim }

@@ -1,16 +1,17 @@
 /**
- * The clock of the server as seen from here, so that all processes agree on when
- * a value is over, whatever their own clocks say. Every answer that carries the
- * server's time is a sample; the one with the shortest round trip of late counts,
- * and is off by at most half of it. One that it cannot explain says that the clock
- * was set, or that another server has taken the place.
+ * Estimates the Redis server's clock, so that all processes agree on when a value expires, regardless of their own
+ * clocks.
+ *
+ * Every response that contains the server's time is a sample. The recent sample with the shortest round trip is used,
+ * and its error is at most half of that round trip. If a new sample is inconsistent with the estimate, the server's
+ * clock was adjusted or another server has taken over. The new sample then replaces the estimate.
  */
 const sampleTtlMs = 60_000
-/** What two clocks drift apart in that time, and what is lost where whole milliseconds are told. */
+/** The tolerance for the drift between two clocks during `sampleTtlMs`, and for the rounding of the server's time to whole milliseconds. */
 const driftMs = 10
 
 export class ServerClock {
-  /** Server milliseconds minus `performance.now()`. */
+  /** The server's time minus `performance.now()`, in milliseconds. */
   #offset: number | null = null
   #roundTripMs = Number.POSITIVE_INFINITY
   #sampledAt = 0
@@ -25,12 +26,15 @@ export class ServerClock {
     this.#sampledAt = receivedAt
   }
 
-  /** What the server's clock shows at the earliest when ours (`performance.now()`) shows this; null as for `now`. */
+  /**
+   * Returns the earliest time that the server's clock can show when `performance.now()` equals `at`. Returns null if
+   * there is no recent sample.
+   */
   earliestAt(at: number): number | null {
     return this.now() === null ? null : at + (this.#offset ?? 0) - this.#roundTripMs / 2
   }
 
-  /** Null before the first sample, and when the last one is too old. */
+  /** Returns the estimated time on the server. Returns null before the first sample, and when the last sample is too old. */
   now(): number | null {
     const now = performance.now()
     return this.#offset === null || now - this.#sampledAt > 10 * sampleTtlMs ? null : now + this.#offset

@@ -1,11 +1,10 @@
 /**
- * The shared store of the cache on Redis or Valkey, one server or a cluster. The
- * protocol is in `scripts.ts`, the pushes in `fill-notifications.ts`.
+ * The cache's shared store on Redis or Valkey, with a single server or a cluster. The operations are in `scripts.ts`,
+ * and the notifications of waiting clients are in `fill-notifications.ts`.
  *
- * Redis may evict, lose its last moments at a failover, or everything at a
- * restart. A key is lost as a whole, lease included, so that a load which began
- * before cannot fill; floors that are lost with it are known to the nodes for
- * as long as they keep them.
+ * Redis may evict keys, lose its latest writes in a failover, or lose all data in a restart. A key is always lost as a
+ * whole, including its lease, so a load that started earlier cannot store its result. The key's version floor is also
+ * lost, but the nodes still know the floor for as long as they retain it in memory.
  */
 import { checkNames } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -34,25 +33,28 @@ import {
 } from '../../connections/redis/connection.ts'
 
 export interface RedisCacheOptions extends RedisConnectionOptions {
-  /** Starts every key and channel: 1 to 64 of letters, digits, `:`, `_`, `.`, `-`. Default: 'headrace:cache:'. */
+  /** The prefix of every key and channel: 1 to 64 letters, digits, `:`, `_`, `.` or `-`. Default: 'headrace:cache:'. */
   readonly prefix?: string | undefined
 }
 
-/** How long a record without a value is kept, unless its floor says otherwise. */
+/** How long a record without a value is retained, unless its version floor must be retained longer. */
 const emptyKeepMs = 60_000
 const tagKeepMs = 7 * 86_400_000
 const claimKeepMs = 30 * 86_400_000
 const bodyBytesMax = 64 * 1024 ** 2
 
-/** With `scaleReads` a plain GET goes to a replica, which may still have a value that was invalidated. */
+/**
+ * Reads a key through a script, which runs on the primary. With `scaleReads`, a plain GET goes to a replica, which may
+ * still have an invalidated value.
+ */
 const getFromMaster = script("return redis.call('GET', KEYS[1])")
 
 const fillResults: readonly FillAnswer[] = ['stored', 'below-floor', 'superseded']
 
-/** The first places of an answer: a client with `stringNumbers` gives them as text. */
+/** Converts the first `count` elements of a reply to numbers. A client with the `stringNumbers` option returns them as strings. */
 const numbersOf = (reply: unknown, count: number): number[] => (reply as unknown[]).slice(0, count).map(Number)
 
-/** The shared tier on Redis: `createCache({ store: redisCache({ url }) })`. */
+/** Creates the shared cache tier on Redis: `createCache({ store: redisCache({ url }) })`. */
 export function redisCache(options: RedisCacheOptions = {}): CacheStore {
   return new RedisCacheStore(options)
 }
@@ -178,7 +180,8 @@ class RedisCacheStore implements CacheStore {
   }
 
   async change(changes: readonly Change[], floorKeepMs: number): Promise<void> {
-    // Side by side on one connection: one round trip, and every key in the slot of its own.
+    // Send one script per invalidation, concurrently on one connection. This takes one round trip, and each key can be in a
+    // different cluster slot.
     await Promise.all(
       changes.map(({ kind, name, version }) =>
         kind === 'key'
@@ -206,7 +209,10 @@ class RedisCacheStore implements CacheStore {
     return this.#connection.close()
   }
 
-  /** Rather too early than too late: a value that is refused is loaded, one that lands late is wrong. */
+  /**
+   * Converts a local deadline to the server's clock, and errs on the early side. A write that is refused too early only
+   * causes a load, but a write that is applied too late stores an outdated value.
+   */
   async #serverTimeAt(at: number): Promise<number> {
     if (this.#clock.now() === null) await this.#fetchServerTime()
     return this.#clock.earliestAt(at) ?? 0
@@ -222,7 +228,11 @@ class RedisCacheStore implements CacheStore {
     return this.#clock.now() ?? 0
   }
 
-  /** The key in braces is the hash tag: all of a key is in one slot. Only the first closing brace counts, and it is the same for all. */
+  /**
+   * The braces make the cache key a Redis hash tag, so all Redis keys for one cache key are in the same cluster slot.
+   * This also holds if the cache key contains braces, because only the first closing brace counts, and it is the same
+   * in all these Redis keys.
+   */
   #key(key: string): string {
     return `${this.#prefix}{${key}}`
   }

@@ -1,4 +1,4 @@
-/** `headrace backup`: copies an app whose databases are SQLite files, whole, while it runs. */
+/** `headrace backup` creates a complete copy of an app's SQLite databases while the app is running. */
 import { existsSync, readdirSync } from 'node:fs'
 import { constants, getPriority, setPriority } from 'node:os'
 import type { Command } from 'commander'
@@ -70,11 +70,15 @@ async function backUp(terminal: Terminal, dataDir: string, folder: string): Prom
   return exitCodes.ok
 }
 
-/** Sums and checks would take two processors from the app. Not before: copying mostly waits for the disk, and the logs grow until it is done. */
+/**
+ * Lowers this process's priority, because computing checksums and verifying the copy would take two CPU cores away from
+ * the app. It is called only after the copying, because copying mostly waits for the disk, and the WAL files grow until
+ * it finishes.
+ */
 function lowerProcessPriority(): void {
   try {
     setPriority(Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL))
   } catch {
-    // A sandbox may forbid it, and the backup is as good.
+    // A sandbox may forbid changing the priority. This does not affect the backup.
   }
 }

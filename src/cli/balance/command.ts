@@ -1,4 +1,4 @@
-/** `headrace balance`: HAProxy or nginx in front of the nodes of an app, following them as they come and go. */
+/** `headrace balance` puts HAProxy or nginx in front of the nodes of an app, and updates the balancer as nodes join and leave. */
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { Algorithm } from '../../balance/contract.ts'
 import type { BalanceOptions } from '../../balance/start.ts'
@@ -23,7 +23,10 @@ interface Flags {
   readonly print?: boolean
 }
 
-/** Longest wait for a start that a signal has met, in milliseconds. The program ends with this process in any case. */
+/**
+ * The maximum wait for a clean shutdown if a signal arrives while the balancer is starting, in milliseconds. The
+ * balancer exits with this process in any case.
+ */
 const abortStartTimeoutMs = 3_000
 
 const help = `
@@ -155,7 +158,7 @@ function collectWeight(text: string, previous: Readonly<Record<string, number>> 
   return { ...previous, [node]: integerParser(1, 256)(weightText) }
 }
 
-/** It is part of the name of a variable in nginx, too. */
+/** Validates the backend name. The allowed characters are restricted because the name also becomes part of an nginx variable name. */
 function parseBackendName(text: string): string {
   if (!/^[a-z]\w*$/i.test(text)) throw new InvalidArgumentError('It must be a word of letters, digits and underscores.')
   return text

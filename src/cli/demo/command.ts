@@ -1,4 +1,4 @@
-/** `headrace demo flash-sale`: shows on this machine what the promises are worth. */
+/** `headrace demo flash-sale` demonstrates Headrace's guarantees on the local machine. */
 import { join } from 'node:path'
 import { type Command, Option } from 'commander'
 import { wrapAction } from '../shell/action.ts'

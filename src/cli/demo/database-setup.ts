@@ -1,8 +1,8 @@
 /**
- * Where the three databases of the flash sale are: SQLite files of the data
- * directory, or servers, given by url or started for the sale alone.
+ * Sets up the three databases of the flash sale demo. Each database is a SQLite file in the data directory, or is on a
+ * server. A server is either specified by URL or started by the demo.
  *
- *   --databases postgres,mariadb    stock and orders in the first, wallets in the last
+ *   --databases postgres,mariadb    puts stock and orders in the first database, and wallets in the last
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -17,24 +17,27 @@ import { type ReadRows, querySqliteFile, queryServer, type SaleDatabase } from '
 import type { Killable } from './node-killer.ts'
 
 export interface DatabaseSetup {
-  /** For the node: where its databases are. */
+  /** The environment variables that pass the database URLs to a node. */
   readonly environment: Readonly<Record<string, string>>
-  /** For people. */
+  /** A human-readable description of where the databases are. */
   readonly description: string
-  /** Servers that belong to the sale, and may be killed. */
+  /** The database servers that the demo started, and is therefore allowed to kill. */
   readonly servers: readonly Killable[]
   readonly read: ReadRows
-  /** Transactions that are prepared and not ended, once they had time to; null when none of the databases is on a server. */
+  /**
+   * Counts the transactions that are still prepared, after waiting a limited time for them to commit or roll back.
+   * Returns null if no database is on a server.
+   */
   countInDoubt(): Promise<number | null>
   close(): Promise<void>
 }
 
-/** How long transactions may be in doubt after the sale, in milliseconds. */
+/** How long transactions may remain in doubt after the sale, in milliseconds. */
 const inDoubtTimeoutMs = 5_000
 const inDoubtPollMs = 100
 const databasesMax = 3
 
-/** One database: a kind of server, or null for a file. */
+/** The location of one database. `url` is null for a SQLite file. `server` is set only if the demo started the server. */
 interface DatabaseLocation {
   readonly name: string
   readonly url: string | null
@@ -45,18 +48,21 @@ const parseNames = (spec: string | undefined): string[] => (spec ?? 'sqlite').sp
 
 const isServerKind = (name: string): name is 'postgres' | 'mariadb' => name === 'postgres' || name === 'mariadb'
 
-/** Whether servers are started for the sale alone, which may be killed. */
+/** Returns true if the demo starts a database server for `spec`. The demo may kill only the servers that it started. */
 export function startsServers(spec: string | undefined): boolean {
   return parseNames(spec).some(isServerKind)
 }
 
-/** Whether all three databases are one in PostgreSQL, which nodes can share. */
+/** Returns true if `spec` puts all of the sale's data in a single PostgreSQL database, which several nodes can share. */
 export function isOnePostgres(spec: string | undefined): boolean {
   const names = parseNames(spec)
   return names.length === 1 && /^postgres(ql:\/\/|:\/\/|$)/.test(names[0] as string)
 }
 
-/** Opens what `spec` names: 'sqlite', 'postgres', 'mariadb', or urls, with commas between. Throws 'usage', 'data-not-empty', 'server-missing'. */
+/**
+ * Sets up the databases in `spec`, a comma-separated list of 'sqlite', 'postgres', 'mariadb' or URLs. Throws 'usage',
+ * 'data-not-empty' or 'server-missing'.
+ */
 export async function setUpDatabases(spec: string | undefined, app: string, dataDir: string): Promise<DatabaseSetup> {
   const names = parseNames(spec)
   if (names.length > databasesMax)
@@ -108,7 +114,7 @@ async function openLocation(name: string): Promise<DatabaseLocation> {
     throw new CliError(
       exitCodes.usage,
       'usage',
-      // It may be a url with a password.
+      // The message omits the value, because it may be a URL with a password.
       '--databases has an unknown value.',
       'Specify sqlite, postgres, mariadb or a URL: postgres://… or mysql://…',
     )
@@ -129,7 +135,7 @@ function describeLocations(roles: readonly (readonly [SaleDatabase, DatabaseLoca
     .join(', ')
 }
 
-/** The sale counts from nothing. */
+/** Throws if the sale's table already exists, because the final checks assume that the sale started without data. */
 async function requireEmptyDatabase(role: SaleDatabase, url: string): Promise<void> {
   const [row] = await queryServer<{ n: number }>(
     url,
@@ -144,7 +150,7 @@ async function requireEmptyDatabase(role: SaleDatabase, url: string): Promise<vo
     )
 }
 
-/** As its user would. */
+/** Runs `headrace migrate` in a child process, as a user would. */
 async function migrate(app: string, environment: Readonly<Record<string, string>>): Promise<void> {
   const child = spawn(process.execPath, [mainFile, 'migrate', app], {
     env: { ...process.env, ...environment },
@@ -160,7 +166,7 @@ async function migrate(app: string, environment: Readonly<Record<string, string>
   if (code !== 0) throw new CliError(exitCodes.unavailable, 'migrate-failed', `headrace migrate exited with code ${code}:\n${output}`)
 }
 
-/** What kills and starts a server of the sale. */
+/** Wraps a server that the demo started, so that a `NodeKiller` can kill and restart it. */
 export function asKillable(server: Server): Killable {
   return {
     kill: () => server.kill(),

@@ -1,7 +1,7 @@
 /**
- * The flash sale from beginning to end: start the nodes as processes of their own,
- * fill stock and wallets, send the orders, kill nodes on the way, ask for every
- * outcome again, read the databases, judge.
+ * Runs the whole flash sale demo. It starts the nodes as separate processes, creates the stock and the wallets, and
+ * sends the orders while it kills nodes. Then it fetches the outcomes again, reads the databases, and verifies the
+ * results.
  */
 import { createRandom } from '../../std/random.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
@@ -26,34 +26,34 @@ import { SaleNodes } from './sale-nodes.ts'
 import { verifySale, type Verdict } from './result-checks.ts'
 
 export interface FlashSaleOptions extends SaleOptions {
-  /** The file of the app. */
+  /** The path of the app's file. */
   readonly app: string
   readonly dataDir: string
   readonly connections: number
-  /** Several share a home in PostgreSQL. */
+  /** The number of nodes. If there are several nodes, they share a home database in PostgreSQL. */
   readonly nodes: number
-  /** What stands in front of the nodes; without it each order goes to one that the client picks. */
+  /** The balancer to put in front of the nodes. Without a balancer, the client selects a node for each order. */
   readonly balancer?: 'haproxy' | 'nginx'
   readonly kills: number
-  /** Whether each node is restarted in its turn. */
+  /** If true, the nodes are restarted one at a time during the sale. */
   readonly rollingRestart: boolean
-  /** Where the databases are; as `setUpDatabases` takes it. */
+  /** The locations of the databases, in the format that `setUpDatabases` accepts. */
   readonly databases: string
   readonly databaseKills: number
-  /** The queue that orders go through; as `setUpQueue` takes it. */
+  /** The queue that orders go through, in the format that `setUpQueue` accepts. */
   readonly queue?: string
   readonly queueKills: number
   readonly signal: AbortSignal
 }
 
-/** What a watcher may show while it runs. */
+/** The live state that a progress display can show while the sale runs. */
 export interface FlashSaleProgress {
   readonly nodes: SaleNodes
   readonly statistics: ResponseStatistics
   readonly killer: NodeKiller
   readonly databaseKiller: NodeKiller
   readonly queueKiller: NodeKiller
-  /** Null when none is wanted. */
+  /** Null if no rolling restart was requested. */
   readonly restart: RollingRestart | null
 }
 
@@ -73,7 +73,7 @@ export interface FlashSaleListener {
 }
 
 export interface FlashSaleResult {
-  /** Still running. */
+  /** The nodes, which are still running when the result is returned. */
   readonly nodes: SaleNodes
   readonly balancer: SaleBalancer | null
   readonly databases: DatabaseSetup
@@ -81,7 +81,7 @@ export interface FlashSaleResult {
   readonly verdict: Verdict
   readonly state: SaleState
   readonly load: LoadSummary
-  /** Orders per second while no process was down. Null if no order was answered in that time. */
+  /** The number of orders per second while no process was down. Null if no order received a response in that time. */
   readonly throughputBetweenKills: number | null
   readonly kills: readonly Kill[]
   readonly restarted: number
@@ -90,9 +90,9 @@ export interface FlashSaleResult {
   readonly queueKills: readonly Kill[]
 }
 
-/** Share of orders that are sent twice with the same Idempotency-Key. */
+/** The fraction of orders that are sent twice with the same Idempotency-Key. */
 const repeatFraction = 0.1
-/** How long an order is sent again while the server is away, in milliseconds. */
+/** How long an order is retried while the server is unavailable, in milliseconds. */
 const retryForMs = 120_000
 const requestTimeoutMs = 60_000
 const bulkLines = 500
@@ -128,7 +128,8 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
 
     const record = new OrderRecords(plan.orders)
     const statistics = new ResponseStatistics()
-    // What fails in a rolling restart is to be its own fault, so nothing is killed by then.
+    // All kills happen before the rolling restart begins, so that any request that fails during the restart can be attributed to
+    // the restart.
     const killedUntil = options.rollingRestart ? Math.floor(plan.orders / 2) : plan.orders
     const killer = new NodeKiller(nodes, options.kills, killedUntil, random.fork('kills'))
     const databaseKiller = new NodeKiller(roundRobin(databases.servers), options.databaseKills, killedUntil, random.fork('database kills'))
@@ -190,7 +191,10 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
   }
 }
 
-/** Throws 'usage' when something is to be killed or shared that cannot be. */
+/**
+ * Throws 'usage' if the options ask to kill a server that the demo did not start, or if the setup does not support the
+ * requested nodes or rolling restart.
+ */
 function validateOptions(options: FlashSaleOptions): void {
   if (options.databaseKills > 0 && !startsServers(options.databases))
     throw new CliError(
@@ -217,7 +221,7 @@ function validateOptions(options: FlashSaleOptions): void {
     throw new CliError(exitCodes.usage, 'usage', 'A rolling restart needs several nodes.', 'Add --nodes, such as --nodes 3.')
 }
 
-/** Puts stock and balances in place through the same write path as the orders, as NDJSON. */
+/** Creates the initial stock and wallet balances. They are sent as NDJSON, through the same write path as the orders. */
 async function seedStockAndWallets(transport: Transport, plan: SalePlan, signal: AbortSignal): Promise<number> {
   const startedAt = performance.now()
   await putAll(

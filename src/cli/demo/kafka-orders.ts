@@ -1,4 +1,7 @@
-/** The flash sale on a Kafka of its own: orders are published as another program would do it, and their outcomes are asked for over HTTP. */
+/**
+ * Runs the flash sale through a Kafka broker that the demo starts. The orders are published to Kafka as an external
+ * program would publish them, and their outcomes are polled over HTTP.
+ */
 import { commandTopic } from '../../command-log/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { PlainProducer } from '../../dev-servers/kafka-producer.ts'
@@ -14,12 +17,12 @@ import type { QueueSetup } from './queue-contract.ts'
 
 const topic = commandTopic('flash-sale')
 const partitions = 8
-/** Orders that are published together. */
+/** The maximum number of orders that are published together. */
 const batchOrdersMax = 10
-/** Between two questions for an outcome, in milliseconds. */
+/** The interval between polls for an order's outcome, in milliseconds. */
 const pollMs = 25
 
-/** Throws 'server-missing'. */
+/** Starts a Kafka broker and creates the topic for the orders. Throws 'server-missing' if the broker cannot be started. */
 export async function setUpKafka(): Promise<QueueSetup> {
   const missing = kafkaMissing()
   if (missing !== null) throw new CliError(exitCodes.unavailable, 'server-missing', `${missing}.`, 'Or use another queue: --queue sqlite')
@@ -57,7 +60,7 @@ function kafkaSender(producer: PlainProducer, transport: Transport): Sender {
       for (const job of jobs) {
         const fetchOutcome = async () => parseReply(await transport.get(`/outcomes/order.buy/${job.id}`))
         let response = await fetchOutcome()
-        // No node knows an order before it has read it.
+        // Keep polling, because an order is unknown to the nodes until it has been read from Kafka.
         while (!['committed', 'rejected', 'failed'].includes(response.kind) && performance.now() < deadline && signal?.aborted !== true) {
           await pause(pollMs, signal)
           response = await fetchOutcome()

@@ -1,29 +1,28 @@
 /**
- * Kills a node at random moments of a run, spread over it, and starts it again.
+ * Kills and restarts a node at random points that are spread over a run.
  *
- * The moments are counts of answered commands, so a seed means the same on a
- * fast and on a slow machine. A short random pause follows, so that the kill
- * does not always hit the moment after an answer.
+ * Each kill point is a number of completed commands, so a seed gives the same points on fast and slow machines. A short
+ * random delay precedes each kill, so that the kill does not always happen right after a response.
  */
 import { pause } from '../../std/async/backoff.ts'
 import type { Random } from '../../std/random.ts'
 
 export interface Killable {
   kill(): Promise<void>
-  /** Resolves when it is ready again, with the milliseconds that took. */
+  /** Restarts the killed process. Resolves when the process is ready, with the startup time in milliseconds. */
   start(): Promise<number>
 }
 
 export interface Kill {
-  /** Commands that had been answered. */
+  /** The number of commands that had completed when the kill was triggered. */
   readonly at: number
   /** The time of the kill, from `performance.now()`. */
   readonly killedAt: number
-  /** From the kill until commands were taken again. */
+  /** The time from the kill until the process was ready again, in milliseconds. */
   readonly downMs: number
 }
 
-/** Several as one: each kill hits the next of them. */
+/** Combines several processes into one `Killable`. Each call to `kill` kills the next process in turn. */
 export function roundRobin(targets: readonly Killable[]): Killable {
   let next = 0
   let lastKilled: Killable | undefined
@@ -36,7 +35,7 @@ export function roundRobin(targets: readonly Killable[]): Killable {
   }
 }
 
-/** Longest pause between the moment and the kill, in milliseconds. */
+/** The maximum random delay between triggering a kill and performing it, in milliseconds. */
 const killJitterMsMax = 40
 
 export class NodeKiller {
@@ -50,7 +49,7 @@ export class NodeKiller {
   constructor(node: Killable, kills: number, commands: number, random: Random) {
     this.#node = node
     this.#random = random
-    // One in each equal part of the run, away from the edges of the part.
+    // Divide the run into equal parts, and place one kill in each part, not too close to the part's start or end.
     this.#killPoints = Array.from({ length: kills }, (_, index) => Math.floor((commands * (index + 0.1 + 0.8 * random.next())) / kills))
   }
 
@@ -59,17 +58,17 @@ export class NodeKiller {
     return this.#isDown
   }
 
-  /** Tells how many commands are answered; kills when a moment has come. */
+  /** Receives the number of completed commands, and triggers a kill if that number has reached the next kill point. */
   onCompleted(count: number): void {
     while (this.#killPoints.length > 0 && count >= (this.#killPoints[0] as number)) {
       this.#killPoints.shift()
       this.#running = this.#running.then(() => this.#kill(count))
-      // Whoever waits for the end hears of the error.
+      // Prevent an unhandled rejection. The caller of `settled()` receives the error.
       this.#running.catch(() => {})
     }
   }
 
-  /** Resolves when every kill that has come up is made good. */
+  /** Resolves when all kills that were triggered so far have been performed, and the node has been restarted after each. */
   settled(): Promise<void> {
     return this.#running
   }

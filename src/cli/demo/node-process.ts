@@ -1,7 +1,6 @@
 /**
- * A node as a process of its own: `headrace start app.ts`, on one port for all
- * of its lives. It ends with this process, however this one ends: the channel
- * between them breaks, and the node stops by itself.
+ * Runs a node as a child process (`headrace start app.ts`), on the same port across restarts. The node never outlives
+ * this process. When this process exits for any reason, the IPC channel closes and the node stops itself.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -9,23 +8,23 @@ import { createInterface } from 'node:readline'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { mainFile } from '../../process/package.ts'
 
-/** Longest time until a start answers, in milliseconds. */
+/** The maximum time for a starting node to report that it is ready, in milliseconds. */
 const startTimeoutMs = 60_000
-/** Longest time for a graceful stop, in milliseconds; then SIGKILL. */
+/** The maximum time for a graceful stop, in milliseconds. After this time, the node is killed with SIGKILL. */
 const stopTimeoutMs = 30_000
-/** Lines of the log kept for the message about a node that ended by itself. */
+/** The number of recent log lines that are kept for the error message if a node exits unexpectedly. */
 const logLinesMax = 20
 
 export interface NodeOptions {
-  /** What tells it from other nodes on the same home. */
+  /** The name that distinguishes this node from the other nodes that share its home database. */
   readonly name: string
   readonly app: string
   readonly dataDir: string
-  /** More arguments of `headrace start`. */
+  /** Additional arguments for `headrace start`. */
   readonly extraArgs?: readonly string[]
-  /** More environment: where the databases of the app are. */
+  /** Additional environment variables, such as the URLs of the app's databases. */
   readonly environment?: Readonly<Record<string, string>>
-  /** Called when the node ends without having been told to. */
+  /** Called when the node exits without a call to `stop` or `kill`. */
   readonly onCrash: (error: CliError) => void
 }
 
@@ -44,12 +43,12 @@ export class NodeProcess {
     return this.#options.name
   }
 
-  /** False before it was started, and since it was told to end. */
+  /** False before the node's first start, and from a call to `stop` or `kill` until the next call to `start`. */
   get running(): boolean {
     return this.#url !== '' && !this.#isStopping
   }
 
-  /** Such as http://127.0.0.1:40123; the same after every restart. */
+  /** The node's URL, such as http://127.0.0.1:40123. It stays the same across restarts. */
   get url(): string {
     return this.#url
   }
@@ -58,7 +57,7 @@ export class NodeProcess {
     return this.#child?.pid ?? 0
   }
 
-  /** Starts the node and resolves when it takes commands; gives the milliseconds that took. */
+  /** Starts the node. Resolves when the node accepts commands, with the startup time in milliseconds. */
   async start(): Promise<number> {
     const startedAt = performance.now()
     const port = this.#url === '' ? '0' : new URL(this.#url).port
@@ -92,12 +91,12 @@ export class NodeProcess {
     return performance.now() - startedAt
   }
 
-  /** SIGKILL: the process has no chance to do anything more. Resolves when it is gone. */
+  /** Kills the node with SIGKILL, so that it cannot clean up. Resolves when the process has exited. */
   async kill(): Promise<void> {
     await this.#terminate('SIGKILL')
   }
 
-  /** SIGTERM, and SIGKILL when that takes too long. */
+  /** Stops the node with SIGTERM, and sends SIGKILL if the node does not exit in time. */
   async stop(): Promise<void> {
     const timer = setTimeout(() => this.#child?.kill('SIGKILL'), stopTimeoutMs)
     try {

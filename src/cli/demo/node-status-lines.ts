@@ -1,4 +1,4 @@
-/** A live line for each of several nodes: how many requests it answers, and its part. */
+/** Shows a live status line for each node when the demo has several nodes. The line contains the node's request rate and its role. */
 import type { NodeStatus } from '../../link/contract.ts'
 import { formatCount } from '../../std/text/format.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
@@ -15,7 +15,7 @@ export interface NodeStatusLines {
   stop(): void
 }
 
-/** Asks the nodes now and then, while somebody watches. */
+/** Starts polling the nodes for their status. Does nothing unless the terminal is interactive and there are several nodes. */
 export function startNodeStatusLines(terminal: Terminal, nodes: SaleNodes): NodeStatusLines {
   if (!terminal.isInteractive || nodes.all.length === 1) return { read: () => [], stop: () => {} }
   let statuses: readonly NodeStatus[] = []
@@ -41,7 +41,7 @@ export function startNodeStatusLines(terminal: Terminal, nodes: SaleNodes): Node
   }
 }
 
-/** How many requests a node has answered; none while it does not tell. */
+/** Returns the number of HTTP requests that a node has served, or 0 if its metrics are unavailable. */
 async function fetchRequestCount(url: string): Promise<number> {
   const reply = await requestNode({ url }, 'GET', '/metrics').catch(() => null)
   const samples = reply?.status === 200 ? parseSamples(reply.text, 'headrace_http_requests_total') : []

@@ -1,18 +1,17 @@
 /**
- * Order per key, from three sides: the rows as they were written, the clock of
- * the client, and the reasons of the rejections.
+ * Checks that the orders of each key were applied in the correct sequence. It uses three sources: the sequence in which
+ * the rows were written, the client's timestamps, and the reasons for rejections.
  */
 import type { OrderRow, SaleState } from './read-databases.ts'
 import { orderId, type SalePlan } from './sale-plan.ts'
 import type { OrderRecords } from './order-records.ts'
 
 /**
- * Orders out of place, by id, found in two ways:
+ * Returns the ids of the orders that were applied out of sequence. Two rules are checked:
  *
- * - the rows of a SKU, in the order they were written, must have growing positions;
- * - an order that was sent after another one of the same SKU had been answered
- *   must have the greater position (real-time order, as in linearizability;
- *   M. Herlihy and J. Wing, 1990).
+ * - The rows of a SKU must have increasing positions, in the sequence in which they were written.
+ * - If an order was sent after the response to another order for the same SKU had arrived, the later order must have
+ *   the greater position. This is real-time order, as in linearizability (M. Herlihy and J. Wing, 1990).
  */
 export function findOrderViolations(plan: SalePlan, record: OrderRecords, rows: readonly OrderRow[]): string[] {
   return [...writtenOutOfOrder(rows), ...completedOutOfOrder(plan, record)]
@@ -31,7 +30,7 @@ function writtenOutOfOrder(rows: readonly OrderRow[]): string[] {
 function completedOutOfOrder(plan: SalePlan, record: OrderRecords): string[] {
   const violations: string[] = []
   for (const indexes of decidedPerSku(plan, record)) {
-    // Walking up the positions: none may have been answered before one with a lower position was sent.
+    // Iterate by increasing position. An order must not have received its response before an order with a lower position was sent.
     let latestSent = Number.NEGATIVE_INFINITY
     for (const index of indexes) {
       if ((record.completedAt[index] as number) < latestSent) violations.push(orderId(index))
@@ -41,7 +40,7 @@ function completedOutOfOrder(plan: SalePlan, record: OrderRecords): string[] {
   return violations
 }
 
-/** Indexes of the decided orders of each SKU, by position. */
+/** Returns the indexes of each SKU's committed and rejected orders, sorted by position. */
 function decidedPerSku(plan: SalePlan, record: OrderRecords): number[][] {
   const perSku: number[][] = plan.items.map(() => [])
   for (let index = 0; index < plan.orders; index++) {
@@ -53,11 +52,12 @@ function decidedPerSku(plan: SalePlan, record: OrderRecords): number[][] {
 }
 
 /**
- * Rejections without a reason, by id. The stock of a SKU at a position follows
- * from the rows before it, since only orders of that SKU touch it: 'sold-out'
- * needs less left than was asked for, 'insufficient-funds' at least as much.
- * Balances only shrink, so a wallet that could pay at the end could pay before.
- * Any other code is not a rejection of this sale.
+ * Returns the ids of the orders that were rejected without a valid reason.
+ *
+ * The stock of a SKU at a given position can be computed from the earlier rows, because only orders for that SKU change
+ * it. 'sold-out' is valid only if the remaining stock was less than the ordered quantity. 'insufficient-funds' is valid
+ * only if there was enough stock and the buyer could not pay. Balances only decrease, so a buyer who can pay at the end
+ * of the sale could also pay earlier. No other rejection code is valid in this sale.
  */
 export function findWrongRejections(plan: SalePlan, record: OrderRecords, state: SaleState): string[] {
   const soldAt = new Map<string, OrderRow[]>(plan.items.map((item) => [item.sku, []]))

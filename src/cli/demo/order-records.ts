@@ -1,19 +1,22 @@
-/** What the client itself knows of every order: when it sent it, and what it was answered. Flat arrays, so that millions fit. */
+/**
+ * The client's own record of every order: when it was sent, and which response it received. The data is stored in flat
+ * arrays, so that millions of orders fit in memory.
+ */
 import { hash53 } from '../../std/hash.ts'
 import type { CompletedJob, ResponseKind } from '../load/response.ts'
 
-/** No answer yet. */
+/** The kind of an order's response, or 'none' if no response has arrived yet. */
 type RecordedKind = ResponseKind | 'none'
 const kinds: readonly RecordedKind[] = ['none', 'committed', 'rejected', 'failed', 'pending', 'problem', 'transport']
 
 export class OrderRecords {
   readonly orders: number
-  /** Of order i: the position in its outcome; NaN without one. */
+  /** The position from each order's outcome, by order index. NaN if the order has no position. */
   readonly positionOf: Float64Array
-  /** Monotonic milliseconds: first sent, last answered. */
+  /** The times at which each order was first sent and received its last response, in milliseconds on the monotonic clock. */
   readonly sentAt: Float64Array
   readonly completedAt: Float64Array
-  /** Of order i: a hash of the body it was answered with. */
+  /** A hash of each order's response body, by order index. */
   readonly bodyHashOf: Float64Array
   readonly #kindOf: Uint8Array
   readonly #codeOf: Uint16Array
@@ -29,7 +32,10 @@ export class OrderRecords {
     this.#codeOf = new Uint16Array(orders)
   }
 
-  /** Takes note of the answer to the order itself; repeats are compared elsewhere. */
+  /**
+   * Records the response to an order. Responses to deliberate duplicates of an order are ignored here, because
+   * `IdempotencyCheck` compares them.
+   */
   add({ job, response, sentAt, completedAt }: CompletedJob): void {
     if (job.repeat) return
     this.sentAt[job.index] = sentAt
@@ -38,7 +44,7 @@ export class OrderRecords {
     this.set(job.index, response.kind, response.code, response.position)
   }
 
-  /** Sets what became of an order, as when a pending one was looked up later. */
+  /** Sets the result of an order, for example after the outcome of a pending order has been fetched. */
   set(index: number, kind: ResponseKind, code: string | null, position: number | null): void {
     this.#kindOf[index] = kinds.indexOf(kind)
     this.positionOf[index] = position ?? Number.NaN

@@ -1,4 +1,4 @@
-/** Asks /outcomes again for what the client was told, and looks up what it was not told. */
+/** Queries /outcomes to verify the outcomes that the client received, and to fetch the outcomes of orders that were still pending. */
 import { hash53 } from '../../std/hash.ts'
 import { pause } from '../../std/async/backoff.ts'
 import type { Random } from '../../std/random.ts'
@@ -8,9 +8,12 @@ import { orderId, type SalePlan } from './sale-plan.ts'
 import type { OrderRecords } from './order-records.ts'
 import type { OutcomeCheck } from './result-checks.ts'
 
-/** Orders that are asked for again; of more, a random choice of this many. */
+/**
+ * The maximum number of outcomes that are fetched again for verification. If there are more orders, a random sample of
+ * this size is checked.
+ */
 const outcomesCheckedMax = 20_000
-/** Longest time for the outcome of one order to come, in milliseconds. */
+/** The maximum wait for the outcomes of pending orders, in milliseconds. */
 const outcomeWaitMs = 30_000
 const pollMs = 50
 
@@ -20,7 +23,7 @@ export interface OutcomeTarget {
   readonly connections: number
 }
 
-/** Waits for the outcomes of orders that were answered 202, and enters them in the record. */
+/** Waits for the outcomes of the orders that received a 202 response, and stores the outcomes in `record`. */
 export async function resolvePending(target: OutcomeTarget, record: OrderRecords): Promise<void> {
   const pending = indexesOf(record, (kind) => kind === 'pending')
   const deadline = performance.now() + outcomeWaitMs
@@ -35,7 +38,7 @@ export async function resolvePending(target: OutcomeTarget, record: OrderRecords
   })
 }
 
-/** Compares the outcomes with what the client was answered, byte for byte. */
+/** Fetches the stored outcomes, and checks that they are byte for byte the same as the responses that the client received. */
 export async function checkOutcomes(target: OutcomeTarget, plan: SalePlan, record: OrderRecords, random: Random): Promise<OutcomeCheck> {
   const decided = indexesOf(record, (kind) => kind === 'committed' || kind === 'rejected' || kind === 'failed')
   const chosen = plan.orders <= outcomesCheckedMax ? decided : random.shuffle(decided).slice(0, outcomesCheckedMax)
@@ -60,7 +63,7 @@ function indexesOf(record: OrderRecords, predicate: (kind: ReturnType<OrderRecor
   return indexes
 }
 
-/** Some at a time, as many as there are connections. */
+/** Calls `work` for each index, with at most one concurrent call per connection. */
 async function forEachConcurrently(
   { connections }: OutcomeTarget,
   indexes: readonly number[],

@@ -1,16 +1,16 @@
-/** The queue of a flash sale, as the sale sees it. */
+/** The interface through which the flash sale demo uses its queue. */
 import type { Sender } from '../load/sender.ts'
 import type { Transport } from '../load/transport.ts'
 import type { Killable } from './node-killer.ts'
 
 export interface QueueSetup {
-  /** For the node; null without a queue. */
+  /** The queue URL that is passed to the nodes, or null if the sale uses no queue. */
   readonly url: string | null
-  /** For people. */
+  /** A human-readable description of the queue. */
   readonly description: string
-  /** The server, when it belongs to the sale and may be killed. */
+  /** The queue server, if the demo started it and is therefore allowed to kill it. Otherwise null. */
   readonly server: Killable | null
-  /** How orders are sent. Default: over HTTP. */
+  /** Creates the sender for the orders. By default, orders are sent over HTTP. */
   readonly sender?: (transport: Transport) => Sender
   close(): Promise<void>
 }

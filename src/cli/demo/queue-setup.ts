@@ -1,6 +1,6 @@
 /**
- * The queue that the orders of the flash sale go through: none, a server that is
- * started for the sale alone, or one given by url.
+ * Sets up the optional queue that the orders of the flash sale go through. The queue is a SQLite file, a server that
+ * the demo starts, or a server that is specified by URL.
  *
  *   --queue rabbitmq
  */
@@ -14,10 +14,10 @@ import type { QueueSetup } from './queue-contract.ts'
 
 const isServerKind = (name: string): name is 'postgres' | 'rabbitmq' => name === 'postgres' || name === 'rabbitmq'
 
-/** Whether a server is started for the sale alone, which may be killed. */
+/** Returns true if the demo starts a queue server for `spec`. The demo may kill only the servers that it started. */
 export const startsQueueServer = (spec: string | undefined): boolean => spec === 'kafka' || (spec !== undefined && isServerKind(spec))
 
-/** Opens what `spec` names: 'sqlite', 'postgres', 'rabbitmq', 'kafka', or a url. Throws 'usage' and 'server-missing'. */
+/** Sets up the queue in `spec`, which is 'sqlite', 'postgres', 'rabbitmq', 'kafka' or a URL. Throws 'usage' or 'server-missing'. */
 export async function setUpQueue(spec: string | undefined, dataDir: string): Promise<QueueSetup> {
   const close = async (): Promise<void> => undefined
   if (spec === undefined) return { url: null, description: 'the data folder', server: null, close }
@@ -31,7 +31,7 @@ export async function setUpQueue(spec: string | undefined, dataDir: string): Pro
     throw new CliError(
       exitCodes.usage,
       'usage',
-      // It may be a url with a password.
+      // The message omits the value, because it may be a URL with a password.
       '--queue has an unknown value.',
       'Specify sqlite, postgres, rabbitmq, kafka or a URL: amqp://… or postgres://…',
     )

@@ -1,4 +1,7 @@
-/** Reads the three databases of the flash sale with SQL of its own: straight from the files, or with the client of the engine, past Headrace. */
+/**
+ * Reads the three databases of the flash sale with plain SQL, bypassing Headrace. SQLite files are opened directly, and
+ * servers are queried through their client libraries.
+ */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
@@ -7,7 +10,7 @@ import { loadDriver } from '../../connections/mysql/driver.ts'
 import { mysqlTarget } from '../../connections/mysql/url.ts'
 
 export interface OrderRow {
-  /** In what order the rows were written. */
+  /** A number that increases in the sequence in which the rows were written. */
   readonly number: number
   readonly id: string
   readonly sku: string
@@ -20,14 +23,14 @@ export interface OrderRow {
 export interface SaleState {
   readonly items: ReadonlyMap<string, { readonly price: number; readonly remaining: number }>
   readonly wallets: ReadonlyMap<string, { readonly balance: number }>
-  /** In the order they were written. */
+  /** The order rows, in the sequence in which they were written. */
   readonly orders: readonly OrderRow[]
 }
 
-/** The databases of the sale, in the order of its app. */
+/** The names of the sale's databases, in the order in which the app declares them. */
 export type SaleDatabase = 'stock' | 'orders' | 'wallet'
 
-/** How one of the databases is read, past Headrace. */
+/** A function that runs a SQL query directly on one of the sale's databases, bypassing Headrace. */
 export type ReadRows = <Row>(database: SaleDatabase, sql: string) => Promise<Row[]>
 
 /** How long a read waits for a lock, in milliseconds. */
@@ -44,7 +47,7 @@ export async function readSale(read: ReadRows): Promise<SaleState> {
   }
 }
 
-/** From a SQLite file of the data directory, read-only. */
+/** Runs a query on a SQLite file in the data directory. The file is opened read-only. */
 export function querySqliteFile<Row>(dataDir: string, name: SaleDatabase, sql: string): Row[] {
   const file = join(dataDir, `${name}.sqlite`)
   if (!existsSync(file)) throw new Error(`there is no database ${file}`)
@@ -57,7 +60,7 @@ export function querySqliteFile<Row>(dataDir: string, name: SaleDatabase, sql: s
   }
 }
 
-/** From a database on a server, with its own client. */
+/** Runs a query on a PostgreSQL or MySQL server, over a new connection. */
 export async function queryServer<Row>(url: string, sql: string): Promise<Row[]> {
   if (url.startsWith('postgres')) {
     const { default: pg } = await import('pg')
@@ -78,7 +81,10 @@ export async function queryServer<Row>(url: string, sql: string): Promise<Row[]>
   }
 }
 
-/** Whole numbers of 64 bits arrive as texts; those of the sale fit in a number. */
+/**
+ * Converts the integer columns to numbers. The drivers return 64-bit integers as strings, but the sale's values all fit
+ * in a JavaScript number.
+ */
 function parseIntegerColumns(rows: readonly Record<string, unknown>[]): Record<string, unknown>[] {
   const integerColumns = new Set(['number', 'quantity', 'price', 'position', 'remaining', 'balance', 'n'])
   return rows.map((row) =>

@@ -1,4 +1,4 @@
-/** Shows the flash sale to a person, and sums it up for a program. */
+/** Formats the result of the flash sale, as text for people and as a JSON summary for programs. */
 import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
 import { curlCommand } from '../start/curl-examples.ts'
 import { formatCents, formatTable, type Terminal } from '../shell/terminal.ts'
@@ -6,7 +6,7 @@ import type { FlashSaleOptions, FlashSaleResult } from './flash-sale.ts'
 import type { Kill } from './node-killer.ts'
 import type { SaleNodes } from './sale-nodes.ts'
 
-/** The one object that --json prints. */
+/** Returns the single object that --json prints. */
 export function toJsonSummary(result: FlashSaleResult): Readonly<Record<string, unknown>> {
   const { verdict, load, nodes, kills, restarted, databaseKills, queueKills, plan, throughputBetweenKills } = result
   const { ok, accepted, rejected, sold, lost, duplicated, oversold, halfWritten } = verdict
@@ -100,7 +100,7 @@ export function formatProcesses({ all }: SaleNodes): string {
   return all.length === 1 ? `process ${pids}` : `processes ${pids}`
 }
 
-/** Lines to copy, on the sale as it now stands. */
+/** Prints curl commands that the user can copy. They use a SKU and a buyer from the current state of the sale. */
 export function printCurlExamples(terminal: Terminal, { nodes, balancer, state, plan }: FlashSaleResult): void {
   const dim = (text: string): string => terminal.style('dim', text)
   const item = [...state.items].sort(([, a], [, b]) => b.remaining - a.remaining)[0]?.[0] ?? plan.items[0]?.sku ?? 'sku-1'

@@ -1,58 +1,58 @@
 /**
- * Judges a flash sale from outside: what the client sent and was answered,
- * against what stands in the three databases.
+ * Verifies a flash sale from the outside. It compares the client's requests and responses with the contents of the
+ * three databases.
  *
- * Each check is a sentence about the whole sale, with a count of what breaks
- * it. Nothing here asks Headrace; a fault cannot hide behind its own answer.
+ * Each check states a property of the whole sale, and counts the violations of that property. This file never queries
+ * Headrace, so a bug in Headrace cannot hide itself by returning a matching response.
  */
 import type { OrderRow, SaleState } from './read-databases.ts'
 import { findOrderViolations, findWrongRejections } from './order-check.ts'
 import { orderId, orderIndex, orderInput, type SalePlan } from './sale-plan.ts'
 import type { OrderRecords } from './order-records.ts'
 
-/** What /outcomes said when it was asked again for what the client was told. */
+/** The result of fetching the outcomes again from /outcomes, and comparing them with the responses that the client received. */
 export interface OutcomeCheck {
   readonly checked: number
-  /** Ids of accepted requests that it did not know. */
+  /** The ids of accepted requests for which /outcomes returned no outcome. */
   readonly missing: readonly string[]
-  /** Ids whose outcome was another than the client was told. */
+  /** The ids of orders whose stored outcome differs from the response that the client received. */
   readonly different: readonly string[]
 }
 
 export interface Check {
   readonly name: string
   readonly ok: boolean
-  /** What was found, in figures. */
+  /** A short text with the numbers that the check found. */
   readonly found: string
-  /** What breaks it, a few of them by name. */
+  /** A few examples of the items that violate the check, such as order ids. */
   readonly examples: readonly string[]
 }
 
 export interface Verdict {
   readonly ok: boolean
   readonly checks: readonly Check[]
-  /** Orders that took effect, by their answers. */
+  /** The number of orders that were committed, according to their responses. */
   readonly accepted: number
   readonly rejected: number
-  /** Orders that are neither accepted nor rejected, dead-lettered ones included. */
+  /** The number of orders that were neither committed nor rejected, including orders that became dead letters. */
   readonly unanswered: number
-  /** Units sold, by the order rows. */
+  /** The number of units sold, according to the order rows. */
   readonly sold: number
-  /** Cents taken, by the order rows. */
+  /** The total revenue in cents, according to the order rows. */
   readonly revenue: number
-  /** Accepted requests that are not in the databases, or not in /outcomes. */
+  /** The number of accepted requests that are missing from the databases or from /outcomes. */
   readonly lost: number
-  /** Order rows beyond the first of an id. */
+  /** The number of order rows that repeat the id of an earlier row. */
   readonly duplicated: number
-  /** Units sold beyond the stock. */
+  /** The number of units sold in excess of the initial stock. */
   readonly oversold: number
-  /** SKUs and buyers whose stock or balance does not fit their order rows. */
+  /** The number of SKUs and buyers whose stock or balance does not match their order rows. */
   readonly halfWritten: number
-  /** Order rows that nobody was told of: rejected, or never sent. */
+  /** The number of order rows that should not exist, because the order was rejected, failed, or was never sent. */
   readonly unexpected: number
-  /** Orders out of the order of their key. */
+  /** The number of orders that were applied out of sequence within their key. */
   readonly disordered: number
-  /** Rejections that the state of their moment does not justify. */
+  /** The number of rejections that are not justified by the stock or the balance at the time of the order. */
   readonly wronglyRejected: number
 }
 
@@ -61,11 +61,14 @@ export interface SaleEvidence {
   readonly record: OrderRecords
   readonly state: SaleState
   readonly outcomes: OutcomeCheck
-  /** Transactions that are prepared in a database and not ended; null when no database can hold such. */
+  /** The number of transactions that are still prepared in a database. Null if none of the databases can have prepared transactions. */
   readonly inDoubt: number | null
-  /** Repeats with the same id that were answered otherwise, and how many were sent. */
+  /** The number of orders that were deliberately sent twice with the same id, and how many of them received two different responses. */
   readonly repeats: { readonly sent: number; readonly different: number }
-  /** How many nodes were restarted in turn, and the codes of the requests that failed meanwhile; null when none was to be. */
+  /**
+   * The number of nodes restarted by the rolling restart, and the error codes of the requests that failed during it.
+   * Null if no rolling restart was requested.
+   */
   readonly restart: { readonly restarted: number; readonly failures: readonly string[] } | null
 }
 
@@ -177,14 +180,14 @@ export function verifySale(evidence: SaleEvidence): Verdict {
   }
 }
 
-/** Examples kept of what breaks a check. */
+/** The maximum number of example violations that are kept for each check. */
 const examplesMax = 5
 
 function check(name: string, ok: boolean, found: string, violations: readonly string[] = []): Check {
   return { name, ok, found, examples: violations.slice(0, examplesMax) }
 }
 
-/** The id of every row beyond the first of its id. */
+/** Returns the id of every row that repeats the id of an earlier row. */
 function duplicateIds(rows: readonly OrderRow[]): string[] {
   const seen = new Set<string>()
   const duplicates: string[] = []
@@ -204,7 +207,10 @@ function unitsBeyondStock(plan: SalePlan, rows: readonly OrderRow[]): number {
   return sum(plan.items, (item) => Math.max(0, (soldOf.get(item.sku) ?? 0) - item.stock))
 }
 
-/** Per SKU: units gone = units in its orders. Per buyer: cents gone = cents in their orders. */
+/**
+ * Returns the SKUs and buyers whose totals are inconsistent. The decrease of a SKU's stock must equal the units in its
+ * orders. The decrease of a buyer's balance must equal the cost of the buyer's orders.
+ */
 function inconsistentKeys(plan: SalePlan, state: SaleState): string[] {
   const soldOf = sumByKey(
     state.orders,
@@ -225,7 +231,7 @@ function inconsistentKeys(plan: SalePlan, state: SaleState): string[] {
   return [...items.map((item) => item.sku), ...wallets.map((wallet) => wallet.buyer)]
 }
 
-/** Orders that the client was told are committed, and whose row is not there, or holds something else. */
+/** Returns the ids of the orders that were reported to the client as committed, but whose row is missing or has different values. */
 function missingRows(plan: SalePlan, record: OrderRecords, rows: readonly OrderRow[]): string[] {
   const rowOf = new Map(rows.map((row) => [row.id, row]))
   const missing: string[] = []
@@ -246,7 +252,7 @@ function missingRows(plan: SalePlan, record: OrderRecords, rows: readonly OrderR
   return missing
 }
 
-/** Rows whose order was never sent, or was answered with a rejection or a failure. */
+/** Returns the ids of the rows whose order was never sent, or was reported to the client as rejected or failed. */
 function unexpectedRows(plan: SalePlan, record: OrderRecords, rows: readonly OrderRow[]): string[] {
   const allowed = (id: string): boolean => {
     const index = orderIndex(plan, id)

@@ -1,8 +1,7 @@
 /**
- * Restarts the nodes one after the other while orders come, as for a new version
- * of an app: a node drains, leaves home to another one, stops, and is started
- * again. New requests go to the other nodes meanwhile, as they do behind a balancer
- * that heeds /readyz. Then no request may fail.
+ * Restarts the nodes one at a time while orders arrive, as when a new version of an app is deployed. Each node drains,
+ * hands ownership of home to another node, stops, and starts again. Meanwhile, new requests go to the other nodes, as
+ * they would behind a balancer that checks /readyz. Under these conditions, no request may fail.
  */
 import { pause } from '../../std/async/backoff.ts'
 import { withAbort } from '../../std/async/timeout.ts'
@@ -10,28 +9,31 @@ import type { JobResponse } from '../load/response.ts'
 import type { NodeProcess } from './node-process.ts'
 import type { SaleNodes } from './sale-nodes.ts'
 
-/** Orders that are left get thinner, so that they last about as long as the slowest restart, in milliseconds. */
+/**
+ * During the rolling restart, the remaining orders are slowed down and spread over this time, in milliseconds. It is
+ * about the duration of the slowest restart.
+ */
 const remainingOrdersSpreadMs = 10_000
 
-/** What was sent to a node before it was left out is there after so long, in milliseconds. */
+/** The time allowed for requests in flight to reach a node after the node has been excluded from new requests, in milliseconds. */
 const inFlightGraceMs = 100
 
 export interface RollingRestartOptions {
   readonly nodes: SaleNodes
-  /** Resolves when nothing new is sent to a node that drains, or when it has its share again. */
+  /** Excludes a draining node from new requests, or includes the node again. Resolves when the change has taken effect. */
   readonly setExcluded: (node: NodeProcess, isExcluded: boolean) => Promise<void>
-  /** It begins when so many orders are answered. */
+  /** The number of completed orders at which the rolling restart begins. */
   readonly startAtCount: number
-  /** Resolves when nothing else disturbs the nodes. */
+  /** Resolves when all of the demo's kills have finished, so that they cannot interfere with the rolling restart. */
   readonly waitForKills: () => Promise<unknown>
-  /** Ends it after the node that is under way. */
+  /** Stops the rolling restart after the node that is currently being restarted. */
   readonly signal: AbortSignal
 }
 
 export class RollingRestart {
-  /** Nodes that are back. */
+  /** The number of nodes that have been restarted so far. */
   restarted = 0
-  /** Codes of requests that failed meanwhile. */
+  /** The error codes of the requests that failed during the rolling restart. */
   readonly failures: string[] = []
   readonly #options: RollingRestartOptions
   #running: Promise<void> | null = null
@@ -41,31 +43,34 @@ export class RollingRestart {
     this.#options = options
   }
 
-  /** True while nodes are restarted. */
+  /** True while the rolling restart is in progress. */
   get running(): boolean {
     return this.#finished?.signal.aborted === false
   }
 
-  /** Tells how many orders are answered. */
+  /** Receives the number of completed orders, and begins the rolling restart when that number reaches `startAtCount`. */
   onCompleted(count: number): void {
     if (this.#running !== null || count < this.#options.startAtCount) return
     this.#running = this.#run()
-    // Whoever waits for the end hears of the error.
+    // Prevent an unhandled rejection. The caller of `settled()` receives the error.
     this.#running.catch(() => {})
   }
 
-  /** A request is sent again, since this was its answer. */
+  /** Called with the failed response whenever a request is retried. Records the failure if the rolling restart is in progress. */
   onRetry({ code }: JobResponse): void {
-    // It was never sent: the node was left out.
+    // ECONNREFUSED does not count as a failure. The client returns this code for an excluded node, without sending the request.
     if (this.running && code !== 'ECONNREFUSED') this.failures.push(code ?? 'none')
   }
 
-  /** Resolves when the next order may come, of so many that are left. */
+  /**
+   * Returns a promise that resolves when the next order may be sent, given the number of remaining orders. Returns null
+   * if no rolling restart is in progress.
+   */
   throttle(remaining: number): Promise<void> | null {
     return this.running ? pause(remainingOrdersSpreadMs / remaining, this.#finished?.signal) : null
   }
 
-  /** Resolves when every node is back. */
+  /** Resolves when all nodes have been restarted. */
   async settled(): Promise<void> {
     await this.#running
   }
@@ -79,7 +84,7 @@ export class RollingRestart {
       for (const node of nodes.all) {
         if (signal.aborted) return
         await nodes.drain(node)
-        // A balancer that has ended never hears of it.
+        // The wait must be abortable, because a balancer that has exited never notices the node's new state.
         await withAbort(setExcluded(node, true), signal)
         await pause(inFlightGraceMs)
         await node.stop()

@@ -1,4 +1,4 @@
-/** Runs the flash sale and shows it: what `headrace demo flash-sale` does. */
+/** Implements `headrace demo flash-sale`: runs the flash sale, and prints its progress and results. */
 import { randomBytes } from 'node:crypto'
 import { existsSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -34,7 +34,7 @@ export interface FlashSaleFlags {
   readonly once?: boolean
 }
 
-/** Resolves with the exit code. */
+/** Runs the demo, and resolves with the exit code. */
 export async function runDemo(terminal: Terminal, options: FlashSaleFlags): Promise<number> {
   const { path, temporary } = prepareDataFolder(options.data)
   const interrupt = interruption()
@@ -96,7 +96,7 @@ function prepareDataFolder(dataFlag: string | undefined): { readonly path: strin
   return { path, temporary: false }
 }
 
-/** What a person sees while the sale runs. */
+/** Creates the listener that prints the progress of the sale to the terminal. */
 function createListener(terminal: Terminal, sale: FlashSaleOptions): FlashSaleListener {
   const line = (name: string, text: string): void => terminal.note(`  ${terminal.style('dim', name.padEnd(7))}  ${text}`)
   let progress: Progress | null = null

@@ -1,4 +1,4 @@
-/** HAProxy or nginx in front of the nodes of the sale. */
+/** Runs HAProxy or nginx in front of the nodes of the flash sale. */
 import { startBalancer } from '../../balance/start.ts'
 import { detach } from '../../std/async/detach.ts'
 import type { CliError } from '../shell/exit-codes.ts'
@@ -6,7 +6,7 @@ import type { SaleNodes } from './sale-nodes.ts'
 
 export interface SaleBalancer {
   readonly url: string
-  /** Resolves when the balancer has heard that a node drains, or takes requests again. */
+  /** Resolves when the balancer has been updated to show the named node as draining or as ready. */
   waitForState(name: string, state: 'draining' | 'ready'): Promise<void>
   close(): Promise<void>
 }

@@ -1,6 +1,6 @@
 /**
- * The nodes of the sale: one, or several that share a home in PostgreSQL. Each is
- * a process with a port of its own, and takes orders; the owner applies them.
+ * Manages the nodes of the flash sale: either a single node, or several nodes that share a home database in PostgreSQL.
+ * Each node is a separate process with its own port. All nodes accept orders, and the owner node applies them.
  */
 import type { NodeStatus } from '../../link/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
@@ -9,13 +9,13 @@ import { requestNodeJson } from '../shell/node-requests.ts'
 import type { Killable } from './node-killer.ts'
 import { type NodeOptions, NodeProcess } from './node-process.ts'
 
-/** Longest time for home to change its owner, in milliseconds. */
+/** The maximum time for another node to take over as the owner, in milliseconds. */
 const failoverTimeoutMs = 30_000
 const pollMs = 50
 
 export class SaleNodes implements Killable {
   readonly all: readonly NodeProcess[]
-  /** Kills that hit the owner. */
+  /** The number of times that the killed node was the owner. */
   ownersKilled = 0
   #kills = 0
   #killed: NodeProcess | null = null
@@ -28,7 +28,7 @@ export class SaleNodes implements Killable {
     return this.all.map(({ url }) => url)
   }
 
-  /** Starts all; gives the milliseconds until they took commands. */
+  /** Starts all nodes. Resolves when they all accept commands, with the startup time in milliseconds. */
   async open(): Promise<number> {
     const startedAt = performance.now()
     const [first, ...others] = this.all
@@ -41,7 +41,7 @@ export class SaleNodes implements Killable {
     await Promise.all(this.all.map((node) => node.stop()))
   }
 
-  /** What the nodes know of each other; empty while none of them answers. */
+  /** Returns the status of all nodes, as reported by the first node that responds. Returns an empty list if no node responds. */
   async fetchStatuses(): Promise<readonly NodeStatus[]> {
     for (const node of this.all) {
       if (!node.running) continue
@@ -51,7 +51,7 @@ export class SaleNodes implements Killable {
     return []
   }
 
-  /** Kills the owner and a node that stands by, in turn. */
+  /** Kills one node. Successive calls alternate between the owner and a standby node. */
   async kill(): Promise<void> {
     const owner = await this.#waitForOwner()
     const others = this.all.filter((node) => node !== owner)
@@ -62,14 +62,14 @@ export class SaleNodes implements Killable {
     await this.#killed.kill()
   }
 
-  /** Starts the one that was killed. */
+  /** Restarts the node that was killed most recently. */
   async start(): Promise<number> {
     return (await this.#killed?.start()) ?? 0
   }
 
-  /** Lets a node want no new requests, and waits until another one owns home. */
+  /** Marks a node as draining, so that it receives no new requests. Then waits until another node is the owner. */
   async drain(node: NodeProcess): Promise<void> {
-    // Refused until the node has heard of another one that could take its place.
+    // The drain request is refused until the node knows of another node that could replace it.
     await this.#pollUntil(`drain ${node.name}`, () =>
       requestAdmin<object>(node, 'POST', `/admin/nodes/${node.name}/drain`).catch((error: unknown) => {
         if (error instanceof CliError && error.code === 'node-alone') return null
@@ -79,7 +79,7 @@ export class SaleNodes implements Killable {
     await this.#pollUntil(`take over from ${node.name}`, async () => ((await this.#waitForOwner()) === node ? null : true))
   }
 
-  /** While home changes its owner this waits. */
+  /** Returns the node that is currently the owner. During a failover, waits for the new owner. */
   async #waitForOwner(): Promise<NodeProcess> {
     if (this.all.length === 1) return this.all[0] as NodeProcess
     return this.#pollUntil('take over home', async () => {
@@ -88,7 +88,7 @@ export class SaleNodes implements Killable {
     })
   }
 
-  /** What `find` gives, as soon as that is not null. */
+  /** Calls `find` repeatedly until its result is not null, and returns that result. */
   async #pollUntil<Found>(action: string, find: () => Promise<Found | null>): Promise<Found> {
     const deadline = performance.now() + failoverTimeoutMs
     for (;;) {
@@ -102,6 +102,6 @@ export class SaleNodes implements Killable {
 }
 
 function requestAdmin<Result>({ url }: NodeProcess, method: 'GET' | 'POST', path: string): Promise<Result> {
-  // The nodes have the token of this environment, too.
+  // The nodes inherit this process's environment, so they use the same admin token.
   return requestNodeJson<Result>({ url, adminToken: process.env['HEADRACE_ADMIN_TOKEN'] }, method, path)
 }

@@ -1,6 +1,6 @@
 /**
- * What the flash sale is: which SKUs at what price, which buyers with what in
- * their wallets, and every order, all from one seed. Amounts are whole cents.
+ * Generates all data of the flash sale from one seed: the SKUs and their prices, the buyers and their balances, and
+ * every order. Amounts of money are whole cents.
  */
 import { createRandom } from '../../std/random.ts'
 
@@ -9,7 +9,7 @@ export interface SaleOptions {
   readonly orders: number
   readonly skus: number
   readonly buyers: number
-  /** Units of each SKU; null gives each SKU about half of what is asked for on average. */
+  /** The initial number of units of each SKU. If null, each SKU gets about half of the average demand per SKU. */
   readonly stock: number | null
 }
 
@@ -18,7 +18,7 @@ export interface SalePlan {
   readonly orders: number
   readonly items: readonly { readonly sku: string; readonly price: number; readonly stock: number }[]
   readonly wallets: readonly { readonly buyer: string; readonly balance: number }[]
-  /** Of order i: its SKU and buyer as indexes into the lists above, and its quantity. */
+  /** The SKU, buyer and quantity of each order, by order index. SKUs and buyers are stored as indexes into `items` and `wallets`. */
   readonly skuOf: Uint32Array
   readonly buyerOf: Uint32Array
   readonly quantityOf: Uint8Array
@@ -40,7 +40,7 @@ export function planSale(options: SaleOptions): SalePlan {
     stock,
   }))
 
-  // A few wallets run dry: balances lie around what a buyer will spend on average.
+  // Balances are spread around the amount that an average buyer will spend, so that a few buyers run out of money.
   const averagePrice = items.reduce((sum, item) => sum + item.price, 0) / skus
   const spending = Math.min((orders * averageQuantity) / 2, stock * skus) * averagePrice
   const balanceMax = Math.max(priceMax, Math.round((3 * spending) / buyers))
@@ -50,7 +50,7 @@ export function planSale(options: SaleOptions): SalePlan {
     balance: walletRandom.between(Math.round(balanceMax / 4), balanceMax),
   }))
 
-  // One SKU is what everybody came for; the others follow by Zipf's law.
+  // The popularity of the SKUs follows Zipf's law, so the first SKU receives the most orders.
   const orderRandom = random.fork('orders')
   const skuOf = new Uint32Array(orders)
   const buyerOf = new Uint32Array(orders)
@@ -77,12 +77,12 @@ export function orderInput(plan: SalePlan, index: number): OrderInput {
   }
 }
 
-/** The Idempotency-Key of order i. */
+/** Returns the Idempotency-Key of the order with the given index. */
 export function orderId(index: number): string {
   return `order-${index}`
 }
 
-/** The order that an id names; null for an id that was never sent. */
+/** Returns the index of the order with the given id, or null if the id does not belong to any order of the sale. */
 export function orderIndex(plan: SalePlan, id: string): number | null {
   const match = /^order-(0|[1-9]\d*)$/.exec(id)
   const index = match === null ? Number.NaN : Number(match[1])

@@ -1,4 +1,7 @@
-/** The rate of the sale while nothing is down. The overall rate of a short sale mostly measures how long the restarts take. */
+/**
+ * Computes the throughput of the sale while no process is down. The overall throughput of a short sale mostly measures
+ * how long the restarts take.
+ */
 import type { Kill } from './node-killer.ts'
 
 /**

@@ -1,4 +1,7 @@
-/** `headrace dlq`: commands that failed for good, events that were set aside, and what becomes of them. */
+/**
+ * `headrace dlq` lists, shows, redrives and drops dead letters, which are commands that failed permanently. It also
+ * manages dead events, which are events that could not be published.
+ */
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
 import { wrapAction } from '../shell/action.ts'
@@ -107,7 +110,10 @@ function addFilterOptions(command: Command): Command {
   return command
 }
 
-/** An unset variable of a shell must not match every letter, and of two filters neither may be dropped in silence. */
+/**
+ * Refuses an empty value, so that an unset shell variable cannot match every dead letter. Also refuses a repeated flag,
+ * so that neither value is silently ignored.
+ */
 function parseFilterValue(text: string, previous: string | undefined): string {
   if (text.trim() === '') throw new InvalidArgumentError('It must not be empty.')
   if (previous !== undefined) throw new InvalidArgumentError('It may be given only once.')
@@ -135,12 +141,13 @@ function parsePosition(text: string): number {
 
 async function list(terminal: Terminal, options: Options): Promise<number> {
   const wantsEach = options.each === true || terminal.json
-  // Scripts read the table from a pipe.
+  // If stdout is a pipe, print the table of individual dead letters instead of the groups, because scripts parse that table.
   if (options.byError === true || (!wantsEach && process.stdout.isTTY)) await listGroups(terminal, options)
   else {
     const page = await readMatchingPage(options)
     listEach(terminal, options, page)
-    // Of the table alone: a script that polls must not have the owner read every letter.
+    // Group only the dead letters in the printed table. Otherwise a script that polls this command would make the owner read
+    // every dead letter each time.
     if (!wantsEach && page.deadLetters.length > 0)
       for (const line of ['', ...formatGroups(terminal, await groupByError(page.deadLetters, options), options, page.more)])
         terminal.note(line)
@@ -196,10 +203,10 @@ function listEach(terminal: Terminal, options: Options, { deadLetters, more }: D
   )
 }
 
-/** Who looks for dead letters also hears of events that wait for a person. */
+/** Prints a hint after the list of dead letters if there are also dead events, because they need an operator's attention too. */
 async function mentionDeadEvents(terminal: Terminal, options: Options): Promise<number> {
   const found = await readDeadEvents(options, 0, 1).catch((error: unknown) => {
-    // An owner of an earlier version knows of none.
+    // An owner that runs an earlier release does not support dead events.
     if (error instanceof CliError) return null
     throw error
   })

@@ -1,4 +1,7 @@
-/** The dead letters of a node or a data directory, page by page, and the filter that operators narrow them by. */
+/**
+ * Reads dead letters page by page, from a node or from a data directory. Also defines the filter that operators use to
+ * select dead letters.
+ */
 import type { DeadLetterDocument } from '../../edge/routes/admin.ts'
 import { shellWord } from '../../std/text/shell-quoting.ts'
 import { isInstance } from '../../std/errors/thrown.ts'
@@ -12,9 +15,12 @@ export interface DeadLetterSource extends RemoteOptions {
 }
 
 export interface DeadLetterFilter {
-  /** The name of a command. */
+  /** Matches only the dead letters of the command with this name. */
   readonly command?: string | undefined
-  /** A code, or a part of a message or of its pattern. */
+  /**
+   * Matches the dead letters that have this error code, or whose error message or message pattern (see `errorPattern`)
+   * contains this text.
+   */
   readonly error?: string | undefined
 }
 
@@ -25,7 +31,11 @@ export interface DeadLetterPage {
 
 export type ReadPage = (after: number, limit: number, bytes?: number) => Promise<DeadLetterPage>
 
-/** Letters of the first page and of any page, and about how many characters a page has: the owner reads it in one go, with all inputs. Earlier releases heed only the number of letters. */
+/**
+ * The page limits: the number of dead letters in the first page, the maximum number in any page, and the approximate
+ * maximum size of a page in characters. The size is limited because the owner reads a whole page at once, including all
+ * inputs. Earlier releases enforce only the number of dead letters.
+ */
 const firstPageSize = 100
 const pageSizeMax = 1_000
 const pageCharactersMax = 4 * 1024 ** 2
@@ -37,7 +47,7 @@ export function pageReader(source: DeadLetterSource): ReadPage {
       : localDeadLetters(source.data, { after, limit })
 }
 
-/** Every dead letter past a position, oldest first. */
+/** Yields every dead letter after the given position, oldest first. */
 export async function* iterateDeadLetters(read: ReadPage, after = 0): AsyncGenerator<DeadLetterDocument> {
   let [position, limit] = [after, firstPageSize]
   for (;;) {
@@ -62,7 +72,7 @@ export function matchesFilter(deadLetter: DeadLetterDocument, { command, error }
   return error === undefined || deadLetter.code === error || deadLetter.message.includes(error) || errorPattern(deadLetter).includes(error)
 }
 
-/** As on the command line; empty for no filter. */
+/** Formats a filter as command-line flags. Returns an empty string if no filter is set. */
 export function formatFilter({ command, error }: DeadLetterFilter): string {
   return Object.entries({ command, error })
     .flatMap(([name, value]) => (value === undefined ? [] : [`--${name} ${shellWord(value)}`]))

@@ -1,4 +1,4 @@
-/** Dead letters by their error, the most frequent first. */
+/** Groups dead letters by their error, with the most frequent error first. */
 import type { DeadLetterDocument } from '../../edge/routes/admin.ts'
 import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
 import { truncateText, type Terminal } from '../shell/terminal.ts'
@@ -7,14 +7,14 @@ import { type DeadLetterFilter, formatFilter, matchesFilter } from './dead-lette
 
 export interface ErrorGroup {
   readonly code: string
-  /** The pattern of the messages. */
+  /** The pattern that the group's error messages share, with # in place of ids and numbers. */
   readonly error: string
   count: number
-  /** How many of them block their keys. */
+  /** The number of dead letters in the group that block their keys. */
   blocking: number
-  /** How many each command has. */
+  /** The number of dead letters in the group, by command name. */
   readonly commands: Map<string, number>
-  /** The position of the first. */
+  /** The position of the first dead letter in the group. */
   readonly first: number
   firstDiedAt: number
   lastDiedAt: number
@@ -22,11 +22,14 @@ export interface ErrorGroup {
 
 export interface ErrorGroups {
   readonly groups: readonly ErrorGroup[]
-  /** Letters that match the filter, also those whose errors are too many to have a group. */
+  /** The number of dead letters that match the filter. It includes dead letters that are in no group because `groupsMax` was reached. */
   readonly matching: number
 }
 
-/** Groups that are counted, and shown; commands that a group names; characters of its error. */
+/**
+ * Limits on the number of groups that are counted, the number of groups that are printed, the command names printed per
+ * group, and the characters printed per error message.
+ */
 const groupsMax = 10_000
 const printedGroupsMax = 20
 const printedCommandsMax = 3
@@ -68,7 +71,10 @@ export async function groupByError(
 
 export const groupToJson = (group: ErrorGroup): unknown => ({ ...group, commands: Object.fromEntries(group.commands) })
 
-/** No line begins with a bare number: a script that takes positions from the first column finds none. `isPartial`: more letters may match. */
+/**
+ * Formats the groups for printing. No line begins with a bare number, so a script that reads positions from the first
+ * column cannot mistake a count for a position. `isPartial` is true if more dead letters may match than were grouped.
+ */
 export function formatGroups(
   { style }: Terminal,
   { groups, matching }: ErrorGroups,

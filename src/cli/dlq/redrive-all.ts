@@ -1,12 +1,15 @@
 /**
- * `headrace dlq redrive --all`: lists the dead letters that match, and then names them to the owner, step by step.
+ * `headrace dlq redrive --all` lists the matching dead letters, and then asks the owner to redrive them, one page per
+ * request.
  *
- *   list    once, before anything is redriven: what fails during the run is not in the list, so the run ends
- *   pass    the letters go to the owner in order of position. When one has no room, the later letters
- *           of its key are not sent in this pass: they stay behind it for the next one
+ * - The dead letters are listed once, before any of them is redriven. Commands that fail during the run are not in the
+ *   list, so the run always finishes.
+ * - The list is then sent to the owner in one or more passes, in order of position. If the owner has no capacity for a
+ *   dead letter, that dead letter is deferred to the next pass. The later dead letters with the same key are deferred
+ *   too, so that they stay behind it.
  *
- * The owner redrives a letter only if it is still the one that was listed (`ListedDeadLetter`). So a step may be sent again
- * whenever its answer is missing, to any owner, and two runs at once share the letters between them.
+ * The owner redrives a dead letter only if it has not changed since it was listed (`ListedDeadLetter`). So a page whose
+ * response was lost can safely be resent to any owner, and two concurrent runs split the dead letters between them.
  */
 import type { DeadLetterDocument } from '../../edge/routes/admin.ts'
 import type { ListedDeadLetter, RedrivePage } from '../../link/contract.ts'
@@ -23,25 +26,34 @@ import { type DeadLetterFilter, formatFilter, iterateDeadLetters, matchesFilter,
 type RedriveItem = ListedDeadLetter & Pick<DeadLetterDocument, 'key' | 'blocks'>
 
 export interface RedriveOptions {
-  /** Ends the run after the step that is on its way. */
+  /** Stops the redrive after the request that is currently in flight. */
   readonly signal: AbortSignal
-  /** The run gives up when no letter has moved for so many milliseconds. */
+  /** The redrive fails if it makes no progress for this many milliseconds. */
   readonly stalledMsMax?: number
 }
 
-/** Longer than a node waits for an owner. */
+/** The default for `stalledMsMax`. It is longer than the time that a node waits for an owner to become available. */
 const stalledMsDefault = 60_000
-/** Letters of one run: they are kept in memory. */
+/** The maximum number of dead letters per run. It is limited because the whole list is held in memory. */
 const runDeadLettersMax = 2_000_000
-/** A pass begins with small steps, since live commands of a key wait behind its letters, which may all fail again. */
+/**
+ * Each pass over the dead letters begins with small pages. New commands for a key wait behind that key's redriven
+ * commands, which may all fail again.
+ */
 const pageSizeMin = 8
 const pageSizeMax = 1_000
-/** Steps shrink when one takes longer to apply, in milliseconds: live callers wait as long. */
+/**
+ * The page size is reduced if a page of redriven commands takes longer than this to apply, in milliseconds. Callers of
+ * new commands have to wait for the same time.
+ */
 const pageMsMax = 200
 const retryBackoff = { baseMs: 20, maxMs: 500 }
 const progressMs = 2_000
 
-/** Besides those that the table of errors calls passing: the node, its balancer or its owner is being replaced. */
+/**
+ * The error codes that are retried in addition to the codes that `errorTable` marks as retryable. They occur while the
+ * node, its balancer or its owner is being replaced.
+ */
 const retryableCodes: ReadonlySet<string> = new Set([
   'node-unreachable',
   'answer-unreadable',
@@ -51,10 +63,13 @@ const retryableCodes: ReadonlySet<string> = new Set([
   'http-503',
   'http-504',
 ])
-/** The request was turned away before the owner saw it. */
+/** Matches the error codes which mean that the request was refused before it reached the owner. */
 const refusedCodePattern = /^(admin-refused|parameter-invalid|http-4\d\d)$/
 
-/** Resolves with the exit code. Once the letters are listed, it tells how far it came however it ends. */
+/**
+ * Redrives all matching dead letters, and resolves with the exit code. Once the dead letters have been listed, a
+ * summary is always printed, even if the redrive fails or is interrupted.
+ */
 export async function redriveAll(
   terminal: Terminal,
   node: RemoteOptions,
@@ -89,7 +104,7 @@ export async function redriveAll(
   return isTruncated ? exitCodes.failed : exitCodes.ok
 }
 
-/** Marks the letters whose key this run will free. */
+/** Sets `frees` on every dead letter whose key will be unblocked by this run. */
 function markUnblockedKeys(deadLetters: readonly RedriveItem[]): RedriveItem[] {
   const unblockedKeys = new Set(deadLetters.filter(({ blocks }) => blocks).map(({ key }) => key))
   return deadLetters.map((deadLetter) => (unblockedKeys.has(deadLetter.key) ? { ...deadLetter, frees: true } : deadLetter))
@@ -100,7 +115,7 @@ interface RedriveCounts {
   readonly redriven: number
   readonly dropped: number
   readonly gone: number
-  /** Sent, and not answered. */
+  /** The number of dead letters that were sent to the owner in a request that received no response. */
   readonly unknown: number
   readonly left: number
 }
@@ -127,7 +142,7 @@ class RedriveRun {
   readonly #stalledMsMax: number
   readonly #resultCounts = { queued: 0, dropped: 0, gone: 0 }
   #unknown = 0
-  /** The node or its owner runs a release that has no steps. */
+  /** True if the node or its owner runs an earlier release, which can redrive only one dead letter per request. */
   #isOneAtATime = false
   #progressAt = performance.now()
   #reportedAt = performance.now()
@@ -148,7 +163,7 @@ class RedriveRun {
     const read = pageReader(this.#node)
     const deadLetters: RedriveItem[] = []
     let scanned = 0
-    // A node that is not there at all is not waited for.
+    // The first request is not retried, so that the command fails immediately if the node is unreachable from the start.
     for await (const deadLetter of iterateDeadLetters((...page) =>
       page[0] === 0 ? read(...page) : this.#withRetry(() => read(...page)),
     )) {
@@ -162,11 +177,14 @@ class RedriveRun {
     return { deadLetters, scanned, isTruncated: false }
   }
 
-  /** Resolves with the letters that had no room, in order. */
+  /**
+   * Makes one pass over the dead letters, and sends them to the owner. Resolves with the dead letters that were
+   * deferred for lack of capacity, in order of position.
+   */
   async runPass(deadLetters: readonly RedriveItem[], matched: number): Promise<RedriveItem[]> {
     const deferred: RedriveItem[] = []
     const deferredKeys = new Set<string>()
-    /** Taken from the list, and not yet looked at by the owner. */
+    /** The dead letters that have been taken from the list, but that the owner has not processed yet. */
     let next: RedriveItem[] = []
     let size = pageSizeMin
     const deferIfBlocked = (deadLetter: RedriveItem): boolean => deferredKeys.has(deadLetter.key) && deferred.push(deadLetter) > 0
@@ -210,7 +228,7 @@ class RedriveRun {
     )
   }
 
-  /** Says what goes on, now and then. */
+  /** Prints a progress message, at most once per `progressMs`. */
   #noteThrottled(line: string): void {
     if (performance.now() - this.#reportedAt < progressMs) return
     this.#reportedAt = performance.now()

@@ -1,4 +1,4 @@
-/** What the start of an app with the default options would say of this machine and this data directory. */
+/** Runs the capacity check that an app with the default options would run at startup, for this machine and this data directory. */
 import { limitTable } from '../../app/options.ts'
 import type { Finding } from '../../link/finding-contract.ts'
 import { checkSustainableRate, diskForOutcomes } from '../../owner/capacity/sustainable-rate.ts'
@@ -13,11 +13,12 @@ export async function checkCapacity(
 ): Promise<Finding> {
   const evaluate = (diskBytes: number): Finding => checkSustainableRate({ home: 'sqlite', memoryBytes: memoryBytes(), diskBytes }, defaults)
   const withFreeSpace = evaluate(freeBytes)
-  // To count the outcomes of a home takes as long as its start.
+  // Add the reusable space in existing home files only if the free space is not enough. That requires counting their outcomes,
+  // which takes as long as opening them at startup.
   return withFreeSpace.level === 'ok' ? withFreeSpace : evaluate(freeBytes + (await reusableBytes(dataDir)))
 }
 
-/** What outcomes can use again in the homes of a folder. */
+/** Returns the number of bytes that new outcomes can reuse inside the home database files of a directory. */
 async function reusableBytes(dataDir: string): Promise<number> {
   const { homesIn, openHomeReadOnly } = await import('../../home/sqlite/inspect.ts')
   let bytes = 0
@@ -31,7 +32,7 @@ async function reusableBytes(dataDir: string): Promise<number> {
         home?.close()
       }
     } catch {
-      // The check of the databases says what is wrong with it.
+      // Skip a home file that cannot be read. The doctor's database check reports that problem.
     }
   }
   return bytes

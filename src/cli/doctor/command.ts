@@ -1,4 +1,7 @@
-/** `headrace doctor`: whether this machine and this data directory are fit for a node, or with --url what is wrong with one that runs. */
+/**
+ * `headrace doctor` checks whether this machine and its data directory are suitable for running a node. With --url, it
+ * reports the problems of a running node instead.
+ */
 import { type Command, Option } from 'commander'
 import { type Finding, type Level, type Report, reportOf } from '../../link/finding-contract.ts'
 import { pluralize } from '../../std/text/format.ts'
@@ -16,7 +19,7 @@ import { type Terminal, formatTable, widthOf } from '../shell/terminal.ts'
 
 interface Options {
   readonly data: string
-  /** True without an address. */
+  /** The address of the node to check, or true if --url was passed without an address. */
   readonly url?: string | true
   readonly adminToken?: string
 }
@@ -45,7 +48,8 @@ export function addDoctor(program: Command): void {
     .command('doctor')
     .description('check this machine or a running node, and suggest fixes')
     .addOption(dataOption('the data directory'))
-    // HEADRACE_URL alone does not turn the check of the machine into another one.
+    // The option is deliberately not bound to HEADRACE_URL. Setting that variable alone must not switch from checking the machine
+    // to checking a node.
     .addOption(
       new Option('--url [address]', 'check this running node; without an address, uses HEADRACE_URL or :8080').argParser(parseAddress),
     )
@@ -105,7 +109,7 @@ const marks: Readonly<Record<Level, readonly ['green' | 'dim' | 'yellow' | 'red'
   unknown: ['yellow', '?'],
 }
 
-/** Less room than this for the text, and lines are not broken. */
+/** If fewer columns than this are available for the text, lines are not wrapped. */
 const columnsMin = 30
 
 function printFindings(terminal: Terminal, findings: readonly Finding[]): void {
@@ -117,7 +121,10 @@ function printFindings(terminal: Terminal, findings: readonly Finding[]): void {
   })
 }
 
-/** Breaks a text between words, and indents what follows. In a pipe a finding stays one line, for grep. */
+/**
+ * Wraps a text at word boundaries, and indents the continuation lines. If the output is a pipe, each finding stays on
+ * one line, so that grep can match it.
+ */
 function printWrapped(terminal: Terminal, prefix: string, text: string): void {
   const indent = widthOf(prefix)
   const width = terminal.isInteractive && terminal.columns - indent >= columnsMin ? terminal.columns - indent : Number.POSITIVE_INFINITY

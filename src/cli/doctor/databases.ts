@@ -1,4 +1,7 @@
-/** Checks of a data directory with data in it: does a node use it, are its databases whole. */
+/**
+ * The checks of `headrace doctor` for a data directory that contains data: whether a node is using the directory, and
+ * whether its databases are intact.
+ */
 import { existsSync, readdirSync, statSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { formatBytes, formatCount, pluralize } from '../../std/text/format.ts'
@@ -10,7 +13,7 @@ import { type Finding, finding } from '../../link/finding-contract.ts'
 export interface DataDirContents {
   /** The SQLite files in the directory. */
   readonly files: readonly string[]
-  /** When one of them was last written, in milliseconds since 1970. */
+  /** The latest modification time of any file in the directory, in milliseconds since 1970. Null if the directory is empty or missing. */
   readonly newest: number | null
 }
 
@@ -21,7 +24,7 @@ export function readContents(dataDir: string): DataDirContents {
   return { files: names.filter((name) => name.endsWith('.sqlite')).sort(), newest: times.length === 0 ? null : Math.max(...times) }
 }
 
-/** Whether users of the machine can use the directory or its databases. */
+/** Warns if every user of the machine can access the data directory or one of its databases. */
 export function checkPrivacy(dataDir: string, { files }: DataDirContents): Finding {
   if (process.platform === 'win32')
     return finding('privacy', 'info', 'not checked on Windows: files inherit the permissions of their directory')
@@ -30,7 +33,10 @@ export function checkPrivacy(dataDir: string, { files }: DataDirContents): Findi
   return finding('privacy', 'warn', `open to every user of this machine: ${open.join(', ')}`, restrictAccessAdvice(open), { open })
 }
 
-/** Whether a node uses the directory: it holds a lock on a file beside home, which the kernel drops with the process. */
+/**
+ * Checks whether a node is using the data directory. A running node holds a lock on a file next to the home database,
+ * and the kernel releases the lock when the process exits.
+ */
 export async function checkOwner(dataDir: string): Promise<Finding> {
   const locks = existsSync(dataDir) ? readdirSync(dataDir).filter((name) => /(?:\.sqlite|^owner)\.lock$/.test(name)) : []
   const { DatabaseSync } = await import('@photostructure/sqlite')
@@ -47,7 +53,7 @@ export async function checkOwner(dataDir: string): Promise<Finding> {
   return finding('owner', 'ok', 'no node is using this directory')
 }
 
-/** Examines every database of a directory that nobody uses. */
+/** Checks the integrity of every database in the data directory. The check is skipped while a node is using the directory. */
 export async function checkDatabases(dataDir: string, { files }: DataDirContents, inUse: boolean): Promise<Finding[]> {
   if (files.length === 0) return [finding('databases', 'ok', 'none yet')]
   if (inUse) return [finding('databases', 'info', 'not examined while the node runs; stop it first')]

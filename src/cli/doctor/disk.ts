@@ -1,4 +1,7 @@
-/** Checks of the disk under a data directory: can it be written, is there room, what file system, how long is an fsync. */
+/**
+ * The checks of `headrace doctor` for the disk that holds a data directory: write access, free space, the type of file
+ * system and the duration of an fsync.
+ */
 import { closeSync, constants, existsSync, fdatasyncSync, accessSync, rmSync, statfsSync, statSync, writeSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { formatBytes, formatCount, formatDuration } from '../../std/text/format.ts'
@@ -6,7 +9,7 @@ import { diskUsage } from '../../std/os/machine.ts'
 import { createFile } from '../../std/os/private-files.ts'
 import { type Finding, finding } from '../../link/finding-contract.ts'
 
-/** The directory itself, or the one it would be made in. */
+/** Returns the data directory if it exists, and otherwise its nearest existing ancestor. */
 export function nearestExistingFolder(dataDir: string): string {
   let folder = resolve(dataDir)
   while (!existsSync(folder)) folder = dirname(folder)
@@ -47,7 +50,7 @@ export function checkSpace(dataDir: string, free: number = diskUsage(nearestExis
   return finding('space', 'ok', found)
 }
 
-/** Magic numbers of statfs(2) on Linux. */
+/** The names of file systems, by the magic number that statfs(2) returns on Linux. */
 const fileSystems: Readonly<Record<number, string>> = {
   0xef53: 'ext4',
   0x58465342: 'xfs',
@@ -96,7 +99,7 @@ export function checkFileSystem(dataDir: string, type: number = statfsSync(neare
 const syncsMax = 200
 const syncMsMax = 3_000
 const blockBytes = 4096
-/** Faster than this no disk confirms a write, not even one with a battery. */
+/** No disk confirms a write in less than this time, not even a disk with a battery-backed cache. */
 const plausibleMsMin = 0.01
 const slowMs = 20
 
@@ -107,7 +110,7 @@ export interface SyncTimes {
   readonly maxMs: number
 }
 
-/** Appends blocks to a file and syncs each of them, as a database does. */
+/** Measures fsync latency by appending blocks to a temporary file and syncing after each block, as a database does. */
 export function measureSync(folder: string): SyncTimes {
   const path = join(folder, `.headrace-doctor-${process.pid}`)
   const file = createFile(path)
@@ -130,7 +133,7 @@ export function measureSync(folder: string): SyncTimes {
   return { count: times.length, p50Ms: percentile(0.5), p99Ms: percentile(0.99), maxMs: percentile(1) }
 }
 
-/** `times` is null when the folder cannot be written. */
+/** Evaluates the measured fsync times. `times` is null if nothing was measured because the folder is not writable. */
 export function checkSync(times: SyncTimes | null): Finding {
   if (times === null) return finding('fsync', 'info', 'not measured: the folder cannot be written')
   const { p50Ms, p99Ms } = times

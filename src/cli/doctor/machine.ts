@@ -1,4 +1,4 @@
-/** Checks of the machine: Node, SQLite, open files, memory, clock. */
+/** The checks of `headrace doctor` for the machine: the Node.js version, SQLite, the limit on open files, memory and the clock. */
 import { readFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { formatBytes, formatCount } from '../../std/text/format.ts'
@@ -49,7 +49,10 @@ export async function checkSqlite(): Promise<Finding> {
   }
 }
 
-/** A connection and a file take one each; the server allows 10,000 connections. */
+/**
+ * The recommended limit on open files. Each connection and each file uses one file descriptor, and the server allows
+ * 10,000 connections.
+ */
 const openFilesRecommended = 12_000
 const openFilesMin = 1_024
 
@@ -77,7 +80,10 @@ export function checkOpenFiles(limits: string | null = readOrNull('/proc/self/li
 
 const memoryBytesMin = 512 * 1024 ** 2
 
-/** Memory is bounded by the limits of the node; a control group may allow less than the machine has. */
+/**
+ * Checks that a node has enough memory. The node's configured limits bound how much memory it uses. A control group
+ * (cgroup) may allow less memory than the machine has.
+ */
 export function checkMemory(total: number = memoryBytes(), cores: number = availableParallelism()): Finding {
   const found = `${formatBytes(total)} of memory, ${formatCount(cores)} ${cores === 1 ? 'core' : 'cores'}`
   if (total < memoryBytesMin)
@@ -85,7 +91,7 @@ export function checkMemory(total: number = memoryBytes(), cores: number = avail
   return finding('memory', 'ok', found)
 }
 
-/** Both clocks at one moment, in milliseconds. */
+/** The wall clock and the monotonic clock, read at the same moment, in milliseconds. */
 export interface ClockReading {
   readonly wall: number
   readonly monotonic: number
@@ -95,11 +101,14 @@ export function readClock(): ClockReading {
   return { wall: Date.now(), monotonic: performance.now() }
 }
 
-/** No version of Headrace is older than this. */
+/** No version of Headrace is older than this date, so a clock that shows an earlier date is wrong. */
 const wallClockMin = Date.UTC(2025, 0, 1)
 const driftMsMax = 100
 
-/** Retention and expiry of outcomes go by the wall clock: it must be about right, and not jump. `newestFile` is a time that has surely passed. */
+/**
+ * Checks that the wall clock is roughly correct and does not jump, because the retention and expiry of outcomes depend
+ * on it. `newestFile` is the time of the last write to the data directory, which must be in the past.
+ */
 export function checkClock(before: ClockReading, after: ClockReading, newestFile: number | null): Finding {
   const text = new Date(after.wall).toISOString()
   const drift = Math.round(after.wall - before.wall - (after.monotonic - before.monotonic))

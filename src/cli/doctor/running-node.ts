@@ -1,4 +1,7 @@
-/** Asks a running node what is wrong. One of an earlier release has no route for that, and is examined from here by those that it has. */
+/**
+ * Requests a diagnosis from a running node. Nodes of earlier releases have no `/admin/doctor` route, so this process
+ * diagnoses them through the admin routes that they do have.
+ */
 import type { BlockedKey, DeadLetter } from '../../home/contract.ts'
 import type { NodeStatus, OwnerStatus } from '../../link/contract.ts'
 import { diagnose } from '../../link/diagnosis.ts'
@@ -28,7 +31,8 @@ async function examineEarlierRelease(options: RemoteOptions): Promise<Report> {
   const report = await diagnose({
     status: () =>
       getAdmin<OwnerStatus>('status').catch((error: unknown) => {
-        // Every release has this route: the port is not that for operators, or the user is not let in.
+        // Every release has the status route. If the route is unknown or refused, this port is not the operator port, or the user
+        // is not authorized.
         if (isUnknownRoute(error) || fieldOf(error, 'code') === 'admin-refused') refusal = error
         throw error
       }),

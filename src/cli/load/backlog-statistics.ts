@@ -1,33 +1,42 @@
-/** The queue of a node in a run: what was measured at the node, and beside it what the model of its batches says. */
+/**
+ * Computes statistics of a node's command queue during a load run, and compares the node's measurements with the
+ * predictions of the batch model (`models/batches.ts`).
+ */
 import { type BatchSample, type BatchTime, fitBatchTime, type LanePrediction, predictLanes } from '../../models/batches.ts'
 import type { NodeSample, Observation } from './metrics-poller.ts'
 
 export interface BacklogRun {
-  /** Commands per second that were due; null in the closed loop. */
+  /** The target rate in commands per second. Null in a closed-loop run, which has no target rate. */
   readonly rate: number | null
-  /** Commands that were sent, per second of the run. */
+  /** The average number of commands that the run sent per second. */
   readonly sentPerSecond: number
 }
 
 export interface BacklogStatistics {
   readonly measured: {
-    /** Commands taken and ended, per second. */
+    /** The number of commands that the node accepted per second. `servedPerSecond` is the number that it completed per second. */
     readonly arrivalPerSecond: number
     readonly servedPerSecond: number
     readonly batchCommands: number
     readonly batchMs: number
-    /** Wait of the oldest command of a batch. */
+    /** The mean time that the oldest command of a batch waited for the batch to start. */
     readonly oldestWaitMs: number
-    /** From acceptance to the outcome. */
+    /** The mean time from the acceptance of a command to its outcome. */
     readonly totalMs: number
-    /** Commands between acceptance and outcome, on average over the run: the sum of their times, over that of the run. */
+    /**
+     * The average number of commands that were accepted and had no outcome yet. Computed as the sum of all command
+     * durations divided by the duration of the run.
+     */
     readonly inFlight: number
-    /** Mean of the looks during the run; null when there was none. */
+    /** The mean number of commands waiting on disk, over the samples taken during the run. Null if no sample was taken. */
     readonly queuedOnDisk: number | null
-    /** How fast what waits grew between the first and the last of them, per second; null with fewer than two. */
+    /**
+     * The growth of the backlog in commands per second, between the first and the last sample taken during the run.
+     * Null if there are fewer than two samples.
+     */
     readonly growthPerSecond: number | null
   }
-  /** Null when the model does not fit; `why` then says why. */
+  /** The model's predictions. Null if the model does not apply to the run, in which case `why` contains the reason. */
   readonly predicted: {
     readonly batchCommands: number
     readonly batchMs: number
@@ -36,20 +45,26 @@ export interface BacklogStatistics {
     readonly inFlight: number
   } | null
   readonly why: string | null
-  /** Most commands per second, with full batches; null when the batches were too small, or too much alike, to tell. */
+  /**
+   * The maximum throughput in commands per second, which is reached with full batches. Null if the run's batches were
+   * too small, or too similar in size, for an estimate.
+   */
   readonly capacityPerSecond: number | null
-  /** The time of a batch by its size, where it could be told. */
+  /** The duration of a batch as a function of its size. Null if the function could not be fitted to the samples. */
   readonly batchTime: BatchTime | null
   readonly lanes: number
   readonly batchCommandsMax: number
 }
 
-/** More than this share refused is overload; so is more than this share not served, or not sent. */
+/**
+ * The overload thresholds. A run counts as overloaded if the fraction of commands that were refused, not served or not
+ * sent exceeds the corresponding threshold.
+ */
 const refusedFractionMax = 0.01
 const unservedFractionMax = 0.05
 const unsentFractionMax = 0.1
 
-/** Null when the node applied nothing in the run. */
+/** Computes the measured and predicted queue statistics of a run. Returns null if the node applied no batch during the run. */
 export function backlogStatistics(observation: Observation, run: BacklogRun): BacklogStatistics | null {
   const { first, last, between } = observation
   const seconds = (last.at - first.at) / 1_000
@@ -79,7 +94,8 @@ export function backlogStatistics(observation: Observation, run: BacklogRun): Ba
     fittedPrediction === null || capacityPerSecond === null || fittedPrediction.stable ? null : fittedPrediction.growthPerSecond
   const why = explainNoSteadyState(observation, run, measured, growth)
   if (why !== null) return { ...common, predicted: null, why }
-  // Without the parts of a batch's time, the batches as they were stand for those to come.
+  // If there is no stable prediction from fitted batch times (a fixed cost plus a cost per command), assume that every batch
+  // takes the measured mean time.
   const { batchCommands, batchMs, oldestWaitMs, totalMs, inSystem, stable } =
     fittedPrediction?.stable === true ? fittedPrediction : predictLanes({ ...load, time: { fixedMs: measured.batchMs, commandMs: 0 } })
   if (!stable)
@@ -91,10 +107,13 @@ export function backlogStatistics(observation: Observation, run: BacklogRun): Ba
   return { ...common, predicted: { batchCommands, batchMs, oldestWaitMs, totalMs, inFlight: inSystem }, why: null }
 }
 
-/** Batches of less than this share of the bound say little about full ones. */
+/** Batches smaller than this fraction of the maximum batch size are too small to predict the duration of a full batch. */
 const significantBatchFraction = 1 / 8
 
-/** What full batches do, as far as batches that were large enough tell. */
+/**
+ * Estimates the throughput with full batches, in commands per second. Returns null if the observed batches were too
+ * small for an estimate.
+ */
 function estimateCapacity(
   { batchCommands, batchMs }: BacklogStatistics['measured'],
   lanes: number,
@@ -107,7 +126,7 @@ function estimateCapacity(
   return batchCommands < batchCommandsMax / 2 ? null : (lanes * batchCommands * 1_000) / batchMs
 }
 
-/** Why there is no steady state to predict; null when there is one. */
+/** Returns the reason why the run has no steady state that the model could predict, or null if the run has a steady state. */
 function explainNoSteadyState(
   { first, last, between }: Observation,
   { rate, sentPerSecond }: BacklogRun,
@@ -127,7 +146,10 @@ function explainNoSteadyState(
   return null
 }
 
-/** By how much what waits grew, from the first look to the last. */
+/**
+ * Returns the growth of the backlog in commands per second, from the first sample to the last. Returns null if there
+ * are fewer than two samples.
+ */
 function growthRate(between: readonly NodeSample[]): number | null {
   const [from, to] = [between[0], between.at(-1)]
   if (from === undefined || to === undefined || to.at <= from.at) return null
@@ -145,7 +167,10 @@ function batchSamples(samples: readonly NodeSample[]): BatchSample[] {
   })
 }
 
-/** Of the times of batches, from their histogram: each taken to lie in the middle of its bucket. */
+/**
+ * Estimates the coefficient of variation of the batch durations from their histogram. Each duration is assumed to lie
+ * in the middle of its bucket.
+ */
 function batchTimeVariation(first: NodeSample, last: NodeSample): number {
   let count = 0
   let sum = 0

@@ -1,19 +1,28 @@
-/** The cache of a node in a run of queries: what was measured at the node, and beside it what the model says. */
+/**
+ * Computes statistics of a node's cache during a load run with queries, and compares the node's measurements with the
+ * predictions of the cache model (`models/cache.ts`).
+ *
+ * A key's version floor is the lowest version that a cached value of the key may have. A write invalidates the key by
+ * raising that floor.
+ */
 import { type DrawnKey, predictCache } from '../../models/cache.ts'
 import type { CacheSample, Observation } from './metrics-poller.ts'
 
 export interface CacheRun {
-  /** Queries that were answered by the node. */
+  /** The number of queries for which the node returned a successful response. */
   readonly reads: number
-  /** How often each key was read, and written by the commands of the run; null when there were too many keys to count. */
+  /**
+   * For each key, how often the run's queries read the key and how often its commands wrote the key. Null if there were
+   * too many keys to count.
+   */
   readonly keyCounts: readonly KeyCounts[] | null
-  /** How long an answer may stand; null when the query is not cached. */
+  /** The time to live of a cached query result. Null if the query is not cached. */
   readonly ttlMs: number | null
 }
 
 export interface KeyCounts {
   readonly reads: number
-  /** Commands whose input has this key; 0 everywhere when that cannot be told. */
+  /** The number of commands whose input contains this key. It is 0 for all keys if the commands cannot be matched to keys. */
   readonly writes: number
 }
 
@@ -27,20 +36,23 @@ export interface CacheStatistics {
     readonly floorsRaisedPerSecond: number
     readonly evictions: number
   } | null
-  /** Null when the model does not fit; `why` then says why. */
+  /** The model's predictions. Null if the model does not apply to the run, in which case `why` contains the reason. */
   readonly predicted: { readonly hitRatio: number; readonly loadsPerSecond: number; readonly loadsAvoidedPerSecond: number } | null
   readonly why: string | null
-  /** Different keys that were asked for; null when they were too many to count. */
+  /** The number of distinct keys that were queried. Null if there were too many keys to count. */
   readonly keys: number | null
   readonly ttlMs: number | null
-  /** Answers that had room; null when nothing tells. */
+  /** The number of query results that fit into the cache. Null if the cache was not measured. */
   readonly room: number | null
 }
 
-/** When so many more or fewer were asked than this run asked for, somebody else asked too. */
+/**
+ * If the node's count of reads differs from this run's count by more than this fraction, another client is assumed to
+ * have sent queries too.
+ */
 const foreignReadsFractionMax = 0.02
 
-/** `observation` is null when the node tells nothing of itself. */
+/** Computes the measured and predicted cache statistics of a run. `observation` is null if no metrics of the node are available. */
 export function cacheStatistics(observation: Observation | null, run: CacheRun): CacheStatistics {
   const { keyCounts, ttlMs, reads } = run
   const common = { keys: keyCounts === null ? null : keyCounts.filter((key) => key.reads > 0).length, ttlMs }
@@ -80,7 +92,7 @@ export function cacheStatistics(observation: Observation | null, run: CacheRun):
     last.batchCommands - first.batchCommands,
   )
   const keys: DrawnKey[] = keyCounts.map(({ reads: keyReads }, index) => ({ reads: keyReads, falls: invalidations[index] as number }))
-  // The same keys are taken to be there from an earlier run, as far as there are entries.
+  // Assume that the entries that were cached before the run come from an earlier run with the same keys.
   const warmShare = Math.min(1, first.cache.entries / Math.max(1, keys.length))
   const prediction = predictCache({ keys, seconds, loadMs, warmShare, capacity: Math.max(1, capacity), ttlMs })
   return {
@@ -97,16 +109,18 @@ export function cacheStatistics(observation: Observation | null, run: CacheRun):
 }
 
 /**
- * How often each key fell. A batch raises the floor of a key once, however many
- * of its commands write it: of B batches of b commands, those that have a key
- * with the share q of all writes are B·(1 - (1 - q)^b). Commands that were
- * rejected raise nothing: all together it is what was measured, at most.
+ * Estimates how often each key was invalidated.
+ *
+ * A batch invalidates a key once, no matter how many of its commands write the key. With B batches of b commands each,
+ * a key that receives the fraction q of all writes is written in B·(1 - (1 - q)^b) batches. Rejected commands
+ * invalidate nothing, so the estimates are scaled down if their sum exceeds the measured total.
  */
 export function invalidationsPerKey(keyCounts: readonly KeyCounts[], floorsRaised: number, batches: number, commands: number): number[] {
   const writes = keyCounts.reduce((sum, key) => sum + key.writes, 0)
   const reads = keyCounts.reduce((sum, key) => sum + key.reads, 0)
   if (floorsRaised <= 0) return keyCounts.map(() => 0)
-  // What the commands of others raise is not known by key: it is taken to follow the reads.
+  // The keys that other clients' commands invalidate are unknown, so assume that invalidations are distributed over the keys like
+  // the reads.
   if (writes === 0 || batches <= 0) return keyCounts.map((key) => (floorsRaised * key.reads) / reads)
   const commandsPerBatch = commands / batches
   const possible = keyCounts.map((key) => -batches * Math.expm1(commandsPerBatch * Math.log1p(-Math.min(key.writes / writes, 1 - 1e-12))))
@@ -114,7 +128,10 @@ export function invalidationsPerKey(keyCounts: readonly KeyCounts[], floorsRaise
   return possible.map((value) => value * Math.min(1, floorsRaised / sum))
 }
 
-/** How many answers have room: by their number, and by their bytes at the size that they have now. */
+/**
+ * Returns how many query results fit into the cache, given both its entry limit and its byte limit. Assumes the current
+ * average size of an entry.
+ */
 function entryCapacity({ entries, bytes, entriesMax, bytesMax }: CacheSample): number {
   return entries === 0 || bytes === 0 ? entriesMax : Math.min(entriesMax, Math.floor(bytesMax / (bytes / entries)))
 }

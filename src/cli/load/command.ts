@@ -1,4 +1,4 @@
-/** `headrace load`: sends many commands and queries to a running node and tells what became of them. */
+/** Defines `headrace load`, which sends many commands and queries to a running node and reports the results. */
 import { type Command, Option } from 'commander'
 import { addOldLoadFlags } from '../../deprecated/cli/load.ts'
 import { wrapAction } from '../shell/action.ts'
@@ -52,7 +52,7 @@ ${exitCodesHelp}`
 
 const defaultUrls: readonly string[] = [defaultUrl]
 
-/** Those of the command line take the place of the default. */
+/** Collects the values of `--url`. The first address on the command line replaces the default address. */
 function collectAddress(text: string, previous: readonly string[]): readonly string[] {
   return previous === defaultUrls ? [parseAddress(text)] : [...previous, parseAddress(text)]
 }

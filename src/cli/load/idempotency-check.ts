@@ -1,25 +1,28 @@
 /**
- * Sends a share of the commands a second time, with the same id and input, and
- * compares the two answers: a command that was decided once must be answered
- * alike, byte for byte, however often it is asked.
+ * Checks idempotency during a load run. A fraction of the commands is sent a second time with the same id and input (a
+ * "repeat"), and the two responses are compared. Once a command has an outcome, every request for it must get the same
+ * response, byte for byte.
  *
- * Half of the repeats are due at once, so that they meet the first request in
- * flight; the others come up to `delayCommandsMax` commands later.
+ * Half of the repeats are sent immediately, so that they arrive while the first request is in flight. The other half
+ * are sent up to `delayCommandsMax` commands later.
  */
 import type { Random } from '../../std/random.ts'
 import type { CompletedJob, Job } from './response.ts'
 
-/** How many commands later a repeat comes at most. Bounds the memory: about this many times the share are held back. */
+/**
+ * The maximum number of commands between a command and its repeat. This bounds memory use: the number of delayed
+ * repeats is roughly this limit times the fraction of commands that are repeated.
+ */
 const delayCommandsMax = 2_000
 
 export interface RepeatCounts {
-  /** Repeats that were answered. */
+  /** The number of repeated commands whose second request has completed. */
   sent: number
-  /** Repeats whose outcome was the same, byte for byte. */
+  /** The number of repeated commands whose two responses were identical, byte for byte. */
   same: number
-  /** Repeats whose outcome was another. Each is a defect. */
+  /** The number of repeated commands whose two responses differed. Each difference is a defect. */
   different: number
-  /** Repeats that could not be compared: one of the two requests has no outcome. */
+  /** The number of repeated commands that could not be compared, because at least one of the two requests returned no outcome. */
   open: number
 }
 
@@ -29,7 +32,7 @@ export interface ResponseDifference {
   readonly second: string
 }
 
-/** Differences kept for the report; more are only counted. */
+/** The maximum number of differing responses that are stored for the report. Further differences are only counted. */
 const differencesMax = 10
 
 export class IdempotencyCheck {
@@ -39,7 +42,10 @@ export class IdempotencyCheck {
   readonly #random: Random
   readonly #ready: Job[] = []
   readonly #delayed = new Map<number, Job[]>()
-  /** The first answer of a pair whose second is on its way; null for one without an outcome. */
+  /**
+   * The first response body of each repeated command whose second response is still pending, by command index. The
+   * value is null if the first response contained no outcome.
+   */
   readonly #firstResponses = new Map<number, string | null>()
   readonly #planned = new Set<number>()
 
@@ -48,7 +54,7 @@ export class IdempotencyCheck {
     this.#random = random
   }
 
-  /** Decides whether the command is sent again, and when. */
+  /** Decides at random whether the command is sent a second time, and when. */
   planRepeat(job: Job): void {
     if (this.#fraction === 0 || !this.#random.chance(this.#fraction)) return
     this.#planned.add(job.index)
@@ -63,7 +69,7 @@ export class IdempotencyCheck {
     else bucket.push(repeatJob)
   }
 
-  /** Command `index` goes out now: what was held back until then becomes ready. */
+  /** Called when command `index` is sent. Marks the repeats that were delayed until this command as ready to send. */
   releaseDue(index: number): void {
     const bucket = this.#delayed.get(index)
     if (bucket === undefined) return
@@ -71,7 +77,7 @@ export class IdempotencyCheck {
     for (const job of bucket) this.#ready.push(job)
   }
 
-  /** No more commands come: everything held back becomes ready. */
+  /** Marks all delayed repeats as ready to send. Called when the run has no more new commands. */
   releaseAll(): void {
     for (const index of [...this.#delayed.keys()].sort((a, b) => a - b)) this.releaseDue(index)
   }
@@ -81,7 +87,10 @@ export class IdempotencyCheck {
     return job === undefined ? undefined : { ...job, dueAt: now }
   }
 
-  /** Takes note of an answer, of the command itself or of its repeat, whichever comes first. */
+  /**
+   * Records the response to a command or to its repeat, which may arrive in either order. Compares the two responses
+   * once both have arrived.
+   */
   onCompleted({ job, response }: CompletedJob): void {
     if (!this.#planned.has(job.index)) return
     if (job.repeat) this.counts.sent += 1

@@ -1,4 +1,4 @@
-/** Where the inputs of a load run come from: an expression, a generator module, or lines of NDJSON. */
+/** The sources of inputs for a load run: a JavaScript expression, a generator module, or lines of NDJSON. */
 import { createReadStream, existsSync } from 'node:fs'
 import type { Readable } from 'node:stream'
 import { FormatDetector } from '../../edge/bulk/format-detection.ts'
@@ -12,10 +12,10 @@ import { errorMessage } from '../../std/errors/thrown.ts'
 import { importFile } from '../../process/app-file.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 
-/** The input of command `index` as JSON text; null when there are no more. */
+/** Returns the input of command `index` as JSON text, or null if there are no more inputs. */
 export type NextInput = (index: number) => string | null | Promise<string | null>
 
-/** Gives the input of command `i` as plain data; null or undefined ends the run. */
+/** Returns the input of command `i` as plain data. Returning null or undefined ends the run. */
 type InputGenerator = (i: number, random: Random) => unknown
 
 export interface InputFlags {
@@ -24,7 +24,10 @@ export interface InputFlags {
   readonly from?: string
 }
 
-/** Throws 'usage', 'input-invalid', 'file-missing' and 'generator-missing'. */
+/**
+ * Opens the source of inputs that the flags specify. Throws an error with the code 'usage', 'input-invalid',
+ * 'file-missing' or 'generator-missing'.
+ */
 export async function openInputs({ input, generator, from }: InputFlags, random: Random): Promise<NextInput> {
   const sourceCount = [input, generator, from].filter((source) => source !== undefined).length
   if (sourceCount !== 1)
@@ -41,7 +44,10 @@ export async function openInputs({ input, generator, from }: InputFlags, random:
   return lineInputs(file)
 }
 
-/** Inputs from the text of a JavaScript expression over `i` and `random`, which JSON is, too. Throws 'input-invalid'. */
+/**
+ * Generates inputs by evaluating a JavaScript expression that may use the variables `i` and `random`. JSON text is also
+ * a valid expression. Throws 'input-invalid' if the expression is invalid.
+ */
 export function expressionInputs(flag: string, text: string, random: Random): NextInput {
   try {
     return generatorInputs(flag, new Function('i', 'random', `return (${text}\n)`) as InputGenerator, random)
@@ -74,19 +80,22 @@ function generatorInputs(label: string, generator: InputGenerator, random: Rando
   }
 }
 
-/** Longest line that is taken. */
+/** The maximum length of an input line. */
 const lineBytesMax = 64 * 1024 ** 2
 
 /**
- * Lines of a file, or of standard input for '-', cut as those of a bulk request. Empty lines are passed over.
- * Rejects with 'line-too-long', 'body-not-json' for another form or encoding, and the errors of the file.
+ * Reads one input per line from a file, or from standard input if `file` is '-'. Lines are split in the same way as in
+ * a bulk request, and empty lines are skipped.
+ *
+ * Reading rejects with 'line-too-long', with 'body-not-json' if the file has another format or encoding, or with the
+ * file's I/O error.
  */
 function lineInputs(file: string): NextInput {
   const name = file === '-' ? 'Standard input' : file
   const stream: Readable = file === '-' ? process.stdin : createReadStream(file)
   const chunks = stream[Symbol.asyncIterator]() as AsyncIterator<Buffer>
   const splitter = new LineSplitter(lineBytesMax)
-  /** Null once a line is JSON. */
+  /** Detects input that is not NDJSON. Set to null after the first line that is valid JSON. */
   let form: FormatDetector | null = new FormatDetector(name)
   let line = 0
   let ended = false

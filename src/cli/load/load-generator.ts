@@ -1,16 +1,16 @@
 /**
- * Drives commands, queries, or both in a fixed mix over HTTP and reports every
- * answer. What is said of commands here goes for queries too, but they are never
- * repeated on purpose.
+ * Sends commands, queries, or a fixed mix of both over HTTP, and reports every response. The comments in this file that
+ * mention commands also apply to queries, except that queries are never repeated to check idempotency.
  *
- * Closed loop (no `rate`): every connection sends its next command when it has
- * the answer to the one before. Open loop (`rate`): command i is due at
- * i / rate seconds, whether or not earlier ones are answered, and its latency
- * counts from then; a server that stalls cannot hide the commands that it made
- * wait ("coordinated omission").
+ * Without `rate`, the run is a closed loop: each connection sends its next command when it has received the previous
+ * response.
  *
- * A command without an answer, or answered 429 or 503, is sent again with the
- * same id until `retryForMs` have passed: that is safe, since ids make it once.
+ * With `rate`, the run is an open loop: command i is scheduled at i / rate seconds, whether or not earlier commands
+ * have completed. Its latency is measured from that scheduled time, so the commands that a stalled server delays still
+ * show up in the results. This avoids "coordinated omission".
+ *
+ * A command that gets no response, a 429 or a 503 is resent with the same id until `retryForMs` has elapsed. Resending
+ * is safe, because the server applies each id only once.
  */
 import { setMaxListeners } from 'node:events'
 import type { Random } from '../../std/random.ts'
@@ -21,35 +21,35 @@ import type { Sender } from './sender.ts'
 
 export interface LoadOptions {
   readonly sender: Sender
-  /** The input of command `index` as JSON text; null when there are no more. */
+  /** Returns the input of command `index` as JSON text, or null if there are no more inputs. */
   readonly next: (index: number) => string | null | Promise<string | null>
-  /** The Idempotency-Key of command `index`; not asked for of queries. */
+  /** Returns the Idempotency-Key of command `index`. Not called for queries. */
   readonly idOf: (index: number) => string
-  /** What stands at `index`. Default: commands only. */
+  /** Returns whether the request at `index` is a command or a query. By default, all requests are commands. */
   readonly kindOf?: ((index: number) => JobKind) | undefined
-  /** Most commands to send. Default: until `next` gives null or the time is up. */
+  /** The maximum number of commands to send. By default, the run continues until `next` returns null or `durationMs` has elapsed. */
   readonly commandsMax?: number | undefined
-  /** Stop sending new commands after this time. Default: never. */
+  /** The time after which no new commands are sent. By default, there is no time limit. */
   readonly durationMs?: number | undefined
-  /** Requests at once. */
+  /** The maximum number of concurrent requests. */
   readonly connections: number
-  /** Commands per second; absent for the closed loop. */
+  /** The target rate in commands per second. Omit it for a closed-loop run. */
   readonly rate?: number | undefined
-  /** Share of commands that are sent a second time, from 0 to 1. */
+  /** The fraction of commands that are sent a second time to check idempotency, from 0 to 1. */
   readonly repeat: number
   readonly random: Random
-  /** How long a command is sent again after transport errors and 429/503. */
+  /** How long a command is retried after transport errors and after responses with status 429 or 503. */
   readonly retryForMs: number
-  /** Stops sending; what is in flight is still awaited, without further tries. */
+  /** Aborting this signal stops the sending of commands. Requests in flight are still awaited, but are not retried. */
   readonly signal?: AbortSignal | undefined
-  /** Called once per command with its last answer, and once more for its repeat. */
+  /** Called once per command with its final response. If the command is repeated to check idempotency, also called for the repeat. */
   readonly onResponse: (completed: CompletedJob) => void
-  /** Called for every try that will be made again. */
+  /** Called for every failed attempt that will be retried. */
   readonly onRetry?: ((response: JobResponse, job: Job) => void) | undefined
 }
 
 export interface LoadResult {
-  /** Commands sent, repeats not counted. */
+  /** The number of commands that were sent. A command that was sent twice counts once. */
   readonly commands: number
   readonly queries: number
   readonly elapsedMs: number
@@ -57,14 +57,17 @@ export interface LoadResult {
   readonly differences: readonly ResponseDifference[]
 }
 
-/** How finely the open loop keeps its times, in milliseconds. */
+/** The resolution of the timer that schedules commands in an open-loop run, in milliseconds. */
 const tickMs = 1
-/** How long the input of a command that is due is waited for at the end of the time, in milliseconds. */
+/** The minimum time to wait for a command's input, in milliseconds, even if the run's duration ends sooner. */
 const inputWaitMsMin = 250
-/** The longest that a timer can wait, in milliseconds. */
+/** The maximum delay that `setTimeout` supports, in milliseconds. */
 const timerMsMax = 2 ** 31 - 1
 
-/** Resolves when every command that was sent has its last answer. Rejects only when `next`, `idOf` or `onResponse` throws. */
+/**
+ * Generates the load, and resolves when every command that was sent has received its final response. Rejects only if
+ * `next`, `idOf` or `onResponse` throws.
+ */
 export function runLoad(options: LoadOptions): Promise<LoadResult> {
   return new LoadGenerator(options).run()
 }
@@ -77,9 +80,9 @@ class LoadGenerator {
   #issued = 0
   #queries = 0
   #exhausted = false
-  /** True while `next` is awaited. */
+  /** True while a promise returned by `options.next` is pending. */
   #isAwaitingInput = false
-  /** What an awaited `next` gave. */
+  /** A job whose input arrived asynchronously from `options.next`, and that has not been sent yet. */
   #awaitedJob: Job | undefined
   #timer: NodeJS.Timeout | null = null
   #resolve: ((result: LoadResult) => void) | null = null
@@ -93,7 +96,7 @@ class LoadGenerator {
 
   run(): Promise<LoadResult> {
     const { signal, connections } = this.#options
-    // Every connection may wait for its next try, and listens for the end meanwhile.
+    // Each connection adds an abort listener to the signal while it waits to retry, and all connections may be waiting at once.
     if (signal !== undefined) setMaxListeners(connections + 10, signal)
     return new Promise((resolve, reject) => {
       this.#resolve = resolve
@@ -103,7 +106,10 @@ class LoadGenerator {
     })
   }
 
-  /** Fills the free connections with what is due; ends the run when nothing is left. */
+  /**
+   * Sends the commands whose scheduled time has come on the free connections. Finishes the run when nothing is left to
+   * send or in flight.
+   */
   readonly #pump = (): void => {
     try {
       while (this.#freeConnections > 0) {
@@ -139,7 +145,7 @@ class LoadGenerator {
     })
   }
 
-  /** The commands of the next request: repeats that are ready, then new ones that are due. */
+  /** Returns the commands for the next request: first the repeats that are ready, then the new commands whose scheduled time has come. */
   #takeDueJobs(): Job[] {
     const jobs: Job[] = []
     const max = this.#options.sender.commandsMax
@@ -171,7 +177,7 @@ class LoadGenerator {
     if (input === null) return this.#endAndTakeRepeat()
     if (typeof input === 'string') return this.#issue(index, input, dueAt)
     this.#isAwaitingInput = true
-    // Whoever gives the input may say nothing for long: then the time ends the run.
+    // The input source may stay silent for a long time. The timeout makes sure that the run still ends after its duration.
     const remainingMs = Math.max(this.#startedAt + durationMs - now, inputWaitMsMin)
     const bounded = remainingMs > timerMsMax ? input : withTimeout(input, remainingMs, () => null)
     bounded
@@ -218,7 +224,7 @@ class LoadGenerator {
     return job
   }
 
-  /** Sends the commands of one request until each has its last answer. */
+  /** Sends the commands of one request, and retries them until each command has its final response. */
   #send(jobs: readonly Job[]): Promise<void> {
     const { sender, retryForMs, signal, onResponse, onRetry = () => {} } = this.#options
     const sentAt = performance.now()

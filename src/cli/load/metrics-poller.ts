@@ -1,16 +1,16 @@
 /**
- * Watches a node during a run through its /metrics: once before, now and then
- * while it goes on, once after. A node that does not answer there is not watched.
+ * Samples a node's /metrics route for a load run: once before the run, periodically during the run, and once
+ * afterwards. A node that does not serve /metrics is not sampled.
  */
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { type MetricSample, parseSamples } from '../shell/prometheus-text.ts'
 import type { Transport } from './transport.ts'
 
-/** What is kept of one scrape. Counters are sums over all commands and queries of the node. */
+/** The values extracted from one scrape of /metrics. Counters are summed over all commands and queries of the node. */
 export interface NodeSample {
-  /** On the monotonic clock, in milliseconds. */
+  /** The time of the scrape on the monotonic clock, in milliseconds. */
   readonly at: number
-  /** When the process of the node was started, in seconds since 1970: another one is another process. */
+  /** The start time of the node's process, in seconds since 1970. Samples with different start times come from different processes. */
   readonly process: number
   readonly lanes: number
   readonly batchCommandsMax: number
@@ -21,7 +21,10 @@ export interface NodeSample {
   readonly batches: number
   readonly batchCommands: number
   readonly batchMs: number
-  /** Batches by their time: up to so many milliseconds, how many; not cumulative. */
+  /**
+   * The histogram of batch durations. Each bucket has its upper bound in milliseconds and its number of batches. The
+   * counts are not cumulative.
+   */
   readonly batchTimes: readonly (readonly [upToMs: number, batches: number])[]
   readonly oldestWaitMs: number
   readonly inFlight: number
@@ -47,15 +50,15 @@ export interface CacheSample {
 export interface Observation {
   readonly first: NodeSample
   readonly last: NodeSample
-  /** Those between, in order. */
+  /** The samples taken during the run, between `first` and `last`, in chronological order. */
   readonly between: readonly NodeSample[]
 }
 
-/** Pause between two scrapes, in milliseconds. */
+/** The initial interval between two scrapes, in milliseconds. */
 const pollMs = 250
-/** Scrapes that are kept; past it every other one is dropped, and the pause doubled. */
+/** The maximum number of stored samples. At this limit, every second sample is discarded and the polling interval is doubled. */
 const samplesMax = 400
-/** Answers that took nothing for want of room. */
+/** The error codes with which a node refuses a command for lack of capacity. */
 const refusalCodes = new Set(['overloaded', 'queue-full', 'queue-slow'])
 
 export class MetricsPoller {
@@ -71,13 +74,13 @@ export class MetricsPoller {
     this.#scheduleNext()
   }
 
-  /** Null when the node tells nothing, or is none of ours. */
+  /** Takes the first sample and starts polling. Returns null if the server does not serve Headrace's metrics. */
   static async start(transport: Transport): Promise<MetricsPoller | null> {
     const first = await scrape(transport)
     return first === null ? null : new MetricsPoller(transport, first)
   }
 
-  /** Null when the node stopped telling. */
+  /** Stops polling, takes the last sample and returns all samples. Returns null if the node no longer serves its metrics. */
   async finish(): Promise<Observation | null> {
     this.stop()
     await this.#lifetime.settled()
@@ -85,7 +88,7 @@ export class MetricsPoller {
     return last === null ? null : { first: this.#first, last, between: this.#between }
   }
 
-  /** Looks no more. */
+  /** Stops polling. */
   stop(): void {
     this.#lifetime.end()
   }
@@ -110,7 +113,7 @@ async function scrape(transport: Transport): Promise<NodeSample | null> {
   return reply.status === 200 ? parseNodeSample(reply.text, (at + performance.now()) / 2) : null
 }
 
-/** What a scrape tells; null when it is none of a node of this version. */
+/** Parses the response of /metrics. Returns null if the text does not come from a Headrace node of this version. */
 export function parseNodeSample(text: string, at: number): NodeSample | null {
   const samples = parseSamples(text, 'headrace_')
   const batchCommandsMax = sumOf(samples, 'headrace_batch_commands_max')
@@ -120,7 +123,7 @@ export function parseNodeSample(text: string, at: number): NodeSample | null {
   return {
     at,
     process: sumOf(samples, 'headrace_start_time_seconds'),
-    // One owner applies one batch after the other.
+    // The model needs only one sequence of batches (a lane), because a single owner applies the batches one at a time.
     lanes: 1,
     batchCommandsMax,
     admitted: sumOf(samples, 'headrace_admissions_total', ({ answer }) => answer === 'taken'),
@@ -151,7 +154,7 @@ export function parseNodeSample(text: string, at: number): NodeSample | null {
   }
 }
 
-/** The sum over all labels that count; a series that nothing was counted in yet is not there. */
+/** Sums a metric over all series whose labels match. A series that has counted nothing yet is absent from the scrape, and contributes 0. */
 function sumOf(
   samples: readonly MetricSample[],
   name: string,

@@ -1,13 +1,15 @@
 /**
- * The requests of a run on each of the nodes that took it: what the nodes counted,
- * and beside it N / M. And what a request and a command cost them, from which
- * `headrace plan` tells how many nodes are needed.
+ * Measures how the requests of a load run were distributed over the nodes. Each node's count is compared with an even
+ * share, which is N / M for N requests and M nodes.
+ *
+ * Also measures the processing time per request and per command, from which `headrace plan` estimates how many nodes
+ * are needed.
  */
 import { evenSpread, spreadOf } from '../../models/load-distribution.ts'
 import { type MetricSample, parseSamples } from '../shell/prometheus-text.ts'
 import { requestNode, requestNodeJson, type RemoteOptions } from '../shell/node-requests.ts'
 
-/** A node, as GET /admin/nodes tells of it. */
+/** A node as listed by GET /admin/nodes. */
 interface ListedNode {
   readonly name: string
   readonly url: string | null
@@ -16,9 +18,9 @@ interface ListedNode {
   readonly owner: boolean
 }
 
-/** What a node has counted since its start; times in milliseconds, over all processes of a kind. */
+/** A node's counters since it started. Times are in milliseconds, and are summed over all processes of the same kind. */
 export interface NodeCounts {
-  /** When its owner was started: another time is another process. */
+  /** The start time of the node's owner process. A different start time means a different process. */
   readonly process: number
   readonly requests: number
   readonly edges: number
@@ -40,37 +42,43 @@ export interface WatchedNode {
 export interface NodeDistribution {
   readonly measured: readonly {
     readonly name: string
-    /** Whether it applied the commands. */
+    /** True if this node was the owner, which applies the commands. */
     readonly owner: boolean
     readonly requests: number
-    /** Share of the time in which its edges had something to do; null where they are in the process of the owner. */
+    /** The fraction of the time in which the node's edges were busy. Null if the edge runs inside the owner process. */
     readonly edgesBusy: number | null
     readonly ownerBusy: number
   }[]
   readonly predicted: {
-    /** N / M. */
+    /** The expected number of requests per node: the total number of requests divided by the number of nodes. */
     readonly requests: number
-    /** Standard deviation by chance, by what a balancer places; that of keys is null where they are not known. */
+    /**
+     * The standard deviation of a node's request count if a load balancer assigns individual requests, connections or
+     * keys to nodes at random. `keys` is null if the keys were not counted.
+     */
     readonly deviation: { readonly requests: number; readonly connections: number; readonly keys: number | null }
   }
   readonly costs: NodeCosts
 }
 
-/** What the work of the run has cost, in milliseconds of one process. */
+/** The processing costs measured in a load run, in milliseconds of a single process's time. */
 export interface NodeCosts {
-  /** Edges of a node, on average. */
+  /** The average number of edge processes per node. */
   readonly edges: number
-  /** A request, at the edge; null where the edge is in the process of the owner. */
+  /** The time that an edge spends on one request. Null if the edge runs inside the owner process. */
   readonly requestMs: number | null
-  /** A batch, whatever is in it, and each command, at the owner; null when it applied none. */
+  /**
+   * The owner's fixed time per batch, regardless of the batch's contents. `commandMs` is the additional time per
+   * command. Both are null if the owner applied no commands.
+   */
   readonly batchMs: number | null
   readonly commandMs: number | null
 }
 
-/** What a balancer had to place. */
+/** The connections and keys of a load run, which a load balancer may have distributed over the nodes. */
 export interface BalancedRun {
   readonly connections: number
-  /** How often each key was asked for; null when that was not counted. */
+  /** The number of requests for each key. Null if the keys were not counted. */
   readonly keys: readonly number[] | null
 }
 
@@ -87,7 +95,10 @@ export class NodeDistributionMonitor {
     this.#nodes = nodes
   }
 
-  /** Looks at all nodes that the one at the address knows; at that one alone when it does not tell. */
+  /**
+   * Reads the initial counters of all nodes that the node at `options.url` lists. If that node returns no list, only
+   * that node is monitored.
+   */
   static async start(options: RemoteOptions): Promise<NodeDistributionMonitor> {
     const singleNode: ListedNode = { name: options.url, url: options.url, state: 'ready', owner: true }
     const { nodes = [] } = await requestNodeJson<{ nodes?: readonly ListedNode[] }>(options, 'GET', '/admin/nodes').catch(() => ({
@@ -98,7 +109,10 @@ export class NodeDistributionMonitor {
     return new NodeDistributionMonitor(baselines.flatMap(({ node, first }) => (first === null ? [] : [{ node, first }])))
   }
 
-  /** Null when no node tells what it has counted, or when one was started anew meanwhile. */
+  /**
+   * Reads the final counters and computes the distribution of requests. Returns null if no node reports its counters,
+   * or if a node restarted during the run.
+   */
   async finish(run: BalancedRun): Promise<NodeDistribution | null> {
     const ms = performance.now() - this.#startedAt
     const nodes = await Promise.all(
@@ -116,7 +130,7 @@ async function scrapeCounts(node: ListedNode): Promise<NodeCounts | null> {
   return reply?.status === 200 ? parseCounts(reply.text) : null
 }
 
-/** What a scrape tells; null when it is none of a node of this version. */
+/** Parses the response of /metrics. Returns null if the text does not come from a Headrace node of this version. */
 function parseCounts(text: string): NodeCounts | null {
   const samples = parseSamples(text, 'headrace_')
   const sum = (name: string, matchesLabels: (labels: MetricSample['labels']) => boolean = () => true): number =>
@@ -147,7 +161,8 @@ function computeDistribution(nodes: readonly WatchedNode[], ms: number, { connec
   const sum = (counter: keyof NodeCounts): number => deltas.reduce((total, { delta }) => total + delta(counter), 0)
   const [requests, commands, batches, commitMs] = [sum('requests'), sum('commands'), sum('batches'), sum('commitMs')]
   const edges = deltas.reduce((total, node) => total + node.edges, 0)
-  // The owner works on a batch, or waits for its databases, or does what is to be done beside batches.
+  // The owner's time consists of processing batches, waiting for its databases, and work outside of batches. Batch time covers
+  // the first two, and busy time covers the first and the last, so use the larger figure.
   const ownerMs = deltas
     .filter(({ delta }) => delta('batches') > 0)
     .reduce((total, { delta }) => total + Math.max(delta('batchMs'), delta('ownerBusyMs')), 0)
@@ -177,10 +192,13 @@ function computeDistribution(nodes: readonly WatchedNode[], ms: number, { connec
   }
 }
 
-/** More standard deviations than chance brings. */
+/** A difference of more than this many standard deviations is not attributed to chance. */
 const deviationsMax = 3
 
-/** Why the nodes got more and fewer than their part, in words; null where they did not. */
+/**
+ * Returns a sentence that explains why some nodes received more or fewer requests than an even share. Returns null if
+ * the distribution was even.
+ */
 export function explainImbalance({ measured, predicted: { requests, deviation } }: NodeDistribution): string | null {
   const differenceMax = Math.max(...measured.map((node) => Math.abs(node.requests - requests)))
   const explains = (expectedDeviation: number | null): boolean =>

@@ -1,4 +1,4 @@
-/** Looks at the target once before a run, so that ten thousand requests do not fail for one reason. */
+/** Checks the target node once before a load run, so that ten thousand requests do not all fail for the same reason. */
 import { reasonOf } from '../../client/network-error.ts'
 import { documentOf } from '../../client/problem-document.ts'
 import { nearestWord } from '../../std/text/nearest-word.ts'
@@ -6,13 +6,13 @@ import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { redirectError, unreachableHint } from '../shell/node-requests.ts'
 import type { Transport } from './transport.ts'
 
-/** A query as the node describes it. */
+/** A query as described in the node's OpenAPI document. */
 export interface QueryDescription {
   readonly name: string
-  /** Names of its parameters; null when the node does not tell. */
+  /** The names of the query's parameters. Null if the node does not describe them. */
   readonly parameters: readonly string[] | null
   readonly required: readonly string[] | null
-  /** How long an answer of it is cached, in milliseconds; null when it is not, or the node does not tell. */
+  /** How long the query's results are cached, in milliseconds. Null if the query is not cached, or if the node does not report the time. */
   readonly ttlMs: number | null
 }
 
@@ -23,7 +23,10 @@ interface PreflightTargets {
 
 type Paths = Readonly<Record<string, { readonly get?: Readonly<Record<string, unknown>> }>>
 
-/** The query as described; null when none is wanted. Throws 'node-unreachable' when nothing answers there, 'command-unknown' and 'query-unknown'. */
+/**
+ * Checks that the node is reachable and has the command and the query. Returns the query's description, or null if the
+ * run has no query. Throws 'node-unreachable', 'command-unknown' or 'query-unknown'.
+ */
 export async function runPreflight(
   transport: Transport,
   url: string,
@@ -39,7 +42,7 @@ export async function runPreflight(
     )
   if (reply.redirect?.to.endsWith('/openapi.json') === true) throw redirectError(reply.redirect, reply.url, '/openapi.json')
   const described = documentOf(reply.text)?.['paths']
-  // A node behind something that hides the description is taken as it is.
+  // If the OpenAPI document is unavailable, for example because a proxy hides it, assume that the node has the command and the query.
   const paths = reply.status === 200 && typeof described === 'object' && described !== null ? (described as Paths) : {}
   if (command !== null) requireRoute(url, 'command', paths, command)
   if (query === null) return null
@@ -72,7 +75,7 @@ function parseQueryDescription(name: string, get: Readonly<Record<string, unknow
   const list = Array.isArray(get?.['parameters']) ? (get['parameters'] as Parameter[]) : []
   const parameters = list.filter((each) => each.in === 'query' && typeof each.name === 'string' && each.name !== '$input')
   const cache = get?.['x-headrace-cache'] as { readonly ttlMs?: unknown } | undefined
-  // A schema library that cannot describe itself leaves the list empty.
+  // The parameter list is also empty if the app's schema library cannot describe its schemas, so treat an empty list as unknown.
   const hasParameters = parameters.length > 0
   return {
     name,

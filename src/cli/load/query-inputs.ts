@@ -1,6 +1,6 @@
 /**
- * The queries of a load run: their parameters, drawn like the inputs of the
- * commands, and how often each was drawn.
+ * Generates the query parameters of a load run in the same way as the command inputs, and counts how often each set of
+ * parameters (a key) was generated.
  */
 import { parseJson } from '../../std/json/json-input.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
@@ -8,7 +8,7 @@ import type { KeyCounts } from './cache-statistics.ts'
 import type { QueryDescription } from './preflight.ts'
 import type { NextInput } from './inputs.ts'
 
-/** Keys that are counted; with more of them nothing is predicted. */
+/** The maximum number of distinct keys that are counted. With more keys, the report makes no cache prediction. */
 const keysMax = 500_000
 
 export class QueryInputs {
@@ -17,13 +17,13 @@ export class QueryInputs {
   readonly #counts = new Map<string, { reads: number; writes: number }>()
   #hasOverflowed = false
 
-  /** `source` gives the input of query `index`, of which the query takes its parameters. */
+  /** `source` returns the input of query `index`. The query's parameters are taken from the fields of that input. */
   constructor(query: QueryDescription, source: NextInput) {
     this.#query = query
     this.#source = source
   }
 
-  /** The parameters of query `index`, as they stand in its address; null when there are no more. */
+  /** Returns the parameters of query `index` as a URL query string, or null if there are no more inputs. */
   next(index: number): string | null | Promise<string | null> {
     const input = this.#source(index)
     return input instanceof Promise ? input.then((text) => this.#recordRead(text)) : this.#recordRead(input)
@@ -42,14 +42,17 @@ export class QueryInputs {
     return queryString
   }
 
-  /** A command goes out: when its input has the parameters of the query, it writes what the query reads. */
+  /**
+   * Called for each command that is sent. If the command's input contains the query's parameters, the command counts as
+   * a write to the key that the query reads.
+   */
   recordWrite(input: string): void {
     if (this.#hasOverflowed) return
     const queryString = this.#toQueryString(input)
     if (queryString !== null) this.#count(queryString, 'writes')
   }
 
-  /** How often each key was drawn; null when there were too many. */
+  /** The number of reads and writes of each key. Null if there were too many keys to count. */
   get keyCounts(): readonly KeyCounts[] | null {
     return this.#hasOverflowed ? null : [...this.#counts.values()]
   }
@@ -61,7 +64,7 @@ export class QueryInputs {
     else this.#hasOverflowed = true
   }
 
-  /** Null when a parameter that the query needs is missing. */
+  /** Converts an input to a URL query string. Returns null if the input lacks a required parameter of the query. */
   #toQueryString(input: string): string | null {
     const { parameters, required } = this.#query
     const document = parseJson(input, { name: 'An input' })

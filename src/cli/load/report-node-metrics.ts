@@ -1,4 +1,4 @@
-/** Shows what a node did in a run to a person: what was measured, and beside it what the models say. */
+/** Prints a node's measurements from a load run next to the predictions of the models, in human-readable form. */
 import { formatBytes, formatCount, formatDuration } from '../../std/text/format.ts'
 import { formatPercent, formatTable, type Terminal } from '../shell/terminal.ts'
 import type { CacheStatistics } from './cache-statistics.ts'
@@ -41,7 +41,10 @@ export function printCache(terminal: Terminal, statistics: CacheStatistics, cach
   if (why !== null) terminal.print(`  ${measured === null ? '' : 'Not predicted. '}${why}`)
 }
 
-/** `isClosedLoop`: each connection sent its next command when it had its answer. */
+/**
+ * Prints the statistics of the command queue. `isClosedLoop` is true if each connection waited for a response before it
+ * sent its next command.
+ */
 export function printQueue(terminal: Terminal, statistics: BacklogStatistics, isClosedLoop: boolean): void {
   const { measured, predicted, why, capacityPerSecond, batchTime, batchCommandsMax } = statistics
   printTitle(terminal, 'Queue', true)
@@ -71,7 +74,7 @@ export function printQueue(terminal: Terminal, statistics: BacklogStatistics, is
   else if (isClosedLoop) terminal.print(`  ${terminal.style('dim', 'closed loop: the model assumes that commands arrive at random')}`)
 }
 
-/** The requests of each node. */
+/** Prints the number of requests that each node received. */
 export function printNodes(terminal: Terminal, statistics: NodeDistribution): void {
   const { measured, predicted } = statistics
   printTitle(terminal, 'Requests per node', true)
@@ -111,6 +114,6 @@ function formatBatchTime(time: BacklogStatistics['batchTime']): string {
   return time === null ? '' : `${formatDuration(time.fixedMs)} + ${formatDuration(time.commandMs)} each`
 }
 
-/** Few of them with a decimal, many without. */
+/** Formats a rate with one decimal place if it is below 100, and as an integer otherwise. */
 const formatRate = (value: number): string => (value < 100 ? formatDecimal(value) : formatCount(value))
 const formatDecimal = (value: number): string => (value < 100 ? value.toFixed(1) : formatCount(value))

@@ -1,4 +1,4 @@
-/** Shows the requests of a load run to a person: what was answered, how fast, and the shape of the latency. */
+/** Prints the results of a load run in human-readable form: the responses, the throughput and the latency distribution. */
 import { formatCount, formatDuration } from '../../std/text/format.ts'
 import { formatPercent, formatTable, type Terminal } from '../shell/terminal.ts'
 import { type CodeCounts, type HistogramBar, type Latency, type LoadSummary, type ReadSummary, total } from './response-statistics.ts'
@@ -47,7 +47,7 @@ export function printSummary(terminal: Terminal, summary: LoadSummary): void {
   printLatency(terminal, 'Latency', summary)
 }
 
-/** The queries of the run. */
+/** Prints the results of the run's queries. */
 export function printReads(terminal: Terminal, summary: ReadSummary): void {
   const { query, requests, answers: responses, throughput, elapsedMs } = summary
   terminal.print()

@@ -1,10 +1,10 @@
-/** Counts the answers of a load run, and their latency. */
+/** Counts the responses of a load run and records their latency. */
 import { build, type Histogram } from 'hdr-histogram-js'
 import type { JobResponse, CompletedJob, ResponseKind } from './response.ts'
 import type { LoadResult } from './load-generator.ts'
 import type { ResponseDifference, RepeatCounts } from './idempotency-check.ts'
 
-/** Counts by code, the most frequent first. */
+/** The number of responses for each code, with the most frequent code first. */
 export type CodeCounts = Readonly<Record<string, number>>
 
 export interface Latency {
@@ -17,7 +17,7 @@ export interface Latency {
 }
 
 export interface HistogramBar {
-  /** Upper end of the bar, in milliseconds. */
+  /** The upper bound of the histogram bar, in milliseconds. */
   readonly upToMs: number
   readonly count: number
 }
@@ -25,7 +25,7 @@ export interface HistogramBar {
 export interface LoadSummary {
   readonly commands: number
   readonly elapsedMs: number
-  /** Commands answered per second. */
+  /** The number of commands per second that received a response. */
   readonly throughput: number
   readonly answers: {
     readonly committed: number
@@ -35,7 +35,7 @@ export interface LoadSummary {
     readonly problem: CodeCounts
     readonly transport: CodeCounts
   }
-  /** Tries that were made again, by what was answered. */
+  /** The number of retried attempts, by the response or error that caused the retry. */
   readonly retries: CodeCounts
   readonly repeats: Readonly<RepeatCounts>
   readonly differences: readonly ResponseDifference[]
@@ -43,12 +43,12 @@ export interface LoadSummary {
   readonly histogram: readonly HistogramBar[]
 }
 
-/** The queries of a run. */
+/** The summary of the queries of a load run. */
 export interface ReadSummary {
   readonly query: string
   readonly requests: number
   readonly elapsedMs: number
-  /** Queries answered per second. */
+  /** The number of queries per second that received a response. */
   readonly throughput: number
   readonly answers: { readonly answered: number; readonly problem: CodeCounts; readonly transport: CodeCounts }
   readonly retries: CodeCounts
@@ -56,10 +56,10 @@ export interface ReadSummary {
   readonly histogram: readonly HistogramBar[]
 }
 
-/** Longest latency that is told apart, in microseconds: one hour. */
+/** The highest latency that the histogram distinguishes, in microseconds: one hour. */
 const latencyMaxUs = 3_600_000_000
 
-/** Ends of the bars in milliseconds: 1, 2 and 5 of every decade. */
+/** The upper bounds of the histogram bars, in milliseconds. Up to 10 seconds, they are 1, 2 and 5 times each power of ten. */
 const barEndsMs = [0.1, 0.2, 0.5, 1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 30_000, 3_600_000]
 
 export class ResponseStatistics {
@@ -82,12 +82,12 @@ export class ResponseStatistics {
   readonly #retries = new Map<string, number>()
   #completed = 0
 
-  /** Commands that have their last answer. */
+  /** The number of commands that have received their final response. */
   get completed(): number {
     return this.#completed
   }
 
-  /** Answers of one kind. */
+  /** Returns the number of responses of the given kind. */
   count(kind: ResponseKind): number {
     let sum = 0
     for (const count of this.#codes[kind].values()) sum += count
@@ -100,17 +100,20 @@ export class ResponseStatistics {
     return sum
   }
 
-  /** Latency so far, in milliseconds. */
+  /** Returns a percentile of the latencies recorded so far, in milliseconds. */
   percentile(percent: number): number {
     return this.#histogram.totalCount === 0 ? Number.NaN : this.#histogram.getValueAtPercentile(percent) / 1000
   }
 
-  /** Repeats are not counted here: the engine compares them, and their answers, found ready, would flatter the latency. */
+  /**
+   * Records a completed request. Commands that were deliberately sent a second time are ignored, because
+   * `IdempotencyCheck` handles them. Their outcomes are already stored, so they would make the latency look too good.
+   */
   add({ job, response, completedAt }: CompletedJob): void {
     if (job.repeat) return
     this.#completed += 1
     increment(this.#codes[response.kind], response.code ?? response.kind)
-    // Without an answer there is no latency; the run counts it as transport.
+    // A request without a response has no latency. It is counted only as a transport error.
     if (response.kind === 'transport') return
     const ms = completedAt - job.dueAt
     this.#histogram.recordValue(Math.min(latencyMaxUs, Math.max(1, Math.round(ms * 1000))))
@@ -122,7 +125,7 @@ export class ResponseStatistics {
     increment(this.#retries, response.status === 0 ? (response.code ?? 'unknown') : `${response.status} ${response.code ?? ''}`.trim())
   }
 
-  /** Of a tally that was given the answers of queries. */
+  /** Summarizes the queries of a run. Call this only on an instance that recorded responses to queries. */
   readSummary(query: string, result: LoadResult): ReadSummary {
     const { elapsedMs, throughput, answers: responses, retries, latencyMs, histogram } = this.summary(result)
     const { committed: succeeded, problem, transport } = responses
@@ -171,13 +174,16 @@ export class ResponseStatistics {
   }
 }
 
-/** Whether every command got an outcome, or was accepted, and no repeat was answered otherwise. */
+/**
+ * Returns true if every command was committed, rejected or accepted as pending, and no repeated command received two
+ * different responses.
+ */
 export function isClean(summary: LoadSummary): boolean {
   const { failed, problem, transport } = summary.answers
   return total(failed) + total(problem) + total(transport) + summary.repeats.different === 0
 }
 
-/** Whether every query was answered. */
+/** Returns true if every query received a successful response. */
 export function isReadClean({ answers: { problem, transport } }: ReadSummary): boolean {
   return total(problem) + total(transport) === 0
 }

@@ -1,56 +1,59 @@
-/** What a command was answered, as a client of the HTTP interface sees it. */
+/** The requests of a load run, and the classification of their responses as an HTTP client sees them. */
 import type { Reply } from '../../client/single-request.ts'
 import { documentOf } from '../../client/problem-document.ts'
 import { textFieldOf } from '../../std/errors/thrown.ts'
 
 export type JobKind = 'command' | 'query'
 
-/** One command to be sent; the same id and input however often it is sent. Or a query, which has no id. */
+/** A command or a query to send. A command has the same id and input in every attempt. A query has no id. */
 export interface Job {
   readonly kind: JobKind
-  /** Counts commands and queries together from 0; a repeat has the index of its command. */
+  /**
+   * The sequence number of the job, starting at 0 and shared by commands and queries. A repeated command has the same
+   * index as the original.
+   */
   readonly index: number
-  /** The Idempotency-Key; empty for a query. */
+  /** The Idempotency-Key of a command. Empty for a query. */
   readonly id: string
-  /** The input as JSON text; of a query, the parameters as they stand in its address. */
+  /** The input of a command as JSON text, or the parameters of a query as a URL query string. */
   readonly input: string
-  /** When it should have gone out, on the monotonic clock in milliseconds. Latency is counted from here. */
+  /** The time at which the job was scheduled to be sent, in milliseconds on the monotonic clock. Latency is measured from this time. */
   readonly dueAt: number
-  /** True when the same command was sent before, on purpose. */
+  /** True if this job deliberately sends a command a second time, to check idempotency. */
   readonly repeat: boolean
 }
 
 export type ResponseKind =
-  /** 200, the command took effect, or the query is answered. */
+  /** Status 200: the command took effect, or the query returned its result. */
   | 'committed'
-  /** 200, refused by the rules of the business. */
+  /** Status 200: the app's business rules rejected the command. */
   | 'rejected'
-  /** 500 with an outcome: dead-lettered. */
+  /** Status 500 with an outcome: the command failed and became a dead letter. */
   | 'failed'
-  /** 202, accepted and not decided yet. */
+  /** Status 202: the command was accepted, and has no outcome yet. */
   | 'pending'
-  /** A problem document, or another status that is no outcome. */
+  /** The response is an HTTP problem document, or any other response that contains no outcome. */
   | 'problem'
-  /** No whole answer came back. */
+  /** No complete response was received. */
   | 'transport'
 
 export interface JobResponse {
   readonly kind: ResponseKind
-  /** The code of a rejection, failure or problem; the system's name of a transport error. */
+  /** The code of a rejection, a failure or a problem document. For a transport error, the system's error code or name. */
   readonly code: string | null
-  /** The HTTP status; 0 when none came. */
+  /** The HTTP status, or 0 if no response was received. */
   readonly status: number
-  /** The body, as it was received. */
+  /** The response body, exactly as it was received. */
   readonly body: string
-  /** The position of the outcome; null when there is none. */
+  /** The command's position in the order of all commands. Null if the response contains no position. */
   readonly position: number | null
 }
 
-/** The last answer to a command, with its times on the monotonic clock. */
+/** A command with its final response. The times are on the monotonic clock. */
 export interface CompletedJob {
   readonly job: Job
   readonly response: JobResponse
-  /** When it first went out. */
+  /** The time at which the first attempt was sent. */
   readonly sentAt: number
   readonly completedAt: number
 }
@@ -59,14 +62,15 @@ export function parseReply({ status, text, error }: Reply): JobResponse {
   return status === 0 ? transportErrorResponse(error) : parseResponse(status, text)
 }
 
-/** What a reply with a whole body means. `status` is that of the response, or that of a line of a bulk response. */
+/** Classifies a response whose body was received completely. `status` is the HTTP status, or the status of one line of a bulk response. */
 export function parseResponse(status: number, body: string): JobResponse {
   const document = documentOf(body)
   const code = typeof document?.['code'] === 'string' ? document['code'] : null
   const position = typeof document?.['position'] === 'number' ? document['position'] : null
   const outcomeStatus = document?.['status']
   if (status === 202) return { kind: 'pending', code: null, status, body, position }
-  // A dead-lettered command is answered 500 with its outcome; a problem document has a number as its status.
+  // A command that became a dead letter gets status 500 with its outcome. The `status` field of an outcome is a string, whereas
+  // that of a problem document is a number.
   if ((status === 200 || status === 500) && (outcomeStatus === 'committed' || outcomeStatus === 'rejected' || outcomeStatus === 'failed')) {
     return { kind: outcomeStatus, code, status, body, position }
   }

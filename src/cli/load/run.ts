@@ -1,4 +1,4 @@
-/** Runs a load and shows it: what `headrace load` does. */
+/** Implements `headrace load`: generates the load and prints the results. */
 import { randomBytes } from 'node:crypto'
 import { type OldLoadFlags, withoutOldLoadFlags } from '../../deprecated/cli/load.ts'
 import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
@@ -24,7 +24,7 @@ import { isClean, isReadClean, ResponseStatistics } from './response-statistics.
 import { createTransport, type Transport } from './transport.ts'
 
 export interface LoadFlags extends InputFlags, OldLoadFlags {
-  /** One, or one for each node. */
+  /** A single URL, or one URL for each node. */
   readonly url: readonly string[]
   readonly header?: HeaderFields
   readonly query?: string
@@ -38,24 +38,24 @@ export interface LoadFlags extends InputFlags, OldLoadFlags {
   readonly bulk?: number | true
   readonly seed?: number
   readonly idPrefix?: string
-  /** How long a command without an answer is sent again, in milliseconds. */
+  /** How long a command that gets no response is retried, in milliseconds. */
   readonly retryFor: number
-  /** Longest wait for an answer, in milliseconds. */
+  /** The maximum time to wait for a response, in milliseconds. */
   readonly timeout: number
 }
 
 const defaultRequests = 10_000
 const defaultBulk = 500
 
-/** What is sent, and in what order: so many queries after each command, or one of the two alone. */
+/** The requests that a run sends: only commands, only queries, or a fixed number of queries after each command. */
 interface RequestMix {
   readonly command: string | null
   readonly query: string | null
-  /** Queries for each command; 0 without a query. */
+  /** The number of queries after each command. It is 0 unless the run sends both commands and queries. */
   readonly perCommand: number
 }
 
-/** Resolves with the exit code. */
+/** Runs `headrace load`, and resolves with the exit code. */
 export async function load(terminal: Terminal, flags: LoadFlags, command: string | null): Promise<number> {
   refuseTenant(flags.tenant)
   const options = withoutOldLoadFlags(flags)
@@ -76,7 +76,7 @@ export async function load(terminal: Terminal, flags: LoadFlags, command: string
       requestTimeoutMs: options.timeout,
       ...(options.header === undefined ? {} : { headers: options.header }),
     })
-  // Looks at the node do not wait behind its load.
+  // Probes and metrics requests use separate connections, so that they do not queue behind the generated load.
   const [transport, ...probeTransports] = [connect(options.url, options.connections), ...options.url.map((url) => connect([url], 1))]
   let poller: MetricsPoller | null = null
   const interrupt = interruption()
@@ -87,7 +87,7 @@ export async function load(terminal: Terminal, flags: LoadFlags, command: string
       ),
     )
     const reads = queryDescription === null || parameters === null ? null : new QueryInputs(queryDescription, parameters)
-    // One is drawn on trial: what every query lacks is known before anything is sent.
+    // Generate one trial query, so that a parameter that is missing from every input is reported before any load is sent.
     if (queryDescription !== null && options.from === undefined && options.generator === undefined)
       await new QueryInputs(queryDescription, await openQueryInputs(options, mix, random.fork('trial'))).next(0)
     terminal.note(`${terminal.style('bold', formatMix(mix))} at ${options.url.join(', ')}`)
@@ -96,7 +96,7 @@ export async function load(terminal: Terminal, flags: LoadFlags, command: string
     const startedAt = performance.now()
     const elapsed = (): string =>
       options.duration === undefined ? '' : `${formatDuration(performance.now() - startedAt)} of ${formatDuration(options.duration)}`
-    // What one of several nodes tells of itself says nothing of the others.
+    // Poll the metrics only if there is a single node. One node's metrics do not describe the other nodes.
     poller = probeTransports.length === 1 ? await MetricsPoller.start(probeTransports[0] as Transport) : null
     const distributionMonitor = await NodeDistributionMonitor.start({
       url: options.url[0] as string,
@@ -158,12 +158,12 @@ interface FinishedRun {
   readonly queryStatistics: ResponseStatistics
   readonly reads: QueryInputs | null
   readonly queryDescription: QueryDescription | null
-  /** Null when the node tells nothing of itself. */
+  /** The samples of the node's metrics. Null if no metrics are available. */
   readonly observation: Observation | null
   readonly nodes: NodeDistribution | null
 }
 
-/** Shows what became of a run; true when it was clean. */
+/** Prints the results of a run. Returns true if the run had no errors. */
 function printResults(terminal: Terminal, options: LoadFlags, run: FinishedRun): boolean {
   const { mix, result, reads, observation, nodes } = run
   const { command, query } = mix
@@ -225,7 +225,10 @@ function parseMix({ query, queryInput, queriesPerCommand, bulk }: LoadFlags, com
   return { command, query: query ?? null, perCommand: query === undefined || command === null ? 0 : (queriesPerCommand ?? 1) }
 }
 
-/** The parameters of queries come from an expression of their own, or from where the inputs come from, drawn anew. */
+/**
+ * Opens the source of query parameters. This is the `--query-input` expression if there is one. Otherwise the source of
+ * the command inputs is opened again, and generates new values.
+ */
 async function openQueryInputs(options: LoadFlags, { command }: RequestMix, random: Random): Promise<NextInput> {
   if (options.queryInput !== undefined) return expressionInputs('--query-input', options.queryInput, random)
   if (command !== null && options.from !== undefined)
@@ -240,7 +243,10 @@ function createSender(transport: Transport, { command, query }: RequestMix, bulk
   return queries === null ? commands : mixedSender(commands, queries)
 }
 
-/** What stands at each place of the mix; commands and queries are counted apart. */
+/**
+ * Merges the command inputs and the query parameters into one sequence. Each of the two sources is called with its own
+ * consecutive indexes.
+ */
 function interleaveInputs(
   inputs: NextInput | null,
   reads: QueryInputs | null,

@@ -1,4 +1,7 @@
-/** Sends commands and queries by the client: one in a request, or many commands as the lines of one request. */
+/**
+ * Sends commands and queries through the client's retry loop. A request contains one command or query, or many commands
+ * as the lines of a bulk request.
+ */
 import { documentOf } from '../../client/problem-document.ts'
 import { isRetryableStatus, type Request } from '../../client/retry-loop.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
@@ -6,20 +9,20 @@ import { parseReply, parseResponse, transportErrorResponse, type JobResponse, ty
 import type { Transport } from './transport.ts'
 
 export interface SendOptions {
-  /** How long what is not answered is sent again, in milliseconds. */
+  /** How long a request that gets no final response is retried, in milliseconds. */
   readonly timeoutMs: number
-  /** Ends the tries; what is on its way is awaited. */
+  /** Aborting this signal stops the retries. A request in flight is still awaited. */
   readonly signal?: AbortSignal | undefined
-  /** Hears the last answer of each. */
+  /** Called with the final response of each job. */
   readonly onResponse: (response: JobResponse, job: Job) => void
-  /** Hears each answer after which it is sent again. */
+  /** Called for each response that causes a job to be retried. */
   readonly onRetry: (response: JobResponse, job: Job) => void
 }
 
 export interface Sender {
-  /** How many commands go into one request. */
+  /** The maximum number of commands in one request. */
   readonly commandsMax: number
-  /** Resolves when each has its last answer. */
+  /** Sends the jobs, and resolves when every job has its final response. */
   send(jobs: readonly Job[], options: SendOptions): Promise<void>
 }
 
@@ -27,7 +30,10 @@ export interface SenderOptions {
   readonly command: string
 }
 
-/** A reply may be long and take long: the connection limits the pauses in it. */
+/**
+ * A response has no overall timeout, because it may be large and slow. The connection's own timeouts limit the pauses
+ * within a response.
+ */
 const replyMsMax = Number.POSITIVE_INFINITY
 
 type RequestTarget = Pick<Request<unknown>, 'method' | 'path' | 'headers' | 'body'>
@@ -50,7 +56,7 @@ function oneJobSender(transport: Transport, targetOf: (job: Job) => RequestTarge
   }
 }
 
-/** One command per request; the id travels in the Idempotency-Key header. */
+/** Creates a sender that sends one command per request, with the command's id in the Idempotency-Key header. */
 export function singleSender(transport: Transport, { command }: SenderOptions): Sender {
   const path = commandPath(command)
   return oneJobSender(transport, ({ id, input }) => ({
@@ -61,7 +67,7 @@ export function singleSender(transport: Transport, { command }: SenderOptions): 
   }))
 }
 
-/** One query per request: GET, with its parameters in the address. */
+/** Creates a sender that sends one query per GET request, with the parameters in the URL. */
 export function querySender(transport: Transport, query: string): Sender {
   const path = `/queries/${encodeURIComponent(query)}`
   return oneJobSender(transport, ({ input }) => ({
@@ -76,7 +82,10 @@ function commandPath(command: string): string {
   return `/commands/${encodeURIComponent(command)}`
 }
 
-/** A query is answered with any JSON, which may look like an outcome and is none. */
+/**
+ * Classifies the response to a query by its HTTP status alone. A query may return any JSON, including JSON that looks
+ * like a command's outcome.
+ */
 const parseQueryReply: typeof parseReply = (reply) => {
   const response = parseReply(reply)
   if (reply.status === 200) return { ...response, kind: 'committed', code: null, position: null }
@@ -86,7 +95,10 @@ const parseQueryReply: typeof parseReply = (reply) => {
 const retryMsMin = 20
 const retryMsMax = 1_000
 
-/** Many commands as lines of one request; each line names its id. Only those come again that had no room, or no answer. */
+/**
+ * Creates a sender that sends many commands in one request, each on a line with its id. A command is resent only if it
+ * got no response, or was refused for lack of capacity.
+ */
 export function bulkSender(transport: Transport, { command }: SenderOptions, commandsMax: number): Sender {
   const path = commandPath(command)
   const headers = { 'content-type': 'application/x-ndjson' }
@@ -134,14 +146,17 @@ export function bulkSender(transport: Transport, { command }: SenderOptions, com
 
 const missingLineError = Object.assign(new Error('the bulk request ended before this line'), { code: 'line-unanswered' })
 
-/** A line of a bulk answer: an outcome, `pending`, or a problem document that carries the status. */
+/**
+ * Parses one line of a bulk response. The line is an outcome, a `pending` response, or a problem document that contains
+ * the HTTP status.
+ */
 function parseBulkLine(line: string): JobResponse {
   if (line === '') return transportErrorResponse(missingLineError)
   const status = documentOf(line)?.['status']
   return parseResponse(typeof status === 'number' ? status : status === 'pending' ? 202 : 200, line)
 }
 
-/** Commands and queries, each by a sender of its own. Both must send one in a request. */
+/** Combines a sender for commands with a sender for queries. Both senders must send one job per request. */
 export function mixedSender(commands: Sender, queries: Sender): Sender {
   return {
     commandsMax: 1,

@@ -1,4 +1,7 @@
-/** The client's way to the nodes, on a `fetch` with the least work per request: kept connections, and undici's dispatch. */
+/**
+ * The HTTP transport between the load generator and the nodes. It provides the client with a `fetch` that minimizes the
+ * work per request, by using keep-alive connections and undici's dispatch API.
+ */
 import { Pool } from 'undici'
 import { dispatch } from '../../client/undici-dispatch.ts'
 import { sendRequest, type Fetch, type Reply } from '../../client/single-request.ts'
@@ -7,37 +10,37 @@ import type { HeaderFields } from '../shell/flags.ts'
 
 export interface TransportOptions {
   readonly urls: readonly string[]
-  /** Connections to each node that are kept open. */
+  /** The number of connections to keep open to each node. */
   readonly connections: number
-  /** Longest wait for the head of a reply, and between two pieces of it, in milliseconds. */
+  /** The maximum time to wait for the response headers, and between two chunks of the body, in milliseconds. */
   readonly requestTimeoutMs: number
-  /** Sent with each request. */
+  /** Headers that are added to every request. */
   readonly headers?: HeaderFields
 }
 
 export interface Transport {
-  /** Sends a request until it is answered, to whichever node has the least to do. */
+  /** Sends a request to the least busy node, and retries until the request gets a final response. */
   readonly requests: RetryLoop
-  /** Asks one node once, each in its turn. */
+  /** Sends one GET request, without retries. The nodes are used in round-robin order. */
   get(path: string): Promise<Reply>
-  /** Sends nothing new to a node, as a balancer does while the node is not ready. */
+  /** Excludes a node from new requests, or includes it again. This imitates a load balancer, which skips a node that is not ready. */
   setExcluded(url: string, isExcluded: boolean): void
-  /** Breaks every connection. */
+  /** Closes all connections immediately, which aborts the requests in flight. */
   close(): Promise<void>
 }
 
-/** Longest time to open a connection, in milliseconds. */
+/** The timeout for opening a connection, in milliseconds. */
 const connectTimeoutMs = 5_000
-/** Most bytes of one reply that are taken. */
+/** The maximum size of a response, in bytes. */
 const replyBytesMax = 256 * 1024 ** 2
 
-/** A server that requests go to. */
+/** A server to which requests are sent. */
 interface Target {
   readonly pool: Pool
   isExcluded: boolean
 }
 
-/** Looks to the client like a server that is not there, and has it ask another one at once. */
+/** The error for a request to an excluded node. It imitates a refused connection, so the client immediately tries another node. */
 const excludedError = Object.assign(new Error('it is left out'), { code: 'ECONNREFUSED' })
 
 export function createTransport({ urls, connections, requestTimeoutMs, headers: fixedHeaders = {} }: TransportOptions): Transport {
@@ -67,7 +70,7 @@ export function createTransport({ urls, connections, requestTimeoutMs, headers: 
   }
   let getCount = 0
   return {
-    // A load is there to be a load: what is refused comes again, however much it is.
+    // The retry budget is unlimited. A load test must keep up its load, so refused requests are retried no matter how many there are.
     requests: new RetryLoop({ urls, fetch, retryShare: Number.POSITIVE_INFINITY }),
     get(path) {
       const url = urls[getCount++ % urls.length] as string
@@ -80,7 +83,7 @@ export function createTransport({ urls, connections, requestTimeoutMs, headers: 
   }
 }
 
-/** The part of a url before its path. */
+/** Returns the part of a URL before its path. */
 function originOf(url: string): string {
   const path = url.indexOf('/', 'https://'.length)
   return path === -1 ? url : url.slice(0, path)

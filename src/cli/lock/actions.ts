@@ -1,4 +1,4 @@
-/** What `headrace lock ls`, `show` and `break` do. Looking at locks makes nothing: no file, no table. */
+/** Implements `headrace lock ls`, `show` and `break`. Inspecting locks never creates a file or a table. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { LockEngine } from '../../lock/contract.ts'
 import { breakLock, findLock, listLocks, type LockListing } from '../../lock/inspect.ts'
@@ -26,13 +26,13 @@ export interface BreakFlags extends LockFlags {
   readonly yes?: boolean
 }
 
-/** Locks in one listing. */
+/** The maximum number of locks in one listing. */
 const keysMax = 100_000
 
-/** Resolves with the exit code. */
+/** Runs `headrace lock ls`, and resolves with the exit code. */
 export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
   return withEngine(flags, async (engine) => {
-    // One more than is shown tells whether there are more.
+    // Fetch one more lock than is shown, to detect whether the list is truncated.
     const found = await listLocks(engine, { max: Math.min(flags.max + 1, keysMax), scan: flags.scan })
     const locks = found.slice(0, flags.max)
     for (const lock of locks) terminal.printJson(lock)
@@ -53,7 +53,7 @@ export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
   })
 }
 
-/** A line for each holder; the key, its kind and its waiters stand in the first. */
+/** Returns one table row for each holder of the lock. Only the first row shows the lock's key, its kind and its number of waiters. */
 function formatRows(terminal: Terminal, lock: LockListing): string[][] {
   const waiting = lock.waiting === 0 ? '0' : terminal.style('yellow', formatCount(lock.waiting))
   if (lock.holders.length === 0) return [[lock.key, formatKind(lock), terminal.style('dim', 'nobody'), '', '', waiting]]
@@ -69,7 +69,7 @@ function formatRows(terminal: Terminal, lock: LockListing): string[][] {
 
 const formatKind = ({ kind, limit }: LockListing): string => (kind === 'semaphore' ? `semaphore of ${limit}` : kind)
 
-/** Resolves with the exit code. */
+/** Runs `headrace lock show`, and resolves with the exit code. */
 export function show(terminal: Terminal, flags: LockFlags, key: string): Promise<number> {
   return withEngine(flags, async (engine) => {
     const lock = await requireLock(engine, key)
@@ -79,7 +79,7 @@ export function show(terminal: Terminal, flags: LockFlags, key: string): Promise
   })
 }
 
-/** Resolves with the exit code. */
+/** Runs `headrace lock break`, and resolves with the exit code. */
 export function breakCommand(terminal: Terminal, flags: BreakFlags, key: string): Promise<number> {
   const { id, yes } = flags
   return withEngine(flags, async (engine) => {
@@ -88,7 +88,7 @@ export function breakCommand(terminal: Terminal, flags: BreakFlags, key: string)
     if (holders.length === 0) throw notHeldError(key, id)
     const action = `Take ${JSON.stringify(key)} away from ${holders.map(({ owner }) => owner).join(', ')}`
     if (!(await confirmAction(terminal, { action, yes }))) return exitCodes.failed
-    // Those that were named, and not whoever has the lock by now.
+    // Break only the leases of the holders that the user confirmed. Another client may have acquired the lock in the meantime.
     const brokenHolders: typeof holders = []
     for (const holder of holders) if ((await breakLock(engine, key, { id: holder.id })) > 0) brokenHolders.push(holder)
     const broken = brokenHolders.length
@@ -151,7 +151,8 @@ async function withEngine(flags: LockFlags, run: (engine: LockEngine) => Promise
   try {
     return await run(engine)
   } catch (error) {
-    // The driver says how to make its functions; who only looks is to know that there is nothing to see.
+    // The engine's error explains how to create its missing SQL functions. A user who only inspects locks should instead learn
+    // that the database has no locks.
     if (!HeadraceError.is(error) || error.code === 'tables-outdated' || !error.message.includes('postgresLocksSql')) throw error
     const schema = flags.schema ?? 'public'
     throw new CliError(

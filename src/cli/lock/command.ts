@@ -1,4 +1,4 @@
-/** `headrace lock`: which locks are held and waited for, and taking one away. */
+/** Defines `headrace lock`, which lists the locks that have holders or waiters, and can forcibly release a lock. */
 import { type Command, Option } from 'commander'
 import { wrapAction } from '../shell/action.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'

@@ -1,4 +1,4 @@
-/** `headrace migrate`: makes the tables that transactions over several databases need. */
+/** Defines `headrace migrate`, which creates the tables that Headrace needs for transactions across several databases. */
 import { type Command, Option } from 'commander'
 import { wrapAction } from '../shell/action.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'

@@ -1,4 +1,7 @@
-/** Makes Headrace's tables in databases on servers, and looks at what would fail later: what `headrace migrate` does. */
+/**
+ * Implements `headrace migrate`: creates Headrace's tables on database servers, and checks for problems that would make
+ * the app fail later.
+ */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ConnectOptions, Finding, FindingLevel, Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
@@ -22,25 +25,25 @@ interface MigrationResult {
   readonly engine: string
   readonly address: string | null
   readonly reached: boolean
-  /** Null when only a look was asked for. */
+  /** True if the migration succeeded. Null if the user requested only the checks (`--check`). */
   readonly migrated: boolean | null
-  /** What `--schema` has done, in sentences. */
+  /** Sentences that describe what `--schema` has moved. */
   readonly moved: readonly string[]
   readonly error: { readonly code: string; readonly message: string } | null
   readonly findings: readonly Finding[]
 }
 
-/** A database that fails so has nothing to say to a check either. */
+/** The error codes that mean that a database is unreachable. The checks are skipped after such an error, because they would fail too. */
 const unreachableCodes: ReadonlySet<string> = new Set(['engine-unavailable', 'engine-timeout'])
 
-/** Resolves with the exit code. */
+/** Runs `headrace migrate`, and resolves with the exit code. */
 export async function migrate(terminal: Terminal, flags: MigrateFlags, file: string | undefined): Promise<number> {
   const { app, participants, others } = await resolveDatabases(file, flags.url)
   const chosen = selectParticipants(participants, flags.only)
   const skipped = flags.only === undefined ? others.map(({ name, engine }) => ({ name, engine })) : []
   const connectOptions: ConnectOptions = { branchesMax: 1, app: app?.definition.name }
   if (flags.print === true) return printSql(terminal, chosen, connectOptions, skipped)
-  // One after the other: a person who reads along sees where it stands.
+  // Migrate the databases one at a time, so that the user can follow the progress in the output.
   const databases: MigrationResult[] = []
   const hasHome = participants.some(({ name }) => name === app?.definition.home)
   for (const handle of chosen) {
@@ -58,7 +61,7 @@ export async function migrate(terminal: Terminal, flags: MigrateFlags, file: str
   return unreachable ? exitCodes.unavailable : errors > 0 ? exitCodes.failed : exitCodes.ok
 }
 
-/** `asHome`: the databases of the app are one, and its home. */
+/** Migrates and checks one database. `asHome` is true if the app's databases are all the same database, which is also the app's home. */
 async function migrateOne(
   handle: ParticipantHandle,
   connectOptions: ConnectOptions,
@@ -90,14 +93,17 @@ async function migrateOne(
   return { ...identity, reached, migrated: onlyCheck ? null : error === null, moved, error, findings }
 }
 
-/** In PostgreSQL the queue and the locks of the database go along. */
+/** Moves Headrace's tables to `schema`. In PostgreSQL, the database's queue tables and lock tables are moved too. */
 async function moveTables(participant: Participant, schema: string): Promise<string[]> {
   if (participant.engine === 'postgres')
     return (await (participant as Partial<PostgresParticipant>).move?.(schema, [sharedQueueTables, sharedLocks])) ?? []
   return (await participant.move?.(schema)) ?? []
 }
 
-/** A check that could not even connect says so as its only finding. */
+/**
+ * Returns the error message if the database check could not connect, and null otherwise. A check that cannot connect
+ * reports the error as its only finding.
+ */
 function findConnectionError([only, ...more]: readonly Finding[]): string | null {
   if (only === undefined || more.length > 0 || only.level !== 'error') return null
   return only.name === 'connection' || only.name === 'reachable' ? only.message : null

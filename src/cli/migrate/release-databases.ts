@@ -1,9 +1,9 @@
 /**
- * Lets another home take the databases of an app: what
- * `headrace migrate --release` does.
+ * Implements `headrace migrate --release`, which lets another home take over an app's databases after the app's home
+ * was lost.
  *
- * What must hold: nothing that the lost home has left prepared is forgotten
- * about, since nobody else would ever end it.
+ * Invariant: a database is not released while it holds prepared transactions of the lost home, because no other home
+ * would ever commit them or roll them back.
  */
 import type { Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
 import { claimGidOf } from '../../databases/sql/database-claim.ts'
@@ -21,20 +21,20 @@ export interface ReleaseFlags {
 
 interface Claim {
   readonly participant: Participant
-  /** The deployment that it belongs to; null when it belongs to none. */
+  /** The deployment that the database belongs to. Null if the database belongs to no deployment. */
   readonly owner: string | null
-  /** Branches that its owner has left prepared. */
+  /** The number of prepared transaction branches that the owning deployment has left in the database. */
   readonly prepared: number
 }
 
-/** What a release costs, in lines that fit a terminal. */
+/** The warning about the consequences of releasing the databases, split into lines that fit a terminal. */
 const warning = [
   "The next home has none of the lost home's ids, so it treats every id as new.",
   'A resent command is applied twice, so stop retries and replays before the app',
   'starts. Commands that were waiting in the lost home are not applied.',
 ]
 
-/** Resolves with the exit code. */
+/** Runs `headrace migrate --release`, and resolves with the exit code. */
 export async function releaseDatabases(terminal: Terminal, flags: ReleaseFlags, file: string | undefined): Promise<number> {
   const { app, participants } = await resolveDatabases(file, flags.url)
   if (app === null) throw new CliError(exitCodes.usage, 'usage', '--release needs the app file.', 'headrace migrate app.ts --release')

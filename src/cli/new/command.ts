@@ -1,4 +1,4 @@
-/** `headrace new shop`: makes a small project that runs. */
+/** Defines `headrace new`, which creates a small working project. */
 import { type Command, Option } from 'commander'
 import { wrapAction } from '../shell/action.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'

@@ -1,7 +1,6 @@
 /**
- * Makes a project from `templates/`: what `headrace new` does. `sqlite/` there is
- * a whole project, and `postgres/` has the files that differ. Nothing that exists
- * is written over.
+ * Implements `headrace new`, which creates a project from `templates/`. `templates/sqlite/` is a complete project, and
+ * `templates/postgres/` contains only the files that differ. Existing files are never overwritten.
  */
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -19,9 +18,9 @@ export interface ProjectFlags {
 
 type Versions = Readonly<Record<string, string>>
 
-/** Our package.json, as far as it is read here. */
+/** The fields of Headrace's own package.json that this file reads. */
 interface OwnPackageJson {
-  /** Set by the workflow that publishes it. */
+  /** Set by the CI workflow that publishes the package. */
   readonly published?: boolean
   readonly engines: Versions
   readonly dependencies: Versions
@@ -29,9 +28,9 @@ interface OwnPackageJson {
   readonly devDependencies: Versions
 }
 
-/** Longest time for one run of npm, in milliseconds. */
+/** The timeout for one run of npm, in milliseconds. */
 const npmTimeoutMs = 10 * 60_000
-/** What a folder may hold and still count as empty. */
+/** A folder that contains only these entries still counts as empty. */
 const ignoredEntries: ReadonlySet<string> = new Set(['.git', '.DS_Store', '.idea', '.vscode'])
 
 export function createProject(terminal: Terminal, { database, install }: ProjectFlags, folderArgument: string): number {
@@ -43,7 +42,7 @@ export function createProject(terminal: Terminal, { database, install }: Project
   files.set('package.json', `${JSON.stringify(buildPackageJson(name, database, ownPackage, tarball), null, 2)}\n`)
 
   requireEmptyFolder(folder)
-  // The copy first: when that fails, the folder is still empty for the next try.
+  // Pack Headrace before writing the other files. If packing fails, the folder is still empty and the user can retry.
   if (tarball !== null) packHeadrace(folder, tarball)
   for (const [file, text] of files) writeFileSync(join(folder, file), text, { flag: 'wx' })
   if (install) {
@@ -79,27 +78,27 @@ export function createProject(terminal: Terminal, { database, install }: Project
   return exitCodes.ok
 }
 
-/** A name that both npm and an app may have: 'My Shop' gives 'my-shop'. */
+/** Derives a name from the folder that is valid for both an npm package and an app. For example, 'My Shop' becomes 'my-shop'. */
 function projectName(folder: string): string {
   const words = basename(folder).normalize('NFKD').replace(/\p{M}/gu, '').toLowerCase()
   const name = /[a-z].*/
     .exec(words.replace(/[^a-z\d]+/g, '-'))?.[0]
     .slice(0, 48)
     .replace(/-$/, '')
-  // A package of our name would import itself.
+  // A project named 'headrace' would import itself instead of Headrace.
   return name === undefined || name === 'headrace' ? 'app' : name
 }
 
 function readTemplates(kind: string, name: string): [file: string, text: string][] {
   const folder = join(packageRoot, 'templates', kind)
   return readdirSync(folder).map((file) => [
-    // npm packs no file of that name.
+    // The template is named `gitignore`, because npm leaves files named `.gitignore` out of a package.
     file === 'gitignore' ? '.gitignore' : file,
     readFileSync(join(folder, file), 'utf8').replaceAll('my-shop', name),
   ])
 }
 
-/** With the versions that we test with. */
+/** Builds the project's package.json, with the dependency versions that Headrace is tested with. */
 function buildPackageJson(name: string, database: ProjectFlags['database'], ownPackage: OwnPackageJson, tarball: string | null): object {
   const onServer = database === 'postgres'
   const pickVersions = (versions: Versions, ...names: string[]): object => Object.fromEntries(names.map((each) => [each, versions[each]]))
@@ -138,14 +137,14 @@ function requireEmptyFolder(folder: string): void {
 }
 
 function packHeadrace(folder: string, file: string): void {
-  // By the environment: on Windows the arguments of npm pass through a shell.
+  // Pass the destination in an environment variable, because on Windows a shell would interpret the arguments of npm.
   const failure = runNpm(['pack', '--ignore-scripts'], packageRoot, { npm_config_pack_destination: folder })
   if (failure === null) return
   rmSync(join(folder, file), { force: true })
   throw new CliError(exitCodes.unavailable, 'pack-failed', `Headrace cannot be packed for the project: ${failure}`)
 }
 
-/** Why it failed, or null. */
+/** Runs npm. Returns null on success, and otherwise the reason for the failure. */
 function runNpm(args: readonly string[], cwd: string, environment: Versions = {}): string | null {
   const { status, stderr, error } = spawnSync('npm', [...args, '--loglevel=error'], {
     cwd,

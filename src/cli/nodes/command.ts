@@ -1,4 +1,4 @@
-/** `headrace nodes`: the nodes on one home, and which of them takes requests. */
+/** Defines `headrace nodes`, which lists the nodes that share a home, and controls which nodes receive requests. */
 import { type Command, Option } from 'commander'
 import type { NodeStatus } from '../../link/contract.ts'
 import { formatDuration } from '../../std/text/format.ts'
@@ -58,7 +58,10 @@ async function list(terminal: Terminal, options: RemoteOptions): Promise<number>
   return exitCodes.ok
 }
 
-/** Nothing of `lag`: a node that stands by has no copy of the data that could be behind, only cached answers, which it checks first. */
+/**
+ * Formats a node's role. The node's `lag` is deliberately not shown, because a standby has no copy of the data that
+ * could fall behind. A standby has only cached query results, and checks that they are current before it serves them.
+ */
 function formatRole({ owner, epoch }: Pick<NodeStatus, 'owner' | 'epoch'>): string {
   if (!owner) return 'standby'
   return epoch === null ? 'owner' : `owner, epoch ${epoch}`

@@ -1,4 +1,4 @@
-/** `headrace outcomes get`: what became of a command. */
+/** Defines `headrace outcomes get`, which shows the outcome of a command. */
 import { Option, type Command } from 'commander'
 import { wrapAction } from '../shell/action.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'

@@ -1,4 +1,7 @@
-/** `headrace plan`: the disk and memory that a rate needs, and from what a load run has measured, the nodes. */
+/**
+ * Defines `headrace plan`, which estimates the disk space and memory that a command rate needs. Given the measurements
+ * of a load run, it also estimates the number of nodes.
+ */
 import { type Command, InvalidArgumentError } from 'commander'
 import { limitTable } from '../../app/options.ts'
 import { smallResultBytes } from '../../models/storage.ts'

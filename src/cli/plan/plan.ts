@@ -1,43 +1,52 @@
 /**
- * How many nodes, how much waiting, and what databases cost: the models, fed with
- * measured rates.
+ * Applies the models to measured rates, to estimate the number of nodes, the wait times, and the availability that each
+ * additional database costs.
  *
- * Every node takes HTTP, so HTTP grows with the nodes. Commands do not: the owner,
- * a process of one of them, applies them all.
+ * Every node serves HTTP, so HTTP capacity grows with the number of nodes. Command capacity does not grow, because a
+ * single owner process on one node applies all commands.
  */
 import { type BatchTime, kneeRatePerSecond, predictLanes } from '../../models/batches.ts'
 import { successOfTry } from '../../models/transaction-success.ts'
 
 export interface Rates {
-  /** Commands a second that the HTTP of one node takes when it is busy all the time, with the queries that go with them; or queries, where there are no commands. */
+  /**
+   * The number of commands per second that one node can receive over HTTP at full utilization, including the queries
+   * that accompany the commands. If the workload has no commands, this is the number of queries per second.
+   */
   readonly nodePerSecond: number
-  /** Commands a second that the owner applies when it is busy all the time; null where there are none. */
+  /** The number of commands per second that the owner applies at full utilization. Null if the workload has no commands. */
   readonly ownerPerSecond: number | null
-  /** The time of its batches; null when it is not known. */
+  /** The duration and the maximum size of the owner's batches. Null if the duration is unknown. */
   readonly batches: { readonly time: BatchTime; readonly commandsMax: number } | null
 }
 
 export interface Plan {
-  /** False when no number of nodes is enough. */
+  /** False if no number of nodes can handle the planned rate. */
   readonly ok: boolean
-  /** What is planned for, a second. */
+  /** The planned rate, in commands or queries per second. */
   readonly rate: number
   readonly nodes: { readonly needed: number; readonly eachPerSecond: number }
   readonly owner: { readonly mostPerSecond: number; readonly waitsClimbFrom: number } | null
-  /** Mean time from acceptance to the outcome; empty when the time of batches is not known. */
+  /** The mean time from the acceptance of a command to its outcome, at several rates. Empty if the duration of batches is unknown. */
   readonly waits: readonly { readonly perSecond: number; readonly ms: number }[]
-  /** What is left of the time in which a command can be applied, by the databases that it needs. */
+  /**
+   * The app's availability for each number of databases that a command needs. Availability is the fraction of the time
+   * in which a command can be applied.
+   */
   readonly databases: readonly { readonly databases: number; readonly available: number }[]
 }
 
-/** Share of its time that a node is planned for. The rest is for peaks. */
+/** The fraction of the time for which a node is planned to be busy. The rest is headroom for load peaks. */
 export const nodeUtilization = 0.7
-/** Where the time of batches is not known: the model comes to half of what is possible when batches may grow. */
+/**
+ * If the duration of batches is unknown, wait times are assumed to climb from this fraction of the owner's capacity.
+ * The batch model yields one half if batches can grow without limit.
+ */
 const defaultKneeFraction = 0.5
 const reportedLoadFractions = [0.1, 0.25, 0.5, 0.75, 0.9]
 const reportedDatabases = 4
 
-/** `rate` is null to plan for as much as can be done before waiting times climb. */
+/** Computes the plan for `targetRate`. If `targetRate` is null, plans for the highest rate before wait times start to climb. */
 export function computePlan({ nodePerSecond, ownerPerSecond, batches }: Rates, targetRate: number | null, available: number): Plan {
   const lane = batches === null ? null : { lanes: 1, batchCommandsMax: batches.commandsMax, time: batches.time, variation: 0 }
   const owner =

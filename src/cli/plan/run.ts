@@ -1,4 +1,4 @@
-/** Reads what was measured, and says what follows from it: what `headrace plan` does. */
+/** Implements `headrace plan`: reads the measurements of a load run, and prints the estimates that follow from them. */
 import { readFileSync } from 'node:fs'
 import { buffer } from 'node:stream/consumers'
 import { limitTable } from '../../app/options.ts'
@@ -16,7 +16,7 @@ import { printStoragePlan, type StoragePlan, computeStoragePlan } from './storag
 
 export interface PlanFlags {
   readonly rate?: number
-  /** In milliseconds. */
+  /** How long outcomes are retained, in milliseconds. */
   readonly retention?: number
   readonly resultBytes?: number
   readonly nodeRate?: number
@@ -26,7 +26,7 @@ export interface PlanFlags {
 
 const monthMs = 30 * 86_400_000
 
-/** Resolves with the exit code. */
+/** Runs `headrace plan`, and resolves with the exit code. */
 export async function plan(terminal: Terminal, flags: PlanFlags, file: string | null): Promise<number> {
   const { rate, nodeRate, ownerRate, retention = limitTable.outcomeRetentionMs.default, resultBytes = smallResultBytes } = flags
   if (rate !== undefined && file === null && nodeRate === undefined && ownerRate === undefined)
@@ -42,11 +42,11 @@ export async function plan(terminal: Terminal, flags: PlanFlags, file: string | 
   const rates: Rates = {
     nodePerSecond: nodeRate ?? (measured as Rates).nodePerSecond,
     ownerPerSecond: ownerRate ?? (measured as Rates).ownerPerSecond,
-    // A rate that is given says nothing of batches.
+    // If `--owner-rate` sets the owner's rate, the duration of batches at that rate is unknown.
     batches: ownerRate === undefined ? (measured as Rates).batches : null,
   }
   const result = computePlan(rates, rate ?? null, flags.available)
-  // Queries leave no outcomes.
+  // A workload with only queries needs no storage plan, because queries store no outcomes.
   const storage = result.owner === null ? null : computeStoragePlan(result.rate, retention, resultBytes)
   terminal.printJson({ ...result, room: storage })
   printPlan(terminal, result, flags)
@@ -73,7 +73,7 @@ function printTitle(terminal: Terminal, name: string): void {
   terminal.print(terminal.style('bold', name))
 }
 
-/** What is taken from the document of a load run. */
+/** The fields that this file reads from the output of `headrace load --json`. */
 interface LoadDocument {
   readonly commands: number
   readonly reads: { readonly requests: number } | null
@@ -165,5 +165,5 @@ function printPlan(
   for (const line of formatTable(rows, ['left', 'right', 'left'])) terminal.print(line)
 }
 
-/** With the digits that tell one nine from the next. */
+/** Formats an availability as a percentage, with enough digits to distinguish 99.99 % from 99.999 %. */
 const formatAvailability = (value: number): string => `${Number((value * 100).toPrecision(5))} %`

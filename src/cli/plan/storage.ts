@@ -1,4 +1,7 @@
-/** The room that a rate needs on each kind of home (`models/storage.ts`), and the options to set for it. */
+/**
+ * Computes the disk space and memory that a command rate needs with home in SQLite or PostgreSQL (see
+ * `models/storage.ts`), and the options to set for that rate.
+ */
 import { limitTable } from '../../app/options.ts'
 import { type HomeKind, homeKinds, outcomesMaxFor, outcomesWarnShare, type Capacity, capacityFor } from '../../models/storage.ts'
 import { formatBytes, formatCount, formatDuration, formatPeriod } from '../../std/text/format.ts'
@@ -7,7 +10,7 @@ import { formatTable, type Terminal } from '../shell/terminal.ts'
 const optionNames = ['outcomesMax', 'outcomeRetentionMs', 'resultBytesMax'] as const
 
 interface HomePlan extends Capacity {
-  /** Those whose defaults do not do. */
+  /** The options that must be set because their defaults do not fit the plan. */
   readonly options: { readonly [Name in (typeof optionNames)[number]]?: number }
 }
 
@@ -31,7 +34,10 @@ export function computeStoragePlan(perSecond: number, retentionMs: number, resul
 
 export const homeTitles: Readonly<Record<HomeKind, string>> = { sqlite: 'SQLite', postgres: 'PostgreSQL' }
 
-/** What is shown of a home, here and in the manual; null where a home has no such thing. */
+/**
+ * The rows of the storage table, both in the output of `headrace plan` and in the documentation. `cell` returns null if
+ * the row does not apply to that kind of home.
+ */
 export const storageRows: readonly (readonly [title: string, cell: (plan: HomePlan) => string | null])[] = [
   ['stored outcomes', ({ outcomes }) => formatCount(outcomes)],
   ['disk', ({ diskBytes }) => formatBytes(diskBytes)],

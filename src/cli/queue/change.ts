@@ -1,4 +1,4 @@
-/** What `headrace queue pause`, `resume`, `cancel`, `delay`, `purge` and `redrive` do. */
+/** Implements `headrace queue pause`, `resume`, `cancel`, `delay`, `purge` and `redrive`. */
 import type { QueueTopic } from '../../queue/contract.ts'
 import { formatCount, pluralize } from '../../std/text/format.ts'
 import { confirmAction } from '../shell/confirm.ts'
@@ -23,7 +23,7 @@ export interface CancelFlags extends ChangeFlags {
 
 export interface DelayFlags extends ChangeFlags {
   readonly id: string
-  /** From now, in milliseconds. */
+  /** The message's new delay, counted from the current time, in milliseconds. */
   readonly for: number
 }
 
@@ -32,14 +32,14 @@ export interface RedriveFlags extends ChangeFlags {
   readonly all?: boolean
 }
 
-/** Dead letters that one command works on. */
+/** The maximum number of dead letters that one run of a subcommand processes. */
 const deadLettersMax = 100_000
-/** Dead letters in one call to the engine. */
+/** The maximum number of dead letters that one call to the engine redrives or deletes. */
 const chunkSizeMax = 10_000
-/** Dead letters in one page of a listing. */
+/** The maximum number of dead letters in one page of a listing. */
 const pageSizeMax = 1_000
 
-/** Resolves with the exit code. */
+/** Runs `headrace queue pause` or `resume`, and resolves with the exit code. */
 export function setPaused(terminal: Terminal, flags: ChangeFlags, name: string, paused: boolean): Promise<number> {
   return withQueues(flags, async (engine) => {
     if (!engine.capabilities.pauses)
@@ -63,7 +63,7 @@ export function setPaused(terminal: Terminal, flags: ChangeFlags, name: string, 
   })
 }
 
-/** Resolves with the exit code. */
+/** Runs `headrace queue purge`, and resolves with the exit code. */
 export function purge(terminal: Terminal, flags: PurgeFlags, name: string): Promise<number> {
   const { dead, id: ids, yes } = flags
   if (ids !== undefined && dead !== true) throw new CliError(exitCodes.usage, 'usage', '--id specifies dead letters, so it needs --dead.')
@@ -111,7 +111,7 @@ async function dropDeadLetters(
   return ids === undefined ? exitCodes.ok : reportSkippedIds(terminal, dropped, ids, peekCommand)
 }
 
-/** Resolves with the exit code. */
+/** Runs `headrace queue redrive`, and resolves with the exit code. */
 export function redrive(terminal: Terminal, flags: RedriveFlags, name: string): Promise<number> {
   const { id: ids, all } = flags
   if ((ids === undefined) === (all !== true))
@@ -123,11 +123,12 @@ export function redrive(terminal: Terminal, flags: RedriveFlags, name: string): 
     )
   return withQueues(flags, async (engine) => {
     const { topic, group } = await openGroup(engine, name, flags.group)
-    // Those that are there now: one that dies again meanwhile is not put back twice.
+    // List the dead letters once, before redriving any, so that a message that fails again in the meantime is not redriven twice.
     const deadLetterIds = ids ?? (await listDeadLetterIds(topic, group))
     let redriven = 0
     for (;;) {
-      // Always with all that are left: the engine puts them in the order of their first append.
+      // Pass all ids in every call instead of splitting the list, because the engine sorts the remaining dead letters into the
+      // order in which they were first appended.
       const moved = deadLetterIds.length === 0 ? 0 : await topic.redrive({ group, letters: deadLetterIds, limit: chunkSizeMax })
       redriven += moved
       if (moved < chunkSizeMax) break
@@ -146,7 +147,7 @@ export function redrive(terminal: Terminal, flags: RedriveFlags, name: string): 
   })
 }
 
-/** Resolves with the exit code. */
+/** Runs `headrace queue cancel`, and resolves with the exit code. */
 export function cancel(terminal: Terminal, flags: CancelFlags, name: string): Promise<number> {
   return withQueues(flags, async (engine) => {
     const { topic } = await openGroup(engine, name, flags.group)
@@ -159,7 +160,7 @@ export function cancel(terminal: Terminal, flags: CancelFlags, name: string): Pr
   })
 }
 
-/** Resolves with the exit code. */
+/** Runs `headrace queue delay`, and resolves with the exit code. */
 export function delay(terminal: Terminal, flags: DelayFlags, name: string): Promise<number> {
   return withQueues(flags, async (engine) => {
     const { topic } = await openGroup(engine, name, flags.group)
@@ -171,7 +172,7 @@ export function delay(terminal: Terminal, flags: DelayFlags, name: string): Prom
   })
 }
 
-/** Some that were named may be none. */
+/** Reports how many of the specified ids were skipped, for example because they are not dead letters. Returns the exit code. */
 function reportSkippedIds(terminal: Terminal, done: number, ids: readonly string[], peekCommand: string): number {
   const requested = new Set(ids).size
   if (done === requested) return exitCodes.ok

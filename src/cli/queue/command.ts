@@ -1,4 +1,7 @@
-/** `headrace queue`: how deep message queues are, what waits and what died, and changing that. */
+/**
+ * Defines `headrace queue`, whose subcommands inspect and change message queues: their depth, their waiting messages
+ * and their dead letters.
+ */
 import { type Command, Option } from 'commander'
 import { wrapAction } from '../shell/action.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'

@@ -1,25 +1,25 @@
-/** How deep queues are, and how fast messages come and go: two looks, some time apart. */
+/** Samples the depth of queues, and computes the rates of incoming and outgoing messages from two samples taken some time apart. */
 import type { GroupCounts, QueueEngine, QueueTopic } from '../../queue/contract.ts'
 
-/** One look at the groups of topics. */
+/** The message counts of the topics' consumer groups at one point in time. */
 export interface DepthSample {
   readonly groups: readonly GroupSample[]
 }
 
 interface GroupSample extends Omit<GroupCounts, 'paused'> {
-  /** Null where the engine keeps no pauses. */
+  /** True if the consumer group is paused. Null if the engine cannot store a pause. */
   readonly paused: boolean | null
-  /** When it was counted, on the clock of `performance`. */
+  /** The time at which the messages were counted, from `performance.now()`. */
   readonly at: number
 }
 
-/** Messages a second; null where only one look was taken, or the engine does not tell. */
+/** Rates in messages per second. A rate is null if only one sample was taken, or if the engine does not report the necessary counts. */
 export interface Rates {
-  /** Messages that took their place in the order. */
+  /** The rate at which messages were assigned a position in the queue. */
   readonly inPerSecond: number | null
-  /** Messages that were acknowledged. */
+  /** The rate at which messages were acknowledged. */
   readonly outPerSecond: number | null
-  /** How fast it grows; below zero it shrinks. */
+  /** The rate at which the queue's depth grows. Negative if the queue shrinks. */
   readonly growthPerSecond: number | null
 }
 
@@ -31,18 +31,18 @@ export interface PartitionRow extends Rates {
   readonly depth: number
   readonly delayed: number
   readonly dead: number
-  /** Age of the oldest message that is not acknowledged; null when none waits, or the engine does not tell. */
+  /** The age of the oldest unacknowledged message. Null if no message is waiting, or if the engine does not report ages. */
   readonly oldestAgeMs: number | null
-  /** Consumers that have it: of an ordered partition one at most. */
+  /** The number of consumers that hold a lease on the partition. An ordered partition has at most one lease. */
   readonly leases: number
-  /** Of the newest lease; 0 before the first, or where the engine does not tell. */
+  /** The epoch of the partition's newest lease. It is 0 before the first lease, or if the engine does not report epochs. */
   readonly epoch: number
 }
 
 export interface GroupRow extends Omit<PartitionRow, 'partition' | 'leases' | 'epoch'> {
-  /** Ordered partitions; those of messages without a key stand beside them. */
+  /** The number of ordered partitions. The partitions for messages without a key are not included. */
   readonly partitions: number
-  /** Those of them that a consumer has. */
+  /** The number of ordered partitions on which a consumer holds a lease. */
   readonly leased: number
 }
 
@@ -59,7 +59,7 @@ export async function sampleDepths(engine: QueueEngine, topics: readonly QueueTo
   return { groups }
 }
 
-/** A row for each partition, with rates when there was a look before. */
+/** Returns one row for each partition. The rows include rates only if there is an earlier sample. */
 export function partitionRows(now: DepthSample, before: DepthSample | null): PartitionRow[] {
   return now.groups.flatMap(({ topic, group, paused, partitions, at }) => {
     const earlier = before?.groups.find((each) => each.topic === topic && each.group === group)
@@ -89,7 +89,7 @@ export function partitionRows(now: DepthSample, before: DepthSample | null): Par
   })
 }
 
-/** A row for each group, of the rows of its partitions. */
+/** Aggregates the rows of the partitions into one row for each consumer group. */
 export function groupRows(rows: readonly PartitionRow[]): GroupRow[] {
   return groupPartitionRows(rows).map((partitions): GroupRow => {
     const [{ topic, group, paused }] = partitions as [PartitionRow]

@@ -1,4 +1,4 @@
-/** What `headrace queue ls` shows. */
+/** Implements `headrace queue ls`, which shows queue depths and message rates. */
 import { partitionName, type QueueTopic } from '../../queue/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
@@ -10,16 +10,16 @@ import { type GroupRow, groupRows, type DepthSample, sampleDepths, type Partitio
 export interface ListFlags extends QueueFlags {
   readonly group?: readonly string[]
   readonly partitions?: boolean
-  /** Between two looks, in milliseconds; 0 looks once, and tells no rates. */
+  /** The time between two samples, in milliseconds. With 0, only one sample is taken and no rates are shown. */
   readonly interval: number
   readonly watch?: boolean
 }
 
-/** Shortest time between two looks of `--watch`, in milliseconds. */
+/** The minimum time between two samples with `--watch`, in milliseconds. */
 const watchMsMin = 100
 const clearScreen = '\u001b[H\u001b[2J'
 
-/** Resolves with the exit code. */
+/** Runs `headrace queue ls`, and resolves with the exit code. */
 export function list(terminal: Terminal, flags: ListFlags, name: string | undefined): Promise<number> {
   const { interval, watch = false, group: only = [] } = flags
   if (watch && interval < watchMsMin)
@@ -36,7 +36,7 @@ export function list(terminal: Terminal, flags: ListFlags, name: string | undefi
         now = await sampleDepths(engine, topics, only)
       }
       const rows = partitionRows(now, before)
-      // In a pipe, one table comes after the other.
+      // Clear the screen only on a terminal. If the output is piped, the tables are printed one after the other.
       if (watch && !terminal.json && process.stdout.isTTY) process.stdout.write(clearScreen)
       printRows(terminal, rows, flags.partitions === true)
       if (!watch || rows.length === 0 || isStdoutClosed()) return exitCodes.ok
@@ -59,7 +59,7 @@ async function requireGroups(topics: readonly QueueTopic[], only: readonly strin
 
 function printRows(terminal: Terminal, rows: readonly PartitionRow[], perPartition: boolean): void {
   const groups = groupRows(rows)
-  // Of a partition, `leased` is the deprecated form of `leases`.
+  // In a partition's row, `leased` is a deprecated field that `leases` replaces.
   for (const row of perPartition ? rows.map((each) => ({ ...each, leased: each.leases > 0 })) : groups) terminal.printJson(row)
   if (rows.length === 0) {
     terminal.print('No topic has been declared.')
@@ -124,7 +124,10 @@ const depthColumns = (terminal: Terminal): Column<Depths>[] => [
   ['oldest', 'right', ({ oldestAgeMs }) => (oldestAgeMs === null ? '–' : formatDuration(oldestAgeMs))],
 ]
 
-/** Rates in and out where the engine tells them; else how fast it grows; nothing after a single look. */
+/**
+ * Returns the columns for the incoming and outgoing rates if the engine reports them, and otherwise a column for the
+ * growth rate. Returns no columns if only one sample was taken.
+ */
 function rateColumns(rows: readonly Rates[]): Column<Rates>[] {
   if (rows.some(({ outPerSecond }) => outPerSecond !== null))
     return [

@@ -11,10 +11,13 @@ export interface QueueFlags {
   readonly schema?: string
 }
 
-/** Longest time for one call of a command, in milliseconds: what a person does may move many messages at once. */
+/**
+ * The timeout for one call to the queue engine, in milliseconds. It is long because an operator's action may move many
+ * messages at once.
+ */
 const callTimeoutMs = 10_000
 
-/** Opens the engine that the flags name, where it is there already, and closes it afterwards. */
+/** Opens the queue engine that the flags specify, calls `run`, and closes the engine. The queues must already exist. */
 export async function withQueues(flags: QueueFlags, run: (engine: QueueEngine) => Promise<number>): Promise<number> {
   const { url, schema } = flags
   const { engine: kind, file } = parseEngineUrl(url, 'queues', queueEngines)
@@ -39,7 +42,10 @@ async function requireCurrentQueue(file: string): Promise<void> {
     )
 }
 
-/** Answers that are a no and not a failure: exit code 1. */
+/**
+ * Converts the errors that mean "not found" or "not supported", rather than an engine failure, to a `CliError` with
+ * exit code 1. An invalid topic becomes a usage error.
+ */
 function asCliError(error: unknown, schema: string): unknown {
   if (!HeadraceError.is(error)) return error
   switch (error.code) {
@@ -66,7 +72,7 @@ function asCliError(error: unknown, schema: string): unknown {
   }
 }
 
-/** A topic and one of its groups: the one named, the only one, or 'default'. */
+/** Opens a topic and selects one of its consumer groups. If no group is requested, selects the topic's only group, or else 'default'. */
 export async function openGroup(
   engine: QueueEngine,
   name: string,
@@ -86,7 +92,7 @@ export async function openGroup(
   )
 }
 
-/** The topic of that name, or all. Nothing is made. */
+/** Opens the topic with the given name, or all topics if `name` is undefined. Never creates a topic. */
 export async function openTopics(engine: QueueEngine, name: string | undefined, groups: readonly string[]): Promise<QueueTopic[]> {
   if (engine.find !== undefined) {
     if (name === undefined)

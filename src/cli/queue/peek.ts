@@ -1,4 +1,4 @@
-/** What `headrace queue peek` shows: what comes next, or what died. Nothing is taken. */
+/** Implements `headrace queue peek`, which shows the next messages or the dead letters of a queue without consuming them. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { formatDuration, pluralize } from '../../std/text/format.ts'
 import { shellWord } from '../../std/text/shell-quoting.ts'
@@ -11,7 +11,7 @@ import { openGroup, type QueueFlags, withQueues } from './open.ts'
 
 export interface PeekFlags extends QueueFlags {
   readonly group?: string
-  /** Its name. */
+  /** The name of the partition to show. */
   readonly partition?: string
   readonly limit: number
   readonly dead?: boolean
@@ -21,12 +21,12 @@ export interface PeekFlags extends QueueFlags {
 
 const keyCharacters = 24
 const idCharacters = 36
-/** Narrowest column for bodies and reasons. */
+/** The minimum width of the column that shows message bodies or failure reasons. */
 const bodyCharactersMin = 24
-/** Dead letters that are read at once while those of one partition are looked for. */
+/** The number of dead letters to read per page when they are filtered by partition. */
 const deadLetterPageSize = 500
 
-/** Resolves with the exit code. */
+/** Runs `headrace queue peek`, and resolves with the exit code. */
 export function peek(terminal: Terminal, flags: PeekFlags, name: string): Promise<number> {
   if (flags.after !== undefined && flags.dead !== true)
     throw new CliError(exitCodes.usage, 'usage', '--after specifies a dead letter, so it needs --dead.')
@@ -78,7 +78,7 @@ async function peekMessages(
   return exitCodes.ok
 }
 
-/** The first of these partitions together, oldest first. */
+/** Returns the first `limit` messages across the given partitions, oldest first. */
 async function peekPartitions(topic: QueueTopic, group: string, partitions: readonly number[], limit: number): Promise<QueueMessage[]> {
   let next: QueueMessage[] = []
   const refusals: HeadraceError[] = []
@@ -94,7 +94,7 @@ async function peekPartitions(topic: QueueTopic, group: string, partitions: read
   return next
 }
 
-/** What the refusals of several partitions tell, as one. */
+/** Combines the 'queue-unsupported' errors of several partitions into one error that summarizes their message counts. */
 function peekUnsupportedError(topic: string, group: string, refusals: readonly HeadraceError[]): CliError {
   const detailValues = (name: string): number[] => refusals.map(({ details }) => Number(details?.[name] ?? 0))
   const depth = detailValues('depth').reduce((sum, each) => sum + each)
@@ -113,7 +113,10 @@ function peekUnsupportedError(topic: string, group: string, refusals: readonly H
   )
 }
 
-/** By time, but never against the order of a partition: what was redriven is older than what stands before it. */
+/**
+ * Merges two lists of messages by publication time, but preserves the order within each partition. A partition is not
+ * always sorted by time, because a redriven message is older than the messages ahead of it.
+ */
 function mergeByPublishTime(some: readonly QueueMessage[], others: readonly QueueMessage[]): QueueMessage[] {
   const all: QueueMessage[] = []
   let [left, right] = [0, 0]
@@ -135,13 +138,13 @@ async function peekDeadLetters(
   partition: number | undefined,
 ): Promise<number> {
   const { limit, after } = flags
-  // One more than is shown tells whether there are more.
+  // Fetch one more dead letter than is shown, to detect whether the list is truncated.
   const found: DeadMessage[] = []
   const pageSize = partition === undefined ? limit + 1 : deadLetterPageSize
   for (let last = after; found.length <= limit; ) {
     const pageItems = await topic.deadLetters({ group, limit: pageSize, ...(last === undefined ? {} : { after: last }) })
     found.push(...pageItems.filter(({ message }) => partition === undefined || message.partition === partition))
-    // Letters that another program has put there may share a name.
+    // Also stop if the pagination cursor does not advance. Dead letters that another program wrote may share the same id.
     if (pageItems.length < pageSize || pageItems.at(-1)?.letter === last) break
     last = pageItems.at(-1)?.letter
   }
@@ -178,7 +181,7 @@ async function peekDeadLetters(
   return exitCodes.ok
 }
 
-/** A table whose last column takes the width that is left. */
+/** Prints a table whose last column uses the remaining width of the terminal. */
 function printTable(
   terminal: Terminal,
   headings: readonly string[],

@@ -1,4 +1,4 @@
-/** What `headrace queue publish` and `status` do. */
+/** Implements `headrace queue publish` and `headrace queue status`. */
 import { type Priority, type QueueTopic, topicFull } from '../../queue/contract.ts'
 import { newMessage, withJobIdentity } from '../../queue/message.ts'
 import { queueLimitTable } from '../../queue/options.ts'
@@ -15,7 +15,7 @@ export interface PublishFlags extends QueueFlags {
   readonly id?: string
   readonly key?: string
   readonly priority?: Priority
-  /** In milliseconds, as `wait`. */
+  /** The delivery delay in milliseconds. `wait` is in milliseconds too. */
   readonly delay?: number
   readonly wait?: number
 }
@@ -26,10 +26,10 @@ export interface StatusFlags extends QueueFlags {
   readonly wait?: number
 }
 
-/** Characters of a progress or a result on one line. */
+/** The maximum number of characters that are printed of a handler's progress or result. */
 const valueCharacters = 200
 
-/** Resolves with the exit code. */
+/** Runs `headrace queue publish`, and resolves with the exit code. */
 export function publish(terminal: Terminal, flags: PublishFlags, name: string, body: string): Promise<number> {
   return withQueues(flags, async (engine) => {
     const { topic, group } = await openGroup(engine, name, flags.group)
@@ -46,7 +46,7 @@ export function publish(terminal: Terminal, flags: PublishFlags, name: string, b
   })
 }
 
-/** Resolves with the exit code. */
+/** Runs `headrace queue status`, and resolves with the exit code. */
 export function status(terminal: Terminal, flags: StatusFlags, name: string): Promise<number> {
   return withQueues(flags, async (engine) => {
     const { topic, group } = await openGroup(engine, name, flags.group)
@@ -80,7 +80,7 @@ function parseBody(body: string): unknown {
   }
 }
 
-/** What is wrong with a message is wrong with the command line. */
+/** Calls `make`, and reports an invalid message as a usage error, because the message comes from the command line. */
 function withUsageErrors<T>(make: () => T): T {
   try {
     return make()

@@ -1,4 +1,4 @@
-/** What `headrace queue upgrade` does. */
+/** Implements `headrace queue upgrade`, which replaces RabbitMQ queues that an earlier release created. */
 import { defaultGroup } from '../../queue/contract.ts'
 import { pluralize } from '../../std/text/format.ts'
 import { confirmAction } from '../shell/confirm.ts'
@@ -11,7 +11,7 @@ export interface UpgradeFlags extends QueueFlags {
   readonly yes?: boolean
 }
 
-/** Resolves with the exit code. */
+/** Runs `headrace queue upgrade`, and resolves with the exit code. */
 export function upgrade(terminal: Terminal, flags: UpgradeFlags, topic: string): Promise<number> {
   const { group: groups = [defaultGroup], yes } = flags
   return withQueues(flags, async (engine) => {

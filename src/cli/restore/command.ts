@@ -1,4 +1,4 @@
-/** `headrace restore`: puts a backup back in the place of an app that does not run. */
+/** Defines `headrace restore`, which restores an app's files from a backup. The app must be stopped. */
 import { existsSync } from 'node:fs'
 import type { Command } from 'commander'
 import { pluralize } from '../../std/text/format.ts'

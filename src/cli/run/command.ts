@@ -1,4 +1,7 @@
-/** `headrace run worker.ts`: runs a program in TypeScript, as an app is run: without a build, on every Node. */
+/**
+ * Defines `headrace run`, which runs a TypeScript program in the same way as an app: without a build step, on every
+ * supported version of Node.js.
+ */
 import type { Command } from 'commander'
 import { resolveExistingFile, runProgram } from '../../process/app-file.ts'
 import { wrapAction, flushAndExit, reportError } from '../shell/action.ts'
@@ -46,10 +49,10 @@ export function addRun(program: Command): void {
       } catch (error) {
         await flushAndExit(reportError(withTimes(createTerminal(json === true)), error))
       }
-      // To a program, a reader that goes away is an error.
+      // Remove the CLI's listeners that ignore broken pipes. The user's program should get an error when its stdout or stderr is closed.
       for (const stream of [process.stdout, process.stderr]) stream.removeAllListeners('error')
       signalWhenOrphaned()
-      // What it throws is left to Node, which shows it with its stack.
+      // Errors that the program throws are not caught here, so that Node.js prints them with their stack trace.
       await runProgram(process.argv[1] as string)
     })
 }

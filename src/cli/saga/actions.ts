@@ -1,4 +1,4 @@
-/** What `headrace saga ls`, `show` and `redrive` do. */
+/** Implements `headrace saga ls`, `show` and `redrive`. */
 import { performance } from 'node:perf_hooks'
 import { formatCount, pluralize } from '../../std/text/format.ts'
 import { runIdPattern, type RunStatus } from '../../transaction/orchestrator/log-contract.ts'
@@ -28,20 +28,20 @@ export interface RedriveFlags extends SagaFlags {
   readonly yes?: boolean
 }
 
-/** Runs of one page, while all that are parked are gathered. */
+/** The number of runs to read per page when all parked runs are listed. */
 const pageSize = 500
-/** Pause between two looks for the end of a run, in milliseconds. */
+/** The interval at which runs are polled until they finish, in milliseconds. */
 const pollMs = 200
 
 const kinds = ['saga', 'tcc', 'three-phase']
 
-/** Resolves with the exit code. */
+/** Runs `headrace saga ls`, and resolves with the exit code. */
 export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
   const { status, name, after, limit } = flags
   if (after !== undefined && status === undefined)
     throw new CliError(exitCodes.usage, 'usage', '--after needs --status.', 'Runs are listed in the order of their ids within a status.')
   return withLog(flags, async (log) => {
-    // One more than is shown tells whether there are more.
+    // Fetch one more run than is shown, to detect whether the list is truncated.
     const found: RunListing[] = []
     for (const each of status === undefined ? (['parked', 'running'] as const) : [status]) {
       const remaining = limit + 1 - found.length
@@ -64,7 +64,7 @@ export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
   })
 }
 
-/** Resolves with the exit code. */
+/** Runs `headrace saga show`, and resolves with the exit code. */
 export function show(terminal: Terminal, flags: SagaFlags, id: string): Promise<number> {
   return withLog(flags, async (log) => {
     const run = await showRun(log, id)
@@ -75,7 +75,7 @@ export function show(terminal: Terminal, flags: SagaFlags, id: string): Promise<
   })
 }
 
-/** Resolves with the exit code. */
+/** Runs `headrace saga redrive`, and resolves with the exit code. */
 export function redrive(terminal: Terminal, flags: RedriveFlags, ids: readonly string[]): Promise<number> {
   const { all = false, name, wait, yes } = flags
   if (all === ids.length > 0)
@@ -127,7 +127,7 @@ interface RunResult {
   readonly error: RunListing['error']
 }
 
-/** How each of the runs stands once it has ended, or when the time is up. */
+/** Waits until none of the runs is still running or `waitMs` has elapsed, and returns the status of each run. */
 async function waitForRuns(log: SagaLog, ids: readonly string[], waitMs: number): Promise<RunResult[]> {
   const results = new Map<string, RunResult>()
   const deadline = performance.now() + waitMs
@@ -170,7 +170,10 @@ async function listParkedIds(log: SagaLog, name: string | undefined): Promise<st
   }
 }
 
-/** A definition may be named with its kind or without. */
+/**
+ * Builds the filter for the name of a definition. The name may include the kind, as in `saga/trip`. A name without a
+ * kind matches definitions of every kind.
+ */
 function nameFilter(name: string | undefined): { readonly names?: readonly string[] } {
   if (name === undefined) return {}
   return { names: name.includes('/') ? [name] : kinds.map((kind) => `${kind}/${name}`) }

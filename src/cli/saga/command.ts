@@ -1,4 +1,7 @@
-/** `headrace saga`: sagas, TCCs and three-phase commits in a durable log, and letting parked ones go on. */
+/**
+ * Defines `headrace saga`, which inspects the sagas, TCC transactions and three-phase commits in a durable log, and
+ * resumes parked runs.
+ */
 import { type Command, Option } from 'commander'
 import { wrapAction } from '../shell/action.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'

@@ -1,4 +1,4 @@
-/** Opens the log of sagas that the command line names. Looking at it makes nothing: no file, no table. */
+/** Opens the saga log that is specified on the command line. Opening the log never creates a file or a table. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { recordTable, runTable } from '../../transaction/orchestrator/log-contract.ts'
 import type { SagaLog } from '../../transaction/orchestrator/log-contract.ts'
@@ -12,7 +12,7 @@ export interface SagaFlags {
   readonly url?: string
 }
 
-/** Runs with the log, and closes it. */
+/** Opens the saga log, passes it to `run`, and closes the log afterwards. */
 export async function withLog(flags: SagaFlags, run: (log: SagaLog) => Promise<number>): Promise<number> {
   const { log, close } = await openLog(flags)
   try {
@@ -30,7 +30,7 @@ export async function withLog(flags: SagaFlags, run: (log: SagaLog) => Promise<n
   }
 }
 
-/** What an engine says when a table of the log is not there. */
+/** Returns true if the database's error message says that a table of the saga log does not exist. */
 function isMissingTable(message: string): boolean {
   return (message.includes(runTable) || message.includes(recordTable)) && /does not exist|doesn't exist/.test(message)
 }

@@ -1,19 +1,22 @@
-/** The journal of a run, as lines for a person: a line for each call with all of its attempts, and one for each turn of the run. */
+/**
+ * Converts the journal of a run (a started saga) into lines for display. Each call to a step gets one line, which
+ * covers all of its attempts. Each decision, parking or redrive of the run also gets one line.
+ */
 import type { RunError, RunRecord } from '../../transaction/orchestrator/journal.ts'
 
 export interface JournalLine {
-  /** The number of its first record, from 1. */
+  /** The position in the journal of the first record that this line covers, starting at 1. */
   readonly number: number
-  /** Empty for what is of the whole run. */
+  /** The name of the called step. Empty if the line is about the whole run. */
   readonly step: string
   readonly operation: string
-  /** From the first to the last attempt of this line; null for what is no call. */
+  /** The numbers of the first and the last attempt that this line covers. Null if the line does not describe a call. */
   readonly attempts: readonly [number, number] | null
-  /** 'open' is begun, and nobody knows how it ended. */
+  /** The result of the call, or the event that changed the run. 'open' means that the call started, but no result is recorded. */
   readonly end: 'done' | 'failed' | 'refused' | 'open' | 'forward' | 'back' | 'parked' | 'redriven'
   readonly result?: unknown
   readonly error?: RunError
-  /** Milliseconds since 1970, where the journal has it. */
+  /** The time of the event in milliseconds since 1970, if the journal records it. */
   readonly at?: number
 }
 
@@ -64,7 +67,7 @@ export function journalLines(records: readonly RunRecord[]): JournalLine[] {
         break
       }
       case 'redriven':
-        // What is called from here on is told on lines of its own.
+        // Calls that are made after a redrive get new lines, instead of extending the earlier lines.
         openCalls.clear()
         lines.push({ ...runLevelLine, end: 'redriven', ...(record.at === undefined ? {} : { at: record.at }) })
         break

@@ -1,4 +1,4 @@
-/** How runs look to a person. */
+/** Formats runs (started sagas and similar transactions) for display in a terminal. */
 import { formatDuration, pluralize } from '../../std/text/format.ts'
 import type { RunListing, RunStory } from '../../transaction/orchestrator/inspect.ts'
 import { truncateText, type Style, formatTable, type Terminal } from '../shell/terminal.ts'
@@ -18,7 +18,7 @@ const endStyles: Readonly<Record<JournalLine['end'], Style>> = {
   redriven: 'bold',
 }
 
-/** Longest text of an error or a result in a table. */
+/** The maximum number of characters of an error or a result in a table cell. */
 const cellCharactersMax = 72
 
 export function printRuns(terminal: Terminal, runs: readonly RunListing[]): void {
@@ -51,7 +51,7 @@ export function printRun(terminal: Terminal, run: RunStory): void {
     ['calls', String(calls)],
     ...(error === null ? [] : [['error', `${terminal.style('red', error.code)}  ${failedCall}${error.message}`]]),
   ]
-  // Who waits for a person is worked on by nobody, and has not ended.
+  // A parked run waits for an operator. No process is working on the run, but the run has not finished.
   if (status === 'parked') rows[3] = ['worked on by', 'nobody: the run is waiting for a redrive']
   for (const line of formatTable(rows.map(([label = '', value = '']) => [dim(label), value]))) terminal.print(line)
   terminal.print()
@@ -100,7 +100,7 @@ function describeLine(line: JournalLine, status: RunStory['status']): string {
   }
 }
 
-/** How many of each status: "2 runs parked, 1 running". */
+/** Returns a summary of the number of runs in each status, such as "3 runs: 2 parked, 1 running". */
 export function formatSummary(runs: readonly RunListing[]): string {
   const statuses = ['parked', 'running', 'undone', 'completed'] as const
   const parts = statuses.flatMap((status) => {

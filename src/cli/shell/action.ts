@@ -1,4 +1,4 @@
-/** Runs the action of a command: gives it a terminal, turns what it throws into a message and an exit code. */
+/** Runs the action of a subcommand. Provides the action with a terminal, and converts a thrown error into a message and an exit code. */
 import type { Command } from 'commander'
 import { EngineUrlError } from '../../engines/engine-url.ts'
 import { showCrashes } from '../../process/uncaught-errors.ts'
@@ -11,16 +11,18 @@ import { createTerminal, printProblem, type Terminal, withTimes } from './termin
 export interface Invocation<Options> {
   readonly terminal: Terminal
   readonly options: Options & { readonly json?: boolean }
-  /** The arguments that are no options, in order. */
+  /** The positional arguments (those that are not options), in order. */
   readonly args: readonly string[]
 }
 
-/** Resolves with the exit code. */
+/** The function that implements a subcommand. It resolves with the exit code. */
 export type Action<Options> = (invocation: Invocation<Options>) => Promise<number>
 
 /**
- * Makes an action of commander from one of ours. The process ends with the exit code, whatever handles are still open.
- * `logs`: the command goes on until it is stopped, and its JSON lines are a log.
+ * Wraps an `Action` as an action handler for the `commander` library. The process exits with the action's exit code,
+ * even if handles are still open.
+ *
+ * Set `logs` for a subcommand that runs until it is stopped. Its JSON lines form a log, so each line gets a timestamp.
  */
 export function wrapAction<Options>(action: Action<Options>, { logs = false } = {}): (...actionArgs: unknown[]) => Promise<void> {
   return async (...actionArgs) => {
@@ -41,7 +43,7 @@ async function runReportingErrors(terminal: Terminal, run: () => Promise<number>
   }
 }
 
-/** Shows an error to people and programs, and gives the exit code for it. */
+/** Prints an error as text and, with --json, also as JSON. Returns the exit code for the error. */
 export function reportError(terminal: Terminal, error: unknown): number {
   const { exitCode, code, hint: rawHint, message: rawMessage } = asCliError(error)
   const message = withoutPasswords(rawMessage)
@@ -52,9 +54,9 @@ export function reportError(terminal: Terminal, error: unknown): number {
   return exitCode
 }
 
-/** A text without the passwords of the urls in it: messages of the parser repeat words of the command line. */
+/** Masks the passwords of all URLs in the text. This is needed because the error messages of the argument parser quote the command line. */
 export function withoutPasswords(text: string, args: readonly string[] = process.argv): string {
-  // Only a whole word tells where a password with spaces ends.
+  // Take the passwords from the original arguments, because the text alone does not show where a password with spaces ends.
   const passwords = args.flatMap((word) => /:\/\/[^:/]*(:.*@)/s.exec(word)?.[1] ?? [])
   return passwords
     .reduce((rest, password) => rest.replaceAll(password, ':***@'), text)
@@ -63,7 +65,7 @@ export function withoutPasswords(text: string, args: readonly string[] = process
     .replace(/([?&](?:ssl|tls)[\w-]*=)(?:\{|%7B)[^&]*(?:key|passphrase)[^&]*/gi, '$1***')
 }
 
-/** The command line, or the file that it names, is not right. */
+/** The error codes that mean that the command line, or a file that it names, is invalid. */
 const usageCodes: ReadonlySet<string> = new Set([
   'option-unknown',
   'option-invalid',
@@ -83,7 +85,7 @@ function asCliError(error: unknown): CliError {
   return new CliError(exitCodes.failed, 'unexpected', textFieldOf(error, 'stack') || errorMessage(error))
 }
 
-/** Ends the process once what was written has gone out. */
+/** Flushes standard output and standard error, and then exits the process. */
 export async function flushAndExit(code: number): Promise<never> {
   for (const stream of [process.stdout, process.stderr]) await new Promise<void>((resolve) => stream.write('', () => resolve()))
   process.exit(code)

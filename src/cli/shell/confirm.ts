@@ -1,18 +1,21 @@
-/** Asks before what cannot be undone. */
+/** Asks the user for confirmation before an action that cannot be undone. */
 import { createInterface } from 'node:readline'
 import { CliError, exitCodes } from './exit-codes.ts'
 import type { Terminal } from './terminal.ts'
 
 export interface Confirmation {
-  /** What is about to be done: "Roll back shop_n1_… in stock and wallet". */
+  /** The description of the action to confirm, such as "Roll back shop_n1_… in stock and wallet". */
   readonly action: string
-  /** --yes. */
+  /** True if --yes was passed, which skips the confirmation prompt. */
   readonly yes: boolean | undefined
 }
 
 type InputStream = NodeJS.ReadableStream & { readonly isTTY?: boolean }
 
-/** False when the person says no. Throws 'confirmation-missing' where nobody can be asked. */
+/**
+ * Prompts the user for confirmation, and returns false if the user declines. Throws 'confirmation-missing' if --yes was
+ * not passed and the session is not interactive.
+ */
 export async function confirmAction(
   terminal: Terminal,
   { action, yes }: Confirmation,
@@ -26,7 +29,7 @@ export async function confirmAction(
       `${action}: this cannot be undone.`,
       'Pass --yes to skip the confirmation prompt.',
     )
-  // The question is a notice, and goes where they go; standard output keeps the result alone.
+  // The prompt goes to standard error like other notices, so that standard output contains only the result.
   terminal.note(`${action}? This cannot be undone. [y/N]`)
   const lines = createInterface({ input })
   try {

@@ -1,9 +1,9 @@
 /**
- * The databases on servers that a command works on: those of an app file, those
- * that the command line names, or both.
+ * Determines the server databases that a subcommand works on. They come from an app file, from URLs on the command
+ * line, or from both.
  *
- * A url may hold a password, so it is read here and not by the parser of the
- * command line, whose messages repeat what was given.
+ * A URL may contain a password. URLs are therefore parsed here and not by the argument parser, whose error messages
+ * quote their input.
  */
 import { Option } from 'commander'
 import { withMysqlPassword } from '../../connections/mysql/url.ts'
@@ -16,29 +16,32 @@ import { loadDriver } from '../../engines/load-driver.ts'
 import { CliError, exitCodes } from './exit-codes.ts'
 
 export interface DatabaseFlags {
-  /** The file of an app. */
+  /** The path of the app file. */
   readonly app?: string
   readonly url?: readonly string[]
-  /** The data directory of the app, when it is not the one that the app names. */
+  /** The app's data directory. Overrides the directory that the app configures. */
   readonly data?: string
-  /** Of a log of decisions on etcd that a url names. Default: that of the log of this name which the file exports. */
+  /**
+   * The key prefix of an etcd decision log that is specified with --url. Default: the prefix of the log with the same
+   * name that the app file exports.
+   */
   readonly prefix?: string
 }
 
-/** A log of decisions outside of the databases. It connects with its first call. */
+/** A log of commit decisions that is stored outside the databases. The log connects on its first call. */
 export type SpecifiedLog = DecisionLog & Partial<Pick<EtcdDecisions, 'prefix' | 'wasUsedBy' | 'close'>>
 
 export interface SpecifiedDatabases {
-  /** Null when the file exports only databases, or none was given. */
+  /** The exported app. Null if the file exports only databases, or if no file was specified. */
   readonly app: App | null
-  /** Those that take part in transactions over several databases. */
+  /** The databases that take part in transactions across several databases. */
   readonly participants: readonly ParticipantHandle[]
-  /** Those that do not: SQLite files of an app, which belong to the node that opens them. */
+  /** The databases that are not participants: the app's SQLite files, which belong to the node that opens them. */
   readonly others: readonly DatabaseHandle[]
   readonly logs: readonly SpecifiedLog[]
 }
 
-/** The flag for urls. Its value is only gathered here, and read by `resolveDatabases`. */
+/** Creates the --url option. The option only collects its values, and `resolveDatabases` parses them. */
 export function urlOption(): Option {
   return new Option(
     '--url <name=url>',
@@ -46,7 +49,7 @@ export function urlOption(): Option {
   ).argParser(collectValues)
 }
 
-/** For a flag that may be given several times. */
+/** Collects the values of a repeatable flag into an array. */
 export function collectValues(value: string, previous: readonly string[] = []): readonly string[] {
   return [...previous, value]
 }
@@ -58,12 +61,15 @@ const engines: Readonly<Record<string, 'postgres' | 'mysql'>> = {
   'mariadb:': 'mysql',
 }
 
-/** The options of the app that hold for another url of its database, too. */
+/** The options that a database keeps from the app when --url overrides its URL. */
 const tableOptionNames: ReadonlySet<string> = new Set(['schema', 'headraceSchema'])
 
 /**
- * With `logFlags`, a url may name a log of decisions, too. Throws 'usage' when neither names
- * a database, and what is wrong with a file or a url; never with the url in it.
+ * Returns the databases that the app file and the URLs specify. If `logFlags` is passed, a URL may also specify a
+ * decision log.
+ *
+ * Throws 'usage' if neither a file nor a URL is specified. Also throws if the file or a URL is invalid. The error
+ * message never contains the URL.
  */
 export async function resolveDatabases(
   file: string | undefined,
@@ -109,7 +115,7 @@ export async function resolveDatabases(
   }
 }
 
-/** Those that `only` names, or all. */
+/** Returns the participants whose names are in `only`, or all participants if `only` is undefined. */
 export function selectParticipants(
   participants: readonly ParticipantHandle[],
   only: readonly string[] | undefined,
@@ -127,7 +133,7 @@ export function selectParticipants(
   return participants.filter(({ name }) => only.includes(name))
 }
 
-/** Where a database is, without credentials; null when only its pool knows. */
+/** Returns the address of a database, without credentials. Returns null if only the database's connection pool knows the address. */
 export function addressOf({ options: { url, address } }: DatabaseHandle): string | null {
   if (typeof address === 'string') return address
   if (typeof url !== 'string' || !URL.canParse(url)) return null
@@ -135,7 +141,10 @@ export function addressOf({ options: { url, address } }: DatabaseHandle): string
   return `${host}${pathname}`
 }
 
-/** The databases of the app that a file exports, or those that it exports itself; and the logs that it exports. */
+/**
+ * Loads a file, and returns the databases of the app that it exports. Without an app, returns the databases that the
+ * file exports directly. Also returns the exported decision logs.
+ */
 async function loadHandles(
   file: string,
 ): Promise<Pick<SpecifiedDatabases, 'app' | 'logs'> & { readonly handles: readonly DatabaseHandle[] }> {
@@ -164,7 +173,10 @@ function splitUrl(argument: string): { readonly name: string; readonly url: stri
   return { name, url: fromEnvironment(name, argument.slice(separatorIndex + 1)) }
 }
 
-/** Other users of the machine can read a command line, but not the environment. */
+/**
+ * Resolves `env:VARIABLE` to the URL in that variable. Other users of the machine can read a password on a command
+ * line, but not in the environment.
+ */
 function fromEnvironment(name: string, argument: string): string {
   const variable = /^env:(\w+)$/.exec(argument)?.[1]
   const url = variable === undefined ? argument : (process.env[variable] ?? '')
@@ -194,7 +206,10 @@ function isLog(value: unknown): value is SpecifiedLog {
   return typeof value === 'object' && value !== null && typeof (value as Partial<DecisionLog>).beginDecision === 'function'
 }
 
-/** Files of an app belong to its home; those that are exported without one, to a coordinator. */
+/**
+ * Returns true if a transaction coordinator can use the database. An app's SQLite files do not qualify, because the
+ * app's home manages them. SQLite files that are exported without an app do qualify.
+ */
 function isParticipant(handle: DatabaseHandle & Partial<ParticipantHandle>, belongsToApp: boolean): boolean {
   if (typeof handle.connect !== 'function') return false
   return handle.embedded !== true || (!belongsToApp && typeof handle.options['file'] === 'string')

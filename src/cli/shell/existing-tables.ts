@@ -5,8 +5,10 @@ import { CliError, exitCodes } from './exit-codes.ts'
 import { requireReadable } from './file-permissions.ts'
 
 /**
- * An engine makes its file and tables where they are missing; who only looks
- * must find them there. Throws 'file-missing'. `purpose` is kept there by `factoryCall`.
+ * Throws 'file-missing' unless the SQLite file exists and has the tables in `names`. An engine would create a missing
+ * file or table, which a subcommand that only inspects data must not do.
+ *
+ * For the error message, `purpose` says what the tables store, and `factoryCall` is the call that creates them.
  */
 export async function requireTables(file: string, names: readonly string[], purpose: string, factoryCall: string): Promise<void> {
   const missingError = new CliError(

@@ -1,13 +1,13 @@
-/** What the exit codes of `headrace` mean. A program that calls it needs no other way to tell. */
+/** The exit codes of `headrace`. A calling program can determine the result from the exit code alone. */
 export const exitCodes = Object.freeze({
   ok: 0,
-  /** It ran, and the answer is no: a verdict that is not clean, a finding, an operation that was refused. */
+  /** The subcommand ran, but its result is negative: a check failed, a problem was found, or an operation was refused. */
   failed: 1,
-  /** The command line, or a file that it names, is not right. Nothing was done. */
+  /** The command line, or a file that it names, is invalid. Nothing was done. */
   usage: 2,
-  /** It could not start, listen or connect. */
+  /** The subcommand could not start, listen or connect. */
   unavailable: 3,
-  /** Ended by SIGINT, as shells count it. */
+  /** The subcommand was interrupted by SIGINT. Shells use the same code (128 plus the signal number). */
   interrupted: 130,
 })
 
@@ -20,10 +20,10 @@ Exit codes:
   130  interrupted
 `
 
-/** Ends the command with a message for people and a code for programs. */
+/** An error that terminates a subcommand. It carries a human-readable message and a machine-readable code. */
 export class CliError extends Error {
   readonly exitCode: number
-  /** A stable name for programs, as in the error table. */
+  /** A stable, machine-readable error code, like the codes of `HeadraceError`. */
   readonly code: string
   readonly hint: string | undefined
 

@@ -1,10 +1,13 @@
-/** The files of Headrace are private. Another user is told so, and not that they are missing or damaged. */
+/**
+ * Checks read permissions. Headrace's files are private to the user who created them. Any other user must get a
+ * permission error, and not a message that the files are missing or damaged.
+ */
 import { accessSync, constants, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { fieldOf } from '../../std/errors/thrown.ts'
 import { CliError, exitCodes } from './exit-codes.ts'
 
-/** Throws 'data-unreadable' when this user may not read the file or the folder. */
+/** Throws 'data-unreadable' if the current user has no permission to read the file or folder. */
 export function requireReadable(path: string): void {
   if (!isAccessDenied(path)) return
   throw new CliError(
@@ -15,7 +18,7 @@ export function requireReadable(path: string): void {
   )
 }
 
-/** As `requireReadable`, and for each SQLite file of a folder. */
+/** Like `requireReadable`, but if the path is a folder, also checks each SQLite file in the folder. */
 export function requireReadableData(path: string): void {
   requireReadable(path)
   if (statSync(path, { throwIfNoEntry: false })?.isDirectory() !== true) return

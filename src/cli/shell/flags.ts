@@ -1,14 +1,14 @@
-/** Readers of flag values, and the flags that are made from the table of limits. */
+/** Parses the values of command-line flags, and generates flags from tables of limits. */
 import { validateHeaderName, validateHeaderValue } from 'node:http'
 import { InvalidArgumentError, Option, type Command } from 'commander'
 import { flagName } from '../../app/options.ts'
 
-/** A table of limits, as the app and the server define theirs. */
+/** Maps the name of each limit to its default, range and description. The app and the server define their limits in this form. */
 export type LimitTable = Readonly<
   Record<string, { readonly default: number; readonly min: number; readonly max: number; readonly about: string }>
 >
 
-/** Adds a flag for every limit of a table, under a heading of its own in the help. */
+/** Adds a flag for each limit in the table. The help lists these flags together under `heading`. */
 export function addLimitFlags(command: Command, heading: string, limits: LimitTable): void {
   for (const [name, { default: value, min, max, about }] of Object.entries(limits)) {
     command.addOption(
@@ -17,7 +17,7 @@ export function addLimitFlags(command: Command, heading: string, limits: LimitTa
   }
 }
 
-/** The limits of a table that the command line gave. */
+/** Returns the limits from the table that were set on the command line. */
 export function pickLimits<Table extends LimitTable>(
   options: Readonly<Record<string, unknown>>,
   limits: Table,
@@ -30,7 +30,7 @@ export function pickLimits<Table extends LimitTable>(
   return picked as { [K in keyof Table]?: number }
 }
 
-/** Where the SQLite files of an app are. */
+/** Creates the --data option, which specifies the folder of the app's SQLite files. */
 export function dataOption(description: string): Option {
   return new Option('--data <folder>', description).env('HEADRACE_DATA_DIR').default('data')
 }
@@ -58,7 +58,7 @@ export function parseFraction(text: string): number {
 
 const unitMs: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000 }
 
-/** A length of time: 500ms, 10s, 2m, 1d; a plain number is seconds. Gives milliseconds. */
+/** Parses a duration such as 500ms, 10s, 2m or 1d, and returns milliseconds. A number without a unit means seconds. */
 export function parseDuration(text: string): number {
   const match = /^(\d+(?:\.\d+)?)\s*(ms|s|m|min|h|d)?$/.exec(text.trim())
   const value = match === null ? Number.NaN : Math.round(Number(match[1]) * (unitMs[match[2] ?? 's'] ?? 1000))
@@ -68,7 +68,10 @@ export function parseDuration(text: string): number {
 
 export type HeaderFields = Readonly<Record<string, string>>
 
-/** `--header 'Authorization: Bearer …'`, as often as needed: what the app knows its callers by. */
+/**
+ * Creates the repeatable --header option. Use it to send the credentials that identify the caller to the app:
+ * `--header 'Authorization: Bearer …'`.
+ */
 export function headerOption(): Option {
   return new Option('-H, --header <field>', "header field to send, such as 'Authorization: Bearer …'; may be repeated").argParser(
     collectHeader,
@@ -86,7 +89,7 @@ function collectHeader(text: string, previous: HeaderFields = {}): HeaderFields 
   return { ...previous, [name.toLowerCase()]: value }
 }
 
-/** The address of a node: http://host:port, host:port, or :port on this machine. */
+/** Parses the address of a node into a URL. Accepts http://host:port, host:port, or :port for the local machine. */
 export function parseAddress(text: string): string {
   const withHost = text.startsWith(':') ? `127.0.0.1${text}` : text
   const withScheme = /^[a-z]+:\/\//i.test(withHost) ? withHost : `http://${withHost}`

@@ -1,4 +1,7 @@
-/** Reads dead letters and outcomes straight from home in a data directory, read-only, for when no node runs. */
+/**
+ * Reads dead letters and outcomes directly from the home database in a data directory. The access is read-only, and
+ * works when no node is running.
+ */
 import { statSync } from 'node:fs'
 import { type DeadLetterDocument, deadLetterDocument } from '../../edge/routes/admin.ts'
 import type { DeadLetter, StoredOutcome } from '../../home/contract.ts'
@@ -12,7 +15,7 @@ interface HomeReader {
   deadLetters(after: number, limit: number): DeadLetter[]
   deadEvents(after: number, limit: number): DeadItem[]
   outcome(id: string): StoredOutcome | null
-  /** The position of the command that waits under an id. */
+  /** Returns the position of the waiting command with this id, or null if there is no such command. */
   waitingPosition(id: string): number | null
   close(): void
 }
@@ -33,7 +36,10 @@ export async function localDeadEvents(
   return { deadEvents, more: deadEvents.length === limit }
 }
 
-/** The stored outcome document, or that the command waits; null when neither is known. */
+/**
+ * Returns the command's stored outcome, or a document with the status 'pending' if the command is still waiting.
+ * Returns null if the id is unknown.
+ */
 export async function localOutcome(dataDir: string, command: string, tenant: string, id: string): Promise<unknown> {
   const scoped = scopedId(command, tenant, id)
   const query = (reader: HomeReader): unknown => {
@@ -45,7 +51,10 @@ export async function localOutcome(dataDir: string, command: string, tenant: str
   return withReader(dataDir, query, true)
 }
 
-/** The file that is home, in a data directory or named itself. Throws 'data-missing' and 'data-ambiguous'. */
+/**
+ * Returns the path of the SQLite file that is home. `data` is either a data directory or the file itself. Throws
+ * 'data-missing' if there is no home, and 'data-ambiguous' if there are several.
+ */
 export async function findHomeFile(data: string): Promise<string> {
   requireReadable(data)
   const { homesIn } = await import('../../home/sqlite/inspect.ts')
@@ -99,7 +108,10 @@ async function openHomeReader(data: string, forOutcomes: boolean): Promise<HomeR
   }
 }
 
-/** The journal of the first release, in a directory where no home has taken a command yet. */
+/**
+ * Opens the journal, in which the first release of Headrace stored its state. Returns null if there is no journal to
+ * import, or if a home in the directory has already accepted a command.
+ */
 async function openLegacyJournal(data: string): Promise<HomeReader | null> {
   const [{ readHomeSummary, homesIn }, { openPendingJournal }] = await Promise.all([
     import('../../home/sqlite/inspect.ts'),

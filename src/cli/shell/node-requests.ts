@@ -1,4 +1,4 @@
-/** Asks a running node over HTTP, for commands of the command line that look and repair. */
+/** Sends HTTP requests to a running node, for the subcommands that inspect or repair its state. */
 import { fetchAdmin } from '../../admin/request.ts'
 import { reasonOf as networkReasonOf } from '../../client/network-error.ts'
 import { type Redirect, redirectAdvice, redirectOf, isCausedByRedirect } from '../../client/redirect.ts'
@@ -9,7 +9,7 @@ import { CliError, exitCodes } from './exit-codes.ts'
 export interface RemoteOptions {
   readonly url: string
   readonly adminToken?: string | undefined
-  /** Of a request to an admin route, as JSON text. */
+  /** The request body as JSON text. It is sent only to admin routes. */
   readonly body?: string | undefined
 }
 
@@ -19,12 +19,15 @@ export interface RemoteReply {
   readonly redirect?: Redirect | undefined
 }
 
-/** Longest wait for a reply, in milliseconds. */
+/** The maximum time to wait for a response, in milliseconds. */
 const replyTimeoutMs = 10_000
 
 export const defaultUrl = 'http://127.0.0.1:8080'
 
-/** Sends one request. Ends the command with 'unavailable' when the node cannot be reached, or a redirect has spoilt the request. */
+/**
+ * Sends one request to the node. Throws an error with the exit code `unavailable` if the node cannot be reached, or if
+ * the request failed because of a redirect.
+ */
 export async function requestNode(
   options: RemoteOptions,
   method: 'GET' | 'POST',
@@ -74,12 +77,15 @@ function reasonOf(error: unknown): string {
       : networkReasonOf(error)
 }
 
-/** What to do when a request has failed with this error. */
+/** Returns advice for the user after a request to a node has failed with this network error. */
 export function unreachableHint(error: unknown): string {
   return certificateTimeRemedy(networkReasonOf(error)) ?? 'Start the node (headrace start app.ts), or specify its address: --url http://…'
 }
 
-/** The same, with the reply as JSON; a problem document ends the command with its code and words. */
+/**
+ * Like `requestNode`, but parses the response as JSON. If the status is 400 or higher, throws a `CliError` with the
+ * code and the message from the response body.
+ */
 export async function requestNodeJson<T>(
   options: RemoteOptions,
   method: 'GET' | 'POST',
@@ -120,7 +126,10 @@ function problemError(options: RemoteOptions, path: string, status: number, docu
   )
 }
 
-/** A node takes the tenant from who is calling, so `--tenant` would act for another tenant than it names. Throws 'usage'. */
+/**
+ * Throws 'usage' if `--tenant` names a tenant other than the default. A node derives the tenant from the caller's
+ * identity, so the request could act on a different tenant than the flag names.
+ */
 export function refuseTenant(tenant: string | undefined): void {
   if (tenant === undefined || tenant === 'default') return
   throw new CliError(

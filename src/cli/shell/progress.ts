@@ -1,4 +1,7 @@
-/** A line that shows how far a run is: drawn in place on a terminal, now and then a new one elsewhere. Always on standard error. */
+/**
+ * Shows the progress of a long operation on standard error. On a terminal, the progress line is redrawn in place.
+ * Otherwise, a new line is printed periodically.
+ */
 import type { CopyProgress, OnProgress } from '../../home/sqlite/backup/progress.ts'
 import { formatBytes, formatCount, formatDuration } from '../../std/text/format.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
@@ -6,11 +9,11 @@ import { renderLine, type Terminal, widthOf } from './terminal.ts'
 
 export interface ProgressState {
   readonly done: number
-  /** Milliseconds; NaN while unknown. */
+  /** The 99th percentile of the latency, in milliseconds. NaN until the value is known. */
   readonly p99Ms: number
-  /** Anything else worth a few words. */
+  /** A short text to append to the progress line. */
   readonly remark: string
-  /** More lines below, which only a terminal shows. */
+  /** Additional lines below the progress line. They are shown only on a terminal. */
   readonly lines?: readonly string[]
 }
 
@@ -19,24 +22,27 @@ export interface Progress {
 }
 
 const redrawMs = 100
-/** Between two lines when nobody watches. */
+/** The interval between progress lines when standard error is not a terminal. */
 const logLineMs = 5_000
-/** The shown rate is that of the last seconds, so that a stall can be seen. */
+/** The displayed rate is averaged over this short window, so that a stall is visible. */
 const rateWindowMs = 2_000
-/** Before this, a phase has said too little for a guess at the time that is left. */
+/** The remaining time is estimated only after a phase has run this long. Before that, there is too little data. */
 const estimateAfterMs = 1_000
-/** Columns of the bar; a narrower terminal gets a shorter one, or none. */
+/** The maximum width of the progress bar, in columns. A narrow terminal gets a shorter bar or no bar. */
 const barColumnsMax = 30
 const barColumnsMin = 5
 
-/** Back to the first column, and what is written there cut at the edge instead of wrapped. */
+/**
+ * The escape sequence that moves the cursor to the first column, clears the line, and turns off line wrapping so that
+ * long text is truncated.
+ */
 const resetLine = '\r\u001b[2K\u001b[?7l'
 const enableWrap = '\u001b[?7h'
 const cursorUp = (lines: number): string => (lines === 0 ? '' : `\u001b[${lines}A`)
-/** From here to the end of the screen. */
+/** The escape sequence that erases everything from the cursor's line to the end of the screen. */
 const eraseBelow = '\r\u001b[J'
 
-/** Shows `read()` until stopped. `total` is null when the end is not known. */
+/** Displays the progress that `read()` returns, until `stop()` is called. `total` is null if the total amount of work is unknown. */
 export function showProgress(terminal: Terminal, label: string, total: number | null, read: () => ProgressState): Progress {
   const rate = rateMeter()
   const line = ({ done, p99Ms, remark }: ProgressState): string => {
@@ -50,7 +56,7 @@ export function showProgress(terminal: Terminal, label: string, total: number | 
   })
 }
 
-/** Shows how far a backup or a restore is, as long as `work` runs. */
+/** Displays the progress of a backup or a restore while `work` runs. */
 export async function withCopyProgress<T>(terminal: Terminal, work: (onProgress: OnProgress) => Promise<T>): Promise<T> {
   let last: CopyProgress | null = null
   let phaseAt = 0
@@ -65,7 +71,10 @@ export async function withCopyProgress<T>(terminal: Terminal, work: (onProgress:
   }
 }
 
-/** `phaseMs`: how long the phase has lasted. Columns keep their width, so that the line stands still. */
+/**
+ * Formats the progress line of a backup or a restore. `phaseMs` is the elapsed time of the current phase. The columns
+ * have fixed widths, so that the text does not shift between redraws.
+ */
 export function formatCopyProgress(terminal: Terminal, { phase, bytes: counts }: CopyProgress, phaseMs: number): string {
   const label = `  ${terminal.style('dim', phase.padEnd(7))}`
   if (counts === null) return `${label}  for ${formatSeconds(phaseMs)}`
@@ -92,7 +101,7 @@ function withBar(terminal: Terminal, text: string, fraction: number | null): str
   return `${text}  ${'━'.repeat(filledColumns)}${'─'.repeat(barColumns - filledColumns)}`
 }
 
-/** Only a terminal shows more than the first line. */
+/** Periodically draws the lines that `read` returns. If standard error is not a terminal, only the first line is printed. */
 function startDrawing(terminal: Terminal, read: () => readonly string[]): Progress {
   const draw = (): void => {
     const lines = read()
@@ -110,7 +119,7 @@ function startDrawing(terminal: Terminal, read: () => readonly string[]): Progre
   }
 }
 
-/** Takes how much is done so far, and gives the rate of the last seconds. */
+/** Returns a function that takes the amount of work done so far, and returns the rate per second over the last `rateWindowMs`. */
 export function rateMeter(): (done: number) => number {
   const samples: { readonly at: number; readonly done: number }[] = [{ at: performance.now(), done: 0 }]
   return (done) => {

@@ -1,11 +1,11 @@
-/** Reads the text of /metrics, as Prometheus writes it: https://prometheus.io/docs/instrumenting/exposition_formats/ */
+/** Parses the response of /metrics, which is in the Prometheus text format: https://prometheus.io/docs/instrumenting/exposition_formats/ */
 export interface MetricSample {
   readonly name: string
   readonly labels: Readonly<Record<string, string>>
   readonly value: number
 }
 
-/** The samples whose names begin with `prefix`; lines that are none are left out. */
+/** Returns the samples whose metric names begin with `prefix`. Skips lines that are not valid samples. */
 export function parseSamples(text: string, prefix: string): MetricSample[] {
   const samples: MetricSample[] = []
   for (const line of text.split('\n')) {

@@ -1,30 +1,33 @@
 /**
- * What asks a command that goes on to end: a signal, or its parent.
+ * Detects when a long-running subcommand must shut down: it receives a signal, or its parent process exits.
  *
- * One signal to a process group, as Ctrl-C is, reaches the parent too, which hands
- * it on or ends by it. Neither counts as a second signal.
+ * A signal to a process group, such as Ctrl-C, also reaches the parent. The parent then forwards the signal or exits.
+ * Neither of these may count as a second signal, which would force an immediate shutdown.
  */
 import { Socket } from 'node:net'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { CliError, exitCodes } from './exit-codes.ts'
 import { watchInfo, watcherFd } from '../watch/watched-process.ts'
 
-/** How often the process is looked for that started this one. */
+/** The interval at which this process checks whether its parent process still exists. */
 const parentPollMs = 250
 const underNpm = Boolean(process.env['npm_lifecycle_event'])
-/** A signal that comes again within so many milliseconds was handed on by npm. */
+/** npm forwards signals to its child. A second signal within this many milliseconds is treated as a forwarded duplicate. */
 const duplicateSignalMs = underNpm ? 200 : 0
-/** A parent that goes within so many milliseconds after a signal has had that signal, too. */
+/**
+ * If the parent exits within this many milliseconds after this process received a signal, the same signal is assumed to
+ * have terminated the parent.
+ */
 const sameCauseMs = 2_000
 
 export interface ShutdownSignals {
-  /** Asks for a graceful end. Its reason is a text, such as 'SIGTERM'. */
+  /** Aborts when a graceful shutdown is requested. The abort reason is a string, such as 'SIGTERM'. */
   readonly graceful: AbortSignal
-  /** Asks for the end at once. */
+  /** Aborts when a second signal requests an immediate shutdown. */
   readonly immediate: AbortSignal
 }
 
-/** Signals, and the end of the process that started this one and was to stop it. */
+/** Listens for SIGINT and SIGTERM, and for the exit of the parent process that was responsible for stopping this process. */
 export function listenForShutdown(): ShutdownSignals {
   const [first, second] = [new AbortController(), new AbortController()]
   let firstAt: number | null = null
@@ -40,7 +43,10 @@ export function listenForShutdown(): ShutdownSignals {
   return { graceful: first.signal, immediate: second.signal }
 }
 
-/** For a command with nothing to do at the second signal, which ends the process. The reason of the first is 'interrupted'. */
+/**
+ * Returns an `AbortSignal` that aborts with the error 'interrupted' on the first shutdown signal. A second signal exits
+ * the process, so use this only in subcommands that need no cleanup at that point.
+ */
 export function interruption(): AbortSignal {
   const { graceful, immediate } = listenForShutdown()
   const stop = new AbortController()
@@ -49,28 +55,34 @@ export function interruption(): AbortSignal {
   return stop.signal
 }
 
-/** For a program of the user: it gets SIGTERM when its parent has gone, unless it has just had a signal. */
+/**
+ * Sends SIGTERM to this process when its parent exits, unless this process has just received a signal. This is used
+ * when the process runs a user's program.
+ */
 export function signalWhenOrphaned(): void {
   let lastSignalAt = Number.NEGATIVE_INFINITY
-  // A listener of ours would keep a signal from ending a program that has none.
+  // Wrap `process.emit` instead of adding a signal listener. A listener would prevent the signal from terminating a program that
+  // does not handle signals.
   const emit = process.emit.bind(process) as (...event: unknown[]) => boolean
   process.emit = ((...event: unknown[]) => {
     if (event[0] !== 'SIGINT' && event[0] !== 'SIGTERM') return emit(...event)
     try {
       return emit(...event)
     } finally {
-      // After its listeners, which may take long.
+      // Record the time after the program's signal listeners have run, because they may be slow.
       lastSignalAt = performance.now()
     }
   }) as typeof process.emit
   const signal = (): unknown => performance.now() - lastSignalAt < sameCauseMs || process.kill(process.pid, 'SIGTERM')
-  // A signal that came in the same moment is heard first.
+  // Wait briefly, so that a signal that arrived together with the parent's exit is handled first.
   whenOrphaned(() => setTimeout(() => setImmediate(signal), 50).unref())
 }
 
 /**
- * Tells once that the watcher, or the npm, has gone that started this process. npx and npm
- * end by a signal and hand it to nobody but their shell: a node would go on, with its port and its files.
+ * Calls `notify` once when the `--watch` process or the npm process that started this process has exited.
+ *
+ * npx and npm exit on a signal, and forward the signal only to their shell. Without this check, a node would keep
+ * running and hold its port and its files.
  */
 function whenOrphaned(notify: () => void): void {
   if (watchInfo !== null) {

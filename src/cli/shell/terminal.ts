@@ -1,13 +1,13 @@
 /**
- * Where the command line writes.
+ * Writes the output of the command-line tool.
  *
- * With --json, standard output carries JSON and nothing else; what people read
- * goes to standard error. Without it, results go to standard output and what
- * passes by (progress, notices) to standard error. Colours appear only on a
- * terminal, never with NO_COLOR (https://no-color.org) or TERM=dumb.
+ * With --json, standard output contains only JSON, and all human-readable text goes to standard error. Without --json,
+ * results go to standard output, and progress and notices go to standard error. Colours are used only on a terminal,
+ * and never with NO_COLOR (https://no-color.org) or TERM=dumb.
  *
- * Every line is taken for foreign text (`std/text/escape.ts`), so no command has to
- * think of it. Until it is written, a colour is a mark that only this process knows.
+ * Every line is treated as untrusted text and is escaped (`std/text/escape.ts`), so subcommands need not escape
+ * anything. Until a line is written, its colours are represented by style markers. A style marker contains a random id
+ * that only this process knows.
  */
 import { randomUUID } from 'node:crypto'
 import { formatCount } from '../../std/text/format.ts'
@@ -16,7 +16,7 @@ import { exitCodes } from './exit-codes.ts'
 
 export type Style = 'bold' | 'dim' | 'red' | 'green' | 'yellow' | 'cyan'
 
-/** The numbers by which a terminal begins and ends each style. */
+/** The ANSI codes that turn each style on and off. */
 const ansiCodes: Readonly<Record<Style, readonly [number, number]>> = {
   bold: [1, 22],
   dim: [2, 22],
@@ -29,25 +29,25 @@ const ansiCodes: Readonly<Record<Style, readonly [number, number]>> = {
 const markerId = randomUUID()
 const styleMarkers = new RegExp(`<${markerId}:(\\d+)>`, 'g')
 
-/** A line as it is written: with its colours, and with no other order to the terminal. */
+/** Prepares a line for output. Converts the style markers to colour codes, and escapes all other terminal control characters. */
 export function renderLine(line: string): string {
   return escapeForDisplay(line).replace(styleMarkers, '\u001b[$1m')
 }
 
 export interface Terminal {
   readonly json: boolean
-  /** True when a person watches: standard error is a terminal. */
+  /** True if standard error is a terminal, which means that a user is probably watching. */
   readonly isInteractive: boolean
   readonly columns: number
-  /** A line of the result, for people. */
+  /** Prints a human-readable line of the result. */
   print(line?: string): void
-  /** A line that passes by: progress, notices. */
+  /** Prints a progress line or a notice to standard error. */
   note(line: string): void
-  /** Text for another program, such as SQL, byte for byte. Nothing in it may come from callers. */
+  /** Prints text for another program, such as SQL, without escaping it. The text must not contain any data from the app's callers. */
   printRaw(text: string): void
-  /** One JSON document on a line of standard output; only with --json. */
+  /** Prints the value as one line of JSON to standard output. Does nothing without --json. */
   printJson(value: unknown): void
-  /** Only for `print`, `note` and `formatTable`. */
+  /** Applies a colour or style to the text. The result contains style markers, so pass it only to `print`, `note` or `formatTable`. */
   style(style: Style, text: string): string
 }
 
@@ -78,19 +78,25 @@ export function createTerminal(
   }
 }
 
-/** For a command whose JSON lines are a log: each has `time`, in milliseconds since 1970, like the lines of the server's logger. */
+/**
+ * Returns a terminal that adds `time` (milliseconds since 1970) to each JSON line, as the server's logger does. Use it
+ * for a subcommand whose JSON output is a log.
+ */
 export function withTimes(terminal: Terminal): Terminal {
   return { ...terminal, printJson: (value) => terminal.printJson({ ...(value as object), time: Date.now() }) }
 }
 
 let hasStdoutFailed = false
 
-/** For a command that only prints, and has no end of its own. */
+/**
+ * Returns true once a write to standard output has failed. A subcommand that only prints, in an endless loop, uses this
+ * to know when to stop.
+ */
 export const isStdoutClosed = (): boolean => hasStdoutFailed
 
 /**
- * A reader that goes away early is no error, and ends no command: `| head` must leave no
- * work half done, and Ctrl-C ends `| tee` while a node still finishes what is in flight.
+ * Ignores EPIPE on standard output and standard error, so that a closed pipe does not terminate a subcommand. `| head`
+ * must not leave work half done. Ctrl-C also terminates `| tee` while a node is still finishing the work in flight.
  */
 export function ignoreBrokenPipes(): void {
   process.stdout.on('error', () => {
@@ -100,25 +106,28 @@ export function ignoreBrokenPipes(): void {
     stream.on('error', (error: NodeJS.ErrnoException) => error.code === 'EPIPE' || process.exit(exitCodes.failed))
 }
 
-/** Notes an error or a warning, whose message may have lines: a stack, or what another program said. */
+/**
+ * Prints an error or a warning to standard error. The message may have several lines, such as a stack trace or the
+ * output of another program.
+ */
 export function printProblem(terminal: Terminal, kind: 'error' | 'warning', message: string): void {
   const [first, ...more] = escapeLines(message)
   terminal.note(`${terminal.style(kind === 'error' ? 'red' : 'yellow', kind)}: ${first}`)
   for (const line of more) terminal.note(line)
 }
 
-/** Accents and joiners take no column; East Asian letters and emoji take two. */
+/** Combining accents and joiners occupy no terminal column. East Asian characters and emoji occupy two columns. */
 const zeroWidth = /[\p{Mn}\p{Me}\p{Cf}]/gu
 const wide = /[\u3000-\u9fff\uac00-\ud7a3\uff01-\uff60\p{Ideographic}]|(?!\p{Regional_Indicator})\p{Emoji_Presentation}/gu
 
-/** How many columns a text takes as it is written; colours take none. */
+/** Returns the number of terminal columns that the text occupies after escaping. Colour codes do not count. */
 export function widthOf(text: string): number {
   return [...escapeForDisplay(text).replace(styleMarkers, '').replace(zeroWidth, '').replace(wide, '  ')].length
 }
 
-/** A text without colours as it is written, cut to `max` characters. */
+/** Escapes the text for display, and truncates it to `max` characters. The text must not contain colours. */
 export function truncateText(text: string, max: number): string {
-  // Cut first: a body may have megabytes.
+  // Truncate before escaping, because the text may be a body of several megabytes.
   const start = text.slice(0, max * 2)
   const characters = [...escapeForDisplay(start)]
   const fits = characters.length <= max && start.length === text.length
@@ -127,7 +136,7 @@ export function truncateText(text: string, max: number): string {
 
 export type Align = 'left' | 'right'
 
-/** Rows as aligned columns with two spaces between them and an indent of two. */
+/** Formats rows as aligned columns. The columns are separated by two spaces, and each line is indented by two spaces. */
 export function formatTable(rows: readonly (readonly string[])[], align: readonly Align[] = []): string[] {
   const widths: number[] = []
   for (const row of rows) {
@@ -144,12 +153,12 @@ export function formatTable(rows: readonly (readonly string[])[], align: readonl
   })
 }
 
-/** 0.1234 → 12.3 % */
+/** Formats a fraction as a percentage. For example, 0.1234 becomes "12.3 %". */
 export function formatPercent(fraction: number): string {
   return Number.isFinite(fraction) ? `${(fraction * 100).toFixed(1)} %` : '–'
 }
 
-/** Cents as an amount: 123456 → 1,234.56 */
+/** Formats cents as an amount of money. For example, 123456 becomes "1,234.56". */
 export function formatCents(cents: number): string {
   return `${cents < 0 ? '-' : ''}${formatCount(Math.floor(Math.abs(cents) / 100))}.${String(Math.abs(cents) % 100).padStart(2, '0')}`
 }

@@ -1,4 +1,4 @@
-/** `headrace start app.ts`: serves an app over HTTP until it is told to stop. */
+/** Defines `headrace start app.ts`, which serves an app over HTTP until it is stopped. */
 import { type Command, Option } from 'commander'
 import { limitTable } from '../../app/options.ts'
 import { addOldFlags } from '../../deprecated/cli/flags.ts'
@@ -34,7 +34,7 @@ Examples:
 Exits with code 3 if the node cannot start, and 1 if it had to stop itself.
 ${exitCodesHelp}`
 
-/** Processes of one node that speak HTTP. */
+/** The maximum number of edges (HTTP server processes) in one node. */
 const edgesMax = 64
 const { port: portLimit, ...serverLimits } = serverTable
 const limitTables = { 'Limits of the write path:': limitTable, 'Limits of the routes:': edgeTable, 'Limits of the server:': serverLimits }

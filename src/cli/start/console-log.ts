@@ -1,4 +1,7 @@
-/** The log of `start` for people: a line per event on standard error, in the interface that Fastify asks of a logger. */
+/**
+ * The human-readable logger of `headrace start`. It writes one line per event to standard error, and implements
+ * Fastify's logger interface.
+ */
 import type { FastifyBaseLogger } from 'fastify'
 import { errorMessage, isError } from '../../std/errors/thrown.ts'
 import { truncateText, type Terminal } from '../shell/terminal.ts'
@@ -41,7 +44,7 @@ export function createConsoleLog(terminal: Terminal, level: LogLevel): FastifyBa
   return log as unknown as FastifyBaseLogger
 }
 
-/** Characters of one field; the rest is in the log with --json. */
+/** The maximum number of characters that are shown for one log field. With --json, the log contains the full value. */
 const fieldLengthMax = 300
 
 function formatFields(fields: object): string {

@@ -1,10 +1,10 @@
-/** What to try on a node that has just started: lines that can be copied into a shell. */
+/** Generates example `curl` commands for a node that has just started. The user can paste them into a shell. */
 import { parametersOf } from '../../client/query-parameters.ts'
 import type { AppDescription } from '../../link/contract.ts'
 import { shellWord } from '../../std/text/shell-quoting.ts'
 import { sampleInput } from './sample-input.ts'
 
-/** The part of an OpenAPI description that is read here. */
+/** The part of an OpenAPI document that is needed to generate example inputs. */
 export interface InputSchemas {
   readonly components: { readonly schemas: Readonly<Record<string, unknown>> }
 }
@@ -30,7 +30,10 @@ export function curlExamples(
   return lines
 }
 
-/** A command as curl sends it, in lines that fit into 80 columns where the input does. */
+/**
+ * Returns the `curl` invocation that sends a command. The invocation is split into lines that fit into 80 columns,
+ * unless the input is too long.
+ */
 export function curlCommand(url: string, command: string, id: string, input: string, identityHeaders = ''): string[] {
   return [
     `curl ${url}/commands/${command} \\`,

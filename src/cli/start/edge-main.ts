@@ -1,4 +1,7 @@
-/** The process of one of several edges: speaks HTTP on the port of the node, and sends everything on to its owner. */
+/**
+ * The entry point of an edge process in a node that has several edges. The process serves HTTP on the node's port, and
+ * forwards the requests to the node's owner.
+ */
 import { edgeTable, serverTable } from '../../edge/options.ts'
 import { linkTo } from '../../process/node-processes.ts'
 import { runAsChild } from '../../process/child-runtime.ts'
@@ -10,11 +13,11 @@ import { createLogger, type ServerFlags } from './server-flags.ts'
 export interface EdgeLaunchConfig {
   readonly paths: NodePaths
   readonly flags: ServerFlags
-  /** How many edges share the limits of the node. */
+  /** The number of edge processes among which the node's limits are divided. */
   readonly edges: number
 }
 
-/** Limits that count what is open at once: each edge has its share. */
+/** The limits on concurrently open requests, streams and connections. Each edge gets an equal share of these limits. */
 const sharedLimits = {
   bulkRequestsMax: edgeTable.bulkRequestsMax,
   eventStreamsMax: edgeTable.eventStreamsMax,
@@ -32,10 +35,10 @@ runAsChild<EdgeLaunchConfig>(async ({ paths, flags, edges }) => {
       limits,
       load: async () => {},
       start: async () => {},
-      // The owner stops when all edges have.
+      // Nothing to stop here. The parent process stops the owner after all edges have stopped.
       stop: async () => {},
       release: async () => link.close(),
-      // The process that started the edges tells.
+      // Nothing to report here. The parent process, which started the edges, reports the node's address.
       listens: () => {},
       ownerSign: () => readLastHeartbeat(paths.batchSigns),
       counts: (figures) => {

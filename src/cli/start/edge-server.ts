@@ -1,4 +1,4 @@
-/** The HTTP server of `headrace start`, in the process that was started or in one of its edges. */
+/** The HTTP server of `headrace start`. It runs in the main process or, if the node has several edges, in each edge process. */
 import { oldFastPathVariable } from '../../deprecated/cli/flags.ts'
 import type { FastifyBaseLogger } from 'fastify'
 import { adminRoutes } from '../../edge/routes/admin.ts'

@@ -1,7 +1,10 @@
-/** An input that fits a JSON Schema, for an example that a person can copy. Not a generator: the simplest value of each kind. */
+/**
+ * Builds an input that matches a JSON Schema, for an example that the user can copy. This is not a general data
+ * generator. It always picks the simplest value of each type.
+ */
 type Schema = Readonly<Record<string, unknown>>
 
-/** Levels that are filled in; what lies deeper is left out. */
+/** The maximum nesting depth of a sample input. Values that are nested deeper become null. */
 const depthMax = 5
 
 export function sampleInput(schema: unknown, name = 'value', depth = 0): unknown {
@@ -43,7 +46,7 @@ function sampleNumber(minimum: unknown, maximum: unknown): number {
   return typeof maximum === 'number' ? Math.min(Math.max(low, 1), maximum) : Math.max(low, 1)
 }
 
-/** A text that tells which field it is: sku-1. */
+/** Returns a sample string that is derived from the field's name, such as "sku-1" for the field `sku`. */
 function sampleText(name: string, minLength: unknown, maxLength: unknown): string {
   const text = `${name.toLowerCase().replace(/[^a-z0-9]+/g, '-')}-1`
   const padded = typeof minLength === 'number' ? text.padEnd(minLength, '1') : text

@@ -1,4 +1,4 @@
-/** Serves an app until it is told to stop: what `headrace start` does. */
+/** Implements `headrace start`, which serves an app until it is stopped. */
 import cluster from 'node:cluster'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -25,27 +25,27 @@ import { watchInfo } from '../watch/watched-process.ts'
 
 export interface StartOptions extends ServerFlags {
   readonly data?: string
-  /** Url of the queue that commands go through, or 'none'. */
+  /** The URL of the queue that commands pass through, or 'none' to use no queue. */
   readonly queue?: string
   readonly edges?: number
   readonly watch?: boolean
 }
 
-/** What callers reach, and the way to close it. */
+/** A listening HTTP server: its URLs, and the method that closes it. */
 interface Listener {
   readonly url: string
   readonly operationsUrl?: string | undefined
   close(): Promise<void>
 }
 
-/** Resolves with the exit code, when the node has stopped. */
+/** Runs the node, and resolves with the exit code after the node has stopped. */
 export async function serveApp(terminal: Terminal, flags: StartOptions, file: string): Promise<number> {
   const options = withoutOldFlags(flags, process.env)
   checkServerFlags(options)
   const shutdown = listenForShutdown()
   const { data, queue, edges = 1 } = options
   const limits = pickLimits(options, limitTable)
-  // The processes of the node read them when the app is defined there.
+  // Pass the limits as environment variables. The node's child processes read them when they load the app.
   for (const [name, value] of Object.entries(limits)) process.env[environmentName(name)] = String(value)
   const log = await createLogger(options)
   const node = new NodeProcesses({
@@ -57,7 +57,7 @@ export async function serveApp(terminal: Terminal, flags: StartOptions, file: st
   })
   const failure = deferred<HeadraceError>()
   node.failure.then(failure.resolve, failure.reject)
-  // A start may wait for long, for its file or its database: it is ended by a signal, too.
+  // Startup may wait a long time for a file or a database, so a shutdown signal must be able to interrupt it.
   const opening: Promise<Listener> = edges === 1 ? openEdge(node, options, log) : openEdges(node, options, edges, log, failure.resolve)
   const opened = await withAbort(opening, shutdown.graceful)
   const listener = opened === aborted ? { close: () => node.stop() } : opened
@@ -78,16 +78,19 @@ export async function serveApp(terminal: Terminal, flags: StartOptions, file: st
   return stopped ? exitCodes.ok : exitCodes.interrupted
 }
 
-/** The only edge, in this process. The server is loaded here so that the owner starts in the meantime. */
+/**
+ * Starts a single edge in this process. The HTTP server is imported lazily, so that the owner process starts while the
+ * server's code loads.
+ */
 async function openEdge(node: NodeProcesses, flags: ServerFlags, log: FastifyBaseLogger): Promise<Listener> {
   const { serveEdge } = await import('./edge-server.ts')
   return serveEdge(node, flags, log)
 }
 
 /**
- * Several edges on one port: processes of `node:cluster` that accept from one
- * socket (`SCHED_NONE`), so that no request passes through another process.
- * `failed` hears when the last of them cannot be started anew.
+ * Starts several edges on one port. The edges are `node:cluster` workers that accept connections directly from a shared
+ * socket (`SCHED_NONE`), so no request passes through another process. Calls `onAllFailed` when the last remaining edge
+ * cannot be restarted.
  */
 async function openEdges(
   node: NodeProcesses,
@@ -116,7 +119,7 @@ async function openEdges(
         log,
         launchConfig: () => ({ paths: node.paths, flags, edges }),
         onFailure: (error) => {
-          // Of a first start the caller hears.
+          // A failure during the first start is thrown to the caller, so it is not logged here.
           if (hasServed) log.error({}, `Edge ${index + 1} cannot be restarted and stays down: ${error.message}`)
           remainingEdges -= 1
           if (remainingEdges === 0) onAllFailed(error)
@@ -149,7 +152,7 @@ async function announce(
 ): Promise<void> {
   const description = await link.describe()
   const { name, commands, queries, dataDir, recovered, room: capacitySummary } = description
-  // The monotonic clock starts with the process.
+  // `performance.now()` counts from the start of the process, so its value is the startup time.
   const readyMs = performance.now()
   terminal.printJson({
     event: 'ready',
@@ -161,7 +164,7 @@ async function announce(
     ...(queue === null ? {} : { queue }),
     commands,
     queries,
-    // `queued` is the deprecated name.
+    // `queued` is the deprecated name of `waiting`.
     recovered: { ...recovered, queued: recovered.waiting },
     readyMs: Math.round(readyMs),
     version,
@@ -179,7 +182,7 @@ async function announce(
   const rows = [
     ['listening', terminal.style('cyan', url)],
     ...(operationsUrl === undefined ? [] : [['operators', terminal.style('cyan', operationsUrl)]]),
-    // With home in PostgreSQL there is none.
+    // The data directory does not exist if home is a PostgreSQL database.
     ...(existsSync(dataDir) ? [['data', dataDir]] : []),
     ...(queue === null ? [] : [['queue', queue]]),
     ...(recovered.waiting + recovered.redone > 0
@@ -190,12 +193,12 @@ async function announce(
   ]
   for (const line of formatTable(rows.map(([label = '', value = '']) => [dim(label), value]))) terminal.print(line)
   terminal.print()
-  // A log that tells more than warnings has it already.
+  // At log levels more verbose than 'warn', the capacity summary has already been logged.
   if (capacitySummary !== undefined && log.level === 'warn') {
     terminal.print(dim(capacitySummary))
     terminal.print()
   }
-  // The owner may be on its way back from the first command: that is no reason to end.
+  // The owner may be restarting because the first command crashed it. That must not stop the node, so ignore a failure here.
   const openapi = await link.operations.openapi('').catch(() => null)
   if (openapi !== null) {
     terminal.print('Try:')

@@ -1,11 +1,11 @@
-/** The flags of the server of `headrace start`, and the log that they select. This file does not load the server. */
+/** Defines the server flags of `headrace start`, and creates the logger that they select. This file does not import the HTTP server. */
 import type { FastifyBaseLogger } from 'fastify'
 import { escapingLogHooks } from '../../std/text/escape.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { createConsoleLog, type LogLevel, logLevels } from './console-log.ts'
 import { createTerminal } from '../shell/terminal.ts'
 
-/** Flags of `headrace start` that a server needs: plain data, so that they reach another process. */
+/** The flags of `headrace start` that the HTTP server needs. They are plain data, so that they can be sent to another process. */
 export interface ServerFlags extends Readonly<Record<string, unknown>> {
   readonly json?: boolean
   readonly host?: string
@@ -24,7 +24,7 @@ export async function createLogger({ json = false, logLevel }: ServerFlags): Pro
   return pino({ level, hooks: escapingLogHooks }) as FastifyBaseLogger
 }
 
-/** Throws 'usage'. */
+/** Throws 'usage' if --operations-host is set without --operations-port. */
 export function checkServerFlags({ operationsPort, operationsHost }: ServerFlags): void {
   if (operationsHost && operationsPort === undefined)
     throw new CliError(exitCodes.usage, 'usage', '--operations-host needs a port.', 'Give --operations-port too, such as 9090.')

@@ -1,4 +1,4 @@
-/** What `headrace tx ls`, `show` and `resolve` do. */
+/** Implements `headrace tx ls`, `headrace tx show` and `headrace tx resolve`. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { pluralize } from '../../std/text/format.ts'
@@ -24,12 +24,12 @@ export interface ResolveFlags extends DatabaseFlags {
 
 const verdicts: readonly DoubtVerdict[] = ['commit', 'abort', 'forget']
 
-/** How long a branch that another session keeps to itself is asked for again, in milliseconds. */
+/** How long to keep retrying while another database session holds a branch of the transaction, in milliseconds. */
 const busyRetryMsMax = 10_000
 const retryBaseMs = 100
 const retryMsMax = 1_000
 
-/** Resolves with the exit code. */
+/** Prints the transactions that are in doubt. Resolves with the exit code. */
 export async function list(terminal: Terminal, flags: ListFlags): Promise<number> {
   return withDeployments(flags, { deployment: flags.deployment }, async (deployments) => {
     const doubts = await listPersistentDoubts(deployments, flags.stillAfter ?? 0)
@@ -48,7 +48,10 @@ export async function list(terminal: Terminal, flags: ListFlags): Promise<number
   })
 }
 
-/** What is there now, and was there `afterMs` before: transactions under way are in doubt for a moment. */
+/**
+ * Checks twice, `afterMs` apart, and returns the transactions that were in doubt both times. This filters out running
+ * transactions, which are briefly in doubt while they commit.
+ */
 async function listPersistentDoubts(deployments: Deployments, afterMs: number): Promise<Doubt[]> {
   const first = await deployments.listDoubts()
   if (afterMs === 0 || first.length === 0) return first
@@ -57,7 +60,7 @@ async function listPersistentDoubts(deployments: Deployments, afterMs: number): 
   return (await deployments.listDoubts()).filter(({ gid }) => before.has(gid))
 }
 
-/** Resolves with the exit code. */
+/** Prints everything that is known about one in-doubt transaction. Resolves with the exit code. */
 export async function show(terminal: Terminal, flags: DatabaseFlags, gid: string): Promise<number> {
   return withDeployments(flags, { deployment: deploymentOf(gid) }, async (deployments) => {
     const doubt = await requireDoubt(deployments, gid)
@@ -69,7 +72,7 @@ export async function show(terminal: Terminal, flags: DatabaseFlags, gid: string
   })
 }
 
-/** Resolves with the exit code. */
+/** Commits, aborts or forgets an in-doubt transaction after the operator confirms. Resolves with the exit code. */
 export async function resolve(terminal: Terminal, flags: ResolveFlags, gid: string, verdict: string): Promise<number> {
   const parsedVerdict = verdicts.find((each) => each === verdict)
   if (parsedVerdict === undefined)
@@ -102,7 +105,7 @@ async function resolveWithRetry(opened: Deployment, gid: string, verdict: DoubtV
       return await resolveDoubt(opened, gid, verdict)
     } catch (error) {
       if (!HeadraceError.is(error)) throw error
-      // Refused by the rules of what a person may decide, not by the command line.
+      // The verdict was refused by the safety rules for manual resolution. The command line itself is valid, so this is not a usage error.
       if (error.code === 'option-invalid') throw new CliError(exitCodes.failed, 'resolve-refused', error.message)
       if (error.code === 'transaction-heuristic') throw new CliError(exitCodes.failed, error.code, error.message)
       if (error.code !== 'sql-busy' || performance.now() > deadline) throw error
@@ -111,7 +114,10 @@ async function resolveWithRetry(opened: Deployment, gid: string, verdict: DoubtV
   }
 }
 
-/** What the markers say now of the branches that were in doubt. */
+/**
+ * Returns the current state of each branch that was in doubt. The state comes from the marker row that the branch wrote
+ * into its database.
+ */
 async function readBranchStates(opened: Deployment, { gid, branches }: Doubt): Promise<Doubt['branches']> {
   return Promise.all(
     branches.map(async (branch) => {

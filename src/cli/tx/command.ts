@@ -1,4 +1,4 @@
-/** `headrace tx`: what is in doubt in the databases, and ending it by the will of a person. */
+/** Defines `headrace tx`, which lists the in-doubt transactions in the databases and lets an operator resolve them manually. */
 import { type Command, Option } from 'commander'
 import { wrapAction } from '../shell/action.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'

@@ -1,11 +1,16 @@
 /**
- * The databases of an operator, opened: each with what it says, or why it says nothing.
+ * Opens the databases that an operator specified, and records for each database either its transactions or the reason
+ * why it is unavailable. A deployment is a set of coordinators whose global transaction ids (gids) begin with the same
+ * name.
  *
- * What must hold: a database that is away is asked once, so a command ends
- * within the time of one refused connection; and it keeps its name, so that what
- * waits for it says so. The home of an app keeps the decisions of its own
- * deployment alone: it knows nothing about the transactions of another. A log
- * that cannot be the one of a prepared transaction is refused: that would look undecided.
+ * Invariants:
+ * - An unavailable database is contacted only once, so a subcommand is delayed by at most one failed connection
+ *   attempt.
+ * - An unavailable database keeps its name, so that a transaction that waits for it is reported as waiting for that
+ *   database.
+ * - An app's home is used only for the decisions of its own deployment. It has no information about other deployments.
+ * - A decision log is refused if it cannot be the log that a prepared transaction used. With the wrong log, the
+ *   transaction would appear undecided.
  */
 import { resolve } from 'node:path'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -18,7 +23,7 @@ import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { type DatabaseFlags, type SpecifiedDatabases, type SpecifiedLog, resolveDatabases } from '../shell/database-arguments.ts'
 import { type AppHome, acquireHome, readHome } from './home.ts'
 
-/** Decisions of one database that are looked through for names of deployments. */
+/** The maximum number of commit decisions that are read from each database to discover the names of deployments. */
 const decisionsMax = 10_000
 
 export interface UnavailableDatabase {
@@ -28,27 +33,31 @@ export interface UnavailableDatabase {
 }
 
 export interface Deployments {
-  /** One for each deployment that has left something in the databases; or the one that was asked for. */
+  /** The requested deployment or, by default, every deployment that has prepared branches or decisions in the databases. */
   readonly deployments: readonly Deployment[]
-  /** Names of all databases. */
+  /** The names of all specified server databases, including the unavailable ones. */
   readonly databases: readonly string[]
-  /** Databases that could not be asked. */
+  /** The databases that could not be queried. */
   readonly unavailable: readonly UnavailableDatabase[]
-  /** The app has SQLite files, or was not given. */
+  /** True if the app has SQLite files, or if no app was specified and such files cannot be ruled out. */
   readonly mayHaveFiles: boolean
-  /** Everything in doubt, of all deployments, oldest first. */
+  /** Returns the in-doubt transactions of all deployments, oldest first. */
   listDoubts(): Promise<Doubt[]>
   close(): Promise<void>
 }
 
 export interface OpenOptions {
-  /** Default: all that have left something. */
+  /** The name of the deployment to open. Default: all deployments that have prepared branches or decisions in the databases. */
   readonly deployment?: string | undefined
-  /** To write to the home of the app; refused while a node runs. */
+  /** If true, opens the app's home for writing. This fails while a node is running. */
   readonly writable?: boolean
 }
 
-/** Opens what the command line names. Throws 'databases-missing' when none of it is on a server, and 'log-unused' for a wrong log. */
+/**
+ * Opens the databases and decision logs that are specified on the command line. Throws 'databases-missing' if none of
+ * the databases is on a server. Throws 'log-unused' if a deployment with prepared transactions has never used the
+ * specified log.
+ */
 export async function openDeployments(flags: DatabaseFlags, { deployment, writable = false }: OpenOptions = {}): Promise<Deployments> {
   const specified = await resolveDatabases(flags.app, flags.url, flags)
   const { participants: handles, others } = specified
@@ -102,7 +111,7 @@ export async function openDeployments(flags: DatabaseFlags, { deployment, writab
   }
 }
 
-/** The home of the app: read, or taken over when it is home of the deployment to write for. */
+/** Opens the app's home read-only. If that home belongs to `writableDeployment`, acquires it exclusively for writing instead. */
 async function openAppHome(
   { app }: SpecifiedDatabases,
   flags: DatabaseFlags,
@@ -130,9 +139,9 @@ async function closeAll(participants: readonly Participant[]): Promise<void> {
 }
 
 interface ProbeResult {
-  /** As it is, or one that says at once that it is away. */
+  /** The participant itself or, if its database is unavailable, a stub whose calls fail immediately. */
   readonly participant: Participant
-  /** The gids of its prepared branches. */
+  /** The global transaction ids of the branches that are prepared in this database. */
   readonly prepared: readonly string[]
   readonly deployments: readonly string[]
   readonly unavailable: UnavailableDatabase | null
@@ -169,7 +178,13 @@ async function probeLog(log: SpecifiedLog): Promise<Pick<ProbeResult, 'deploymen
   }
 }
 
-/** A deployment enters its log before it prepares, so the log is asked after the branches were listed. `only`: the deployment that was asked for. */
+/**
+ * Throws 'log-unused' if a deployment has prepared transactions but has never used this decision log. If `only` is set,
+ * only that deployment is checked.
+ *
+ * A deployment registers in its log before it prepares a branch. Call this after listing the prepared branches, so that
+ * the registration is visible for each of them.
+ */
 async function requireLogInUse(log: SpecifiedLog, prepared: readonly string[], only: string | undefined): Promise<void> {
   const home = homeTag(log.name)
   const names = prepared.map(parseGid).flatMap((parts) => (parts?.home === home ? [parts.deployment] : []))
@@ -186,7 +201,10 @@ async function requireLogInUse(log: SpecifiedLog, prepared: readonly string[], o
 
 const deploymentsOf = (found: readonly { readonly gid: string }[]): string[] => found.flatMap(({ gid }) => parseGid(gid)?.deployment ?? [])
 
-/** The same by name; every call fails as the first one did, without waiting for it again. */
+/**
+ * Returns a stub with the same name as an unavailable participant. Every call fails immediately with the original
+ * error, instead of waiting for the database again.
+ */
 function unavailableParticipant({ name, engine, canPrepare, canDecide }: Participant, error: HeadraceError): Participant {
   const known = { name, engine, canPrepare, canDecide }
   const fail = (): Promise<never> => Promise.reject(error)

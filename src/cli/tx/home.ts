@@ -1,9 +1,9 @@
 /**
- * The home of an app, where it is decided what becomes of a batch that reached
- * databases on servers.
+ * Opens an app's home for `headrace tx`. Home stores the decision to commit or abort each batch that wrote to server
+ * databases.
  *
- * Looking at it is read-only, and goes on beside a node. To decide or to forget,
- * home is taken over as by a start of the node, so that no two ever write to it.
+ * Inspection is read-only, and works while a node is running. To write or delete a decision, the subcommand acquires
+ * home in the same way as a starting node, so that two processes never write to home concurrently.
  */
 import type { App } from '../../app/contract.ts'
 import type { Definition } from '../../app/definition.ts'
@@ -15,18 +15,18 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 
 export interface AppHome {
-  /** What the gids of its transactions begin with. */
+  /** The name of the app's deployment. The global ids of the app's transactions begin with this name. */
   readonly deployment: string
   readonly log: DecisionLog
   close(): Promise<void>
 }
 
-/** Null when the app has no home yet, or one that decides for no other database. */
+/** Opens the app's home read-only. Returns null if the app has no home yet, or if its home stores no decisions for other databases. */
 export async function readHome({ definition }: App, dataDir: string): Promise<AppHome | null> {
   const options = await resolveHomeOptions(definition, dataDir)
   const { readHomeSummary, openHomeReadOnly } = await import('../../home/sqlite/inspect.ts')
   const path = homeServerOf(options) === undefined ? homeFileOf(options).path : null
-  // Until the first start of this version, the journal of the first release keeps the decisions.
+  // Data from the first release of Headrace keeps its decisions in a journal file, until the current version is started on that data.
   const journal =
     path !== null && readHomeSummary(path)?.isUsed === true
       ? null
@@ -51,11 +51,15 @@ async function resolveHomeOptions({ name: app, databases, home, namesHome, optio
   const homeOptions = { ...options, app, dataDir, databases, home, queue: null, databaseWaitMs: 0 }
   if (namesHome === true) return homeOptions
   const { chooseHome } = await import('../../home/choose-home.ts')
-  // A server that is away is reported by whoever asks it next. The file of another app decides for none of our transactions.
+  // Ignore errors here. An unavailable server is reported by the next query to it. If the file is another app's home, it has no
+  // decisions about this app's transactions.
   return { ...homeOptions, home: await chooseHome(homeOptions).catch(() => null) }
 }
 
-/** Owns the home that `readHome` has shown, until it is closed. Throws 'node-runs' while a node does. */
+/**
+ * Acquires exclusive write access to the home that `readHome` returned, until the result is closed. Throws 'node-runs'
+ * if a running node holds that home.
+ */
 export async function acquireHome({ definition }: App, dataDir: string, { log }: AppHome): Promise<AppHome> {
   const { name: app } = definition
   try {

@@ -1,4 +1,4 @@
-/** How doubts look to a person. */
+/** Formats in-doubt transactions for display in a terminal. */
 import { formatDuration } from '../../std/text/format.ts'
 import type { Doubt, DoubtBranch, DoubtState, DoubtVerdict } from '../../transaction/coordinator/in-doubt.ts'
 import { parseGid } from '../../transaction/coordinator/gid.ts'
@@ -33,7 +33,7 @@ const branchDescriptions: Readonly<Record<DoubtBranch['state'], string>> = {
   unknown: 'the database was not specified',
 }
 
-/** A table of doubts, each with what it means below it. */
+/** Prints a table of in-doubt transactions, with an explanation below each row. */
 export function printDoubts(terminal: Terminal, doubts: readonly Doubt[]): void {
   const rows = doubts.map((doubt) => [
     doubt.gid,
@@ -52,7 +52,7 @@ export function printDoubts(terminal: Terminal, doubts: readonly Doubt[]): void 
   })
 }
 
-/** All that is known about one. */
+/** Prints everything that is known about one in-doubt transaction. */
 export function printDoubt(terminal: Terminal, doubt: Doubt, advice: Advice | null): void {
   const { gid, state, message, since, home, decision, branches } = doubt
   const parts = parseGid(gid)
@@ -93,12 +93,15 @@ export function printBranches(terminal: Terminal, branches: readonly DoubtBranch
   for (const line of formatTable(rows)) terminal.print(line)
 }
 
-/** Databases that could not be asked: what is missing above may be there. */
+/** Prints the databases that could not be queried. They may contain transactions that are missing from the preceding output. */
 export function printUnavailable(terminal: Terminal, unavailable: readonly UnavailableDatabase[]): void {
   for (const { message } of unavailable) terminal.print(`${terminal.style('red', 'not checked')}: ${message}`)
 }
 
-/** Beside what it means: what there is to do. */
+/**
+ * Returns the action that the operator should take for an in-doubt transaction, or null if there is nothing to add to
+ * the transaction's message.
+ */
 function remedy({ state, gid }: Doubt): string | null {
   switch (state) {
     case 'undecided':
@@ -113,7 +116,7 @@ function remedy({ state, gid }: Doubt): string | null {
   }
 }
 
-/** What `resolve` would not refuse, as far as can be told. */
+/** Returns the verdicts that `headrace tx resolve` is expected to accept for this transaction, based on the known evidence. */
 function possibleVerdicts(doubt: Doubt): readonly DoubtVerdict[] {
   const { state, home, verdict, branches } = doubt
   if (!branches.some((branch) => branch.state === 'prepared')) return state === 'heuristic' ? ['forget'] : []
@@ -124,7 +127,10 @@ function possibleVerdicts(doubt: Doubt): readonly DoubtVerdict[] {
 
 const formatTime = (ms: number): string => new Date(ms).toISOString()
 
-/** By the clock of this machine against that of the database. */
+/**
+ * Formats the time that has passed since a database timestamp. The result compares the local clock with the database's
+ * clock, so clock skew affects it.
+ */
 function formatAge(since: number | null): string {
   return since === null ? '–' : formatDuration(Math.max(0, Date.now() - since))
 }

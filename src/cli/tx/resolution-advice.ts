@@ -1,29 +1,35 @@
 /**
- * Which verdict is safe for a transaction whose home cannot be asked. Only a database
- * that has ended it proves one: a home that is not found looks like one that is lost,
- * and may have decided to commit. Whether it is lost, only a person knows.
+ * Advises which verdict (commit or abort) is safe for an in-doubt transaction whose home cannot be queried.
  *
- * The home of an app has the ids of its commands, and an outcome goes out only when
- * every database has committed. So no caller was told of a batch that is prepared,
- * and nothing recognises its commands when they come again.
+ * A verdict is proven only if one of the databases has already committed or rolled back the transaction. A home that
+ * was not found may still exist, and may have decided to commit. Only an operator can know whether home is really lost.
+ *
+ * An app's home stores the ids of its commands, and an outcome is sent only after every database has committed. So if a
+ * batch is still prepared, no caller has received an outcome from it. If home is lost, resent commands of that batch
+ * cannot be recognised as duplicates.
  */
 import { claimPrefix } from '../../databases/sql/database-claim.ts'
 import type { Deployment } from '../../transaction/coordinator/deployment.ts'
 import type { Doubt } from '../../transaction/coordinator/in-doubt.ts'
 
-/** Apps whose claims on one database are looked through. */
+/** The maximum number of claims that are read from each database. A claim is a row that records which app uses the database. */
 const claimsMax = 1_000
 
 export interface Advice {
-  /** The verdict that is safe whatever became of home; null when the evidence proves none. */
+  /** The verdict that is safe whether or not home still exists. Null if the evidence proves neither verdict. */
   readonly verdict: 'commit' | 'abort' | null
-  /** The verdict for a home that is gone for good; null when the evidence allows no advice. */
+  /** The verdict to use if home is permanently lost. Null if there is not enough evidence for a recommendation. */
   readonly ifHomeIsLost: 'commit' | 'abort' | null
-  /** Why, in lines that fit a terminal. */
+  /** The explanation of the advice, split into lines that fit a terminal. */
   readonly why: readonly string[]
 }
 
-/** Null where home is known, or nothing is left to end. `mayHaveFiles`: the app may have SQLite files, which nobody asks here. */
+/**
+ * Returns advice on how to resolve an in-doubt transaction. Returns null if no branch is still prepared, or if home is
+ * known and the transaction cannot have ended in an unavailable database.
+ *
+ * `mayHaveFiles` is true if the app may have SQLite files, which this function does not inspect.
+ */
 export async function resolutionAdvice(deployment: Deployment, doubt: Doubt, mayHaveFiles: boolean): Promise<Advice | null> {
   const { state, verdict, branches } = doubt
   const advice = (...why: readonly string[]): Advice => ({ verdict, ifHomeIsLost: verdict, why })
@@ -40,7 +46,10 @@ export async function resolutionAdvice(deployment: Deployment, doubt: Doubt, may
     : { ...advice(...homeNotFoundLines, ...noFilesLines, ...noOutcomeLines), ifHomeIsLost: 'abort' }
 }
 
-/** Whether nothing proves a verdict, and a database other than home does not answer: `resolve` then refuses both. */
+/**
+ * Returns true if the transaction may already have ended in an unavailable database other than home, and no evidence
+ * proves a verdict. In that case, `headrace tx resolve` refuses both commit and abort.
+ */
 export function mayHaveEnded({ home, verdict, branches }: Doubt): boolean {
   return verdict === null && branches.some(({ participant, state }) => state === 'away' && participant !== home)
 }
@@ -74,7 +83,10 @@ const unprovenLines = [
   'committed in a database that you did not specify, and resolve it the same way.',
 ]
 
-/** The home of an app leaves its claim in every database that it uses. */
+/**
+ * Returns true if the deployment belongs to an app's home. An app's home writes a claim row with the deployment's name
+ * into every database that it uses.
+ */
 async function isHomeOfApp({ name, participants }: Deployment): Promise<boolean> {
   const claims = await Promise.all([...participants.values()].map((each) => each.decisions(claimPrefix, claimsMax).catch(() => [])))
   return claims.flat().some((claim) => claim.participants.includes(name))

@@ -1,4 +1,7 @@
-/** How the transactions of a running node went, with the model beside them: what `headrace tx stats` does. */
+/**
+ * Implements `headrace tx stats`, which prints the measured success rates of a running node's transactions next to the
+ * rates that a model predicts.
+ */
 import { measuredShare, type Share, successOfTry, successWithRetries } from '../../models/transaction-success.ts'
 import { formatCount } from '../../std/text/format.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
@@ -18,7 +21,7 @@ interface DatabaseStatistics {
   readonly database: string
   readonly attempts: number
   readonly failures: Readonly<Record<string, number>>
-  /** pᵢ: the share of attempts that it did not end. */
+  /** The fraction of transaction attempts that did not fail in this database (pᵢ in the model). */
   readonly success: number
 }
 
@@ -26,7 +29,10 @@ interface DatabaseSetStatistics {
   readonly databases: readonly string[]
   readonly attempts: number
   readonly commits: number
-  /** Attempts that their callers ended; they say nothing about the databases. */
+  /**
+   * The number of attempts that their callers cancelled. They are excluded from the success rates, because no database
+   * caused them to fail.
+   */
   readonly withdrawn: number
   readonly transactions: number
   readonly measuredTry: Share
@@ -41,7 +47,7 @@ export interface TransactionStatistics {
   readonly protocols: Readonly<Record<string, number>>
 }
 
-/** Resolves with the exit code. */
+/** Fetches the node's metrics and prints the transaction statistics. Resolves with the exit code. */
 export async function stats(terminal: Terminal, { url, retries }: StatsFlags): Promise<number> {
   const { status, text } = await requestNode({ url }, 'GET', '/metrics')
   if (status !== 200 || !text.includes(`# TYPE ${attemptsName} `))
@@ -57,7 +63,7 @@ export async function stats(terminal: Terminal, { url, retries }: StatsFlags): P
   return exitCodes.ok
 }
 
-/** From the counters of a scrape. */
+/** Computes the transaction statistics from the counters in one response of /metrics. */
 export function computeStatistics(samples: readonly MetricSample[], retries: number): TransactionStatistics {
   const attempts = samples.filter(({ name }) => name === attemptsName)
   const failureSamples = samples.filter(({ name }) => name === failuresName)
@@ -97,7 +103,7 @@ export function computeStatistics(samples: readonly MetricSample[], retries: num
       transactions,
       measuredTry: measuredShare(commits, countedAttempts),
       predictedTry: successOfTry(successRates),
-      // A transaction whose retry was withdrawn counts as one that did not commit.
+      // If the caller cancelled a transaction during a retry, the transaction counts as not committed.
       measured: measuredShare(Math.min(commits, transactions), transactions),
       predicted: successWithRetries(successRates, retries),
     }
@@ -148,6 +154,6 @@ function printStatistics(terminal: Terminal, { databases, sets, protocols }: Tra
   )
 }
 
-/** With the range that holds the true share with 95%. */
+/** Formats a measured fraction as a percentage, followed by its 95% confidence interval. */
 const formatWithInterval = ({ share, low, high }: Share): string => `${formatPercent(share)} (${formatPercent(low)}–${formatPercent(high)})`
 const formatExact = (share: number): string => `${(share * 100).toFixed(3)} %`

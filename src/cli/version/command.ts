@@ -1,4 +1,4 @@
-/** `headrace version`: what is running, for a report of a defect. */
+/** Defines `headrace version`, which prints the version information that a bug report needs. */
 import type { Command } from 'commander'
 import { wrapAction } from '../shell/action.ts'
 import { exitCodes } from '../shell/exit-codes.ts'

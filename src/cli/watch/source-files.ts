@@ -1,13 +1,13 @@
 /**
- * The files that a program is made of: its own, what that imports outside of
- * node_modules, the .sql files that they name, and package.json, which an
- * installation changes. What the program writes is not among them, so it never
- * restarts itself.
+ * Detects changes in a program's source files. The watched files are the entry file, its imports outside node_modules,
+ * the .sql files that these files mention, and package.json, which changes when a package is installed. Files that the
+ * program writes are not watched, so the program never triggers its own restart.
  *
- * Imports are found in the text, since a program that cannot be loaded must be
- * watched too. One that stands in a comment costs a needless restart at most.
- * Files are asked for their times, not watched by the system: that also works
- * when an editor replaces a file, and in a folder that a container has mounted.
+ * Imports are found by searching the source text, because a program that fails to load must also be watched. An import
+ * inside a comment causes at worst an unnecessary restart.
+ *
+ * The files are polled for their timestamps instead of using the operating system's notifications. Polling also works
+ * when an editor replaces a file, and in a folder that is mounted into a container.
  */
 import { readFileSync, realpathSync, statSync } from 'node:fs'
 import { dirname, resolve, sep } from 'node:path'
@@ -15,26 +15,29 @@ import { fileURLToPath, pathToFileURL } from 'node:url'
 import { createJiti } from 'jiti'
 import { entryFiles } from '../../process/package.ts'
 
-/** Files that are followed; the nearest to the program come first. */
+/** The maximum number of watched files. The files that are closest to the entry file in the import graph take priority. */
 const filesMax = 5_000
-/** A larger file is a bundle or data, and is not searched for imports. */
+/** A file above this size is assumed to be a bundle or data, and is not searched for imports. */
 const searchedBytesMax = 2 * 1024 ** 2
 
 const importPattern = /\b(?:from|import|require)\s{0,80}(?:\(\s{0,80})?["'`]([^"'`\n\0]{1,500})["'`]/g
 const sqlFilePattern = /["'`]([^"'`\n\0]{1,500}\.sql)["'`]/g
 const fileWritePattern = /\b(?:writeFile|appendFile|createWriteStream)/
 
-/** What a text imports, and the .sql files that it names, unless it may write them. */
+/**
+ * Returns the imports and the .sql file names that appear in the source text. The .sql files are omitted if the source
+ * contains a call that writes files, because the program might write them.
+ */
 export function findReferences(text: string): { readonly imports: string[]; readonly sql: string[] } {
   const all = (pattern: RegExp): string[] => [...new Set(Array.from(text.matchAll(pattern), ([, name = '']) => name))]
   return { imports: all(importPattern), sql: fileWritePattern.test(text) ? [] : all(sqlFilePattern) }
 }
 
 interface SourceFile {
-  /** Differs whenever the file was written; empty when there is none. */
+  /** A string that changes whenever the file is written. Empty if the file does not exist. */
   readonly fingerprint: string
   readonly dependencies: readonly string[]
-  /** Relative imports that lead to no file yet. */
+  /** True if the file has a relative import whose target does not exist yet. */
   readonly hasUnresolvedImports: boolean
 }
 
@@ -49,11 +52,11 @@ export class SourceFiles {
     this.detectChanges()
   }
 
-  /** The files that were written, made or removed since the last look. */
+  /** Returns the files that were modified, created or deleted since the previous call. */
   detectChanges(): string[] {
     const before = this.#known
     const known = new Map<string, SourceFile>()
-    // A file that has gone may be back under another ending.
+    // A deleted file may have been renamed to another extension, so all imports must be resolved again.
     const wasAnyRemoved = [...before].some(([file, { fingerprint }]) => fingerprint !== '' && fingerprintOf(file) === '')
     const files = new Set(this.#roots)
     for (const file of files) {
@@ -83,7 +86,10 @@ export class SourceFiles {
     }
   }
 
-  /** As the loader finds it. A package of the same workspace is a link, and leads out of node_modules. */
+  /**
+   * Resolves an import to a file in the same way as the module loader. Symbolic links are followed, so a package of the
+   * same workspace resolves to a path outside node_modules.
+   */
   #resolve(name: string, from: string): string | null {
     try {
       return realpathSync(fileURLToPath(this.#jiti.esmResolve(name, { parentURL: pathToFileURL(from).href })))

@@ -1,11 +1,12 @@
 /**
- * `--watch`: runs the same command line in a process of its own, and again when
- * a source of the program has changed.
+ * Implements `--watch`. Runs the same command line in a child process, and restarts the child when a source file of the
+ * program changes.
  *
- *   runs ──a change──> is stopped ──has ended──> runs
- *     └──ends by itself──> waits ──a change──> runs
+ *   running ──file changes──> stopping ──child exits──> running
+ *      └──child exits by itself──> waiting ──file changes──> running
  *
- * Never do two run at once: the next one wants the port and the files of the last.
+ * Two children never run at the same time, because the new child needs the port and the files that the previous child
+ * holds.
  */
 import { spawn } from 'node:child_process'
 import { relative } from 'node:path'
@@ -20,14 +21,17 @@ import type { Terminal } from '../shell/terminal.ts'
 import { SourceFiles } from './source-files.ts'
 import { type WatchInfo, watchedVariable, watcherFd } from './watched-process.ts'
 
-/** Between two looks at the files, in milliseconds. */
+/** The interval at which the source files are polled for changes, in milliseconds. */
 const pollMs = 150
-/** Looks for which a restart waits while files go on changing, as when a branch is checked out. */
+/** The maximum number of polls for which a restart is delayed while files keep changing, for example during a Git checkout. */
 const debouncePollsMax = 20
-/** How long the program may take to stop before it is killed, in milliseconds. An app loses nothing by that. */
+/** How long the program may take to stop before it is killed, in milliseconds. A Headrace app loses no data when it is killed. */
 const stopTimeoutMs = 5_000
 
-/** Resolves with the exit code, when a signal has ended the watching. Throws 'file-missing'. */
+/**
+ * Runs the program and restarts it on every change, until a shutdown signal arrives. Resolves with the exit code.
+ * Throws 'file-missing' if the file does not exist.
+ */
 export async function watch(terminal: Terminal, file: string): Promise<number> {
   const sources = new SourceFiles(resolveExistingFile(file))
   const shutdown = listenForShutdown()
@@ -40,13 +44,16 @@ export async function watch(terminal: Terminal, file: string): Promise<number> {
       terminal.note(terminal.style('dim', `${relative('.', changed)} has changed: restarting`))
     }
     await program.stop(changed === null ? 'watcher ends' : 'restart', shutdown.immediate)
-    // The next one loads what was written meanwhile.
+    // Discard the changes that were made while the program was stopping. The next child process loads them anyway.
     sources.detectChanges()
   }
   return exitCodes.ok
 }
 
-/** The first file that has changed, once the files are at rest; null when the watching is over. */
+/**
+ * Waits until source files have changed and the changes have stopped, and returns the first changed file. Returns null
+ * if `signal` aborts.
+ */
 async function nextChange(sources: SourceFiles, signal: AbortSignal): Promise<string | null> {
   let first: string | undefined
   for (let changedPolls = 0; changedPolls < debouncePollsMax; ) {
@@ -84,10 +91,11 @@ class WatchedProgram {
     })
   }
 
-  /** Resolves when it has ended. */
+  /** Stops the child process, and resolves when it has exited. */
   async stop(reason: 'restart' | 'watcher ends', immediate: AbortSignal): Promise<void> {
     this.#stopping = true
-    // The signal that ends the watcher may have reached the program, too: only the program can know.
+    // When the watcher exits, it closes the pipe instead of sending a signal. The program may have received the same signal as
+    // the watcher, and only the program can detect that.
     if (reason === 'restart') this.#process.kill('SIGTERM')
     else this.#pipe()?.destroy()
     if ((await withTimeout(withAbort(this.#exited, immediate), stopTimeoutMs)) === timedOut)

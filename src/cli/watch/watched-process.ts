@@ -1,17 +1,17 @@
-/** What a process is told that `--watch` has started. */
+/** The information that `--watch` passes to the child process that it starts. */
 
 export const watchedVariable = 'HEADRACE_WATCHED'
-/** A pipe that closes when the watcher ends, however it does. */
+/** The file descriptor of a pipe to the watcher process. The pipe closes when the watcher exits for any reason. */
 export const watcherFd = 3
 
 export interface WatchInfo {
-  /** Whether the program ran until the change. */
+  /** True if this is a restart, and the previous process was still running when the file changed. */
   readonly again: boolean
 }
 
 const watchedJson = process.env[watchedVariable]
-// It is not true of the processes that this one starts.
+// Remove the variable so that child processes do not inherit it. The watcher did not start them.
 delete process.env[watchedVariable]
 
-/** Null when nobody watches this process. */
+/** The information from the watcher. Null if this process was not started by `--watch`. */
 export const watchInfo: WatchInfo | null = watchedJson === undefined ? null : (JSON.parse(watchedJson) as WatchInfo)

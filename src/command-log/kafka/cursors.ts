@@ -1,10 +1,12 @@
 /**
- * Where a reader stands in each partition, and what it does when that place is gone.
+ * Tracks the reader's position in each Kafka partition, and handles positions that no longer exist.
  *
- * A position is `topic id:offset:epoch`. A *gap* is where a partition lacks what comes next:
- * its start was deleted, its end was cut, or its topic was made anew. A gap stops the reader.
- * An operator gives the digest of its position as `passGap`. That passes the gaps which a start
- * finds while home has this position, and so no later ones.
+ * A position has the form `topic id:offset:epoch`. A *gap* means that the next messages to read are missing from a
+ * partition: its oldest messages were deleted, its end was truncated, or its topic was recreated.
+ *
+ * A gap stops the reader. To continue, an operator sets the option `passGap` to the digest of the position at the gap.
+ * While home still stores that position, the reader skips the gaps that it finds at startup. Later gaps are therefore
+ * not skipped.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { digestOf } from '../../std/hash.ts'
@@ -12,21 +14,24 @@ import type { LogEntry } from '../contract.ts'
 import type { Offset } from './fetch.ts'
 import { nameOf, type Partition } from './topics.ts'
 
-/** In place of an offset: the first one that the partition has. */
+/** A placeholder offset that stands for the earliest offset that is available in the partition. */
 export const earliestOffset: Offset = Object.freeze({ offset: -1, epoch: -1 })
-/** Gaps that an error names. */
+/** The maximum number of gaps (ranges of missing messages) that an error message lists. */
 const namedMax = 3
 
 export interface Cursor {
   readonly lane: string
   partition: Partition
   from: Offset
-  /** Nothing was read here since the start. */
+  /** True until the first successful fetch from this partition since the reader started. */
   isAtStart: boolean
-  /** The broker does not have `from`, and is asked what it has. */
+  /** True if the broker reported that the offset `from` is out of range. The reader then queries the broker for the available offsets. */
   isOutOfRange: boolean
   isBusy: boolean
-  /** Behind the last message; and behind the last that could be read at the first fetch. Null before that. */
+  /**
+   * `end` is the offset after the partition's last message. `firstEnd` is the offset after the last message that was
+   * readable at the first fetch. Both are null before the first fetch.
+   */
   end: number | null
   firstEnd: number | null
   error: HeadraceError | null
@@ -34,22 +39,22 @@ export interface Cursor {
 
 export interface Gap {
   readonly description: string
-  /** Where reading can go on. */
+  /** The offset at which reading can resume after the missing messages. */
   readonly resumeFrom: number
 }
 
 export const positionOf = (topicId: string, { offset, epoch }: Offset): string => `${topicId}:${offset}:${epoch}`
 
 export class Cursors {
-  /** In the order in which they are served. */
+  /** The cursors of all partitions, in the order in which the next fetch serves them. */
   readonly all = new Map<string, Cursor>()
-  /** Not handed out yet. */
+  /** The entries that `read` has not yet returned to its caller. */
   entries: LogEntry[] = []
   readonly #startPositions: ReadonlyMap<string, string>
   readonly #maySkipGaps: boolean
   readonly #onSkip: (description: string) => void
   readonly #gaps = new Map<string, string>()
-  /** That of the first gap. */
+  /** The `passGap` value that an operator must set to skip the first gap that was found. */
   #token = ''
   #cachedStopError: HeadraceError | null = null
 
@@ -63,14 +68,17 @@ export class Cursors {
     return this.#gaps.size > 0
   }
 
-  /** Why reading has stopped; null while it has not. */
+  /** The 'log-gap' error that explains why reading has stopped, or null if reading has not stopped. */
   get stopError(): HeadraceError | null {
     if (!this.isStopped) return null
     this.#cachedStopError ??= this.#createStopError()
     return this.#cachedStopError
   }
 
-  /** Takes what a broker says of a topic now. A partition that is new to a known topic has been there from offset 0. */
+  /**
+   * Updates the cursors from a broker's current metadata for a topic. A partition that was added to a known topic is
+   * read from offset 0.
+   */
   update(topic: string, partitions: readonly Partition[]): void {
     const topicId = partitions[0]?.topicId ?? ''
     const known = [...this.#positions()].filter(([lane]) => lane.startsWith(`${topic}/`))
@@ -85,12 +93,15 @@ export class Cursors {
       const lane = nameOf(partition)
       const cursor = this.all.get(lane)
       if (cursor === undefined) this.#add(partition, isSame ? { offset: 0, epoch: -1 } : earliestOffset)
-      // A broker that is cut off from the others tells of old leaders.
+      // Ignore older leader epochs, because a broker that is cut off from the cluster reports outdated leaders.
       else if (partition.leaderEpoch >= cursor.partition.leaderEpoch) cursor.partition = partition
     }
   }
 
-  /** The next fetch serves the others first. A request has the partitions of a topic together, so topics take turns too. */
+  /**
+   * Moves the partitions that were just served to the back, so that the next fetch serves the other partitions first. A
+   * fetch request groups partitions by topic, so the topics are rotated as well.
+   */
   rotate(requested: readonly Cursor[], served: readonly Cursor[]): void {
     const topics = new Set(served.map(({ partition }) => partition.topic))
     for (const cursor of [...requested.filter(({ partition }) => topics.has(partition.topic)), ...served]) {
@@ -99,7 +110,10 @@ export class Cursors {
     }
   }
 
-  /** Goes on from there, behind what `entries` has. */
+  /**
+   * Moves a cursor to a new offset. Unless the last entry in `entries` already has the new position, appends an entry
+   * without a message to record it.
+   */
   move(cursor: Cursor, to: Offset): void {
     const { lane, partition } = cursor
     const position = positionOf(partition.topicId, to)
@@ -144,7 +158,7 @@ export class Cursors {
     if (!isStored) this.entries.push({ lane, position: positionOf(partition.topicId, from), message: null })
   }
 
-  /** What home has when all entries are done. */
+  /** Returns the positions that home will store once all fetched entries are committed. */
   #positions(): Map<string, string> {
     const positions = new Map(this.#startPositions)
     for (const { lane, partition, from } of this.all.values()) positions.set(lane, positionOf(partition.topicId, from))

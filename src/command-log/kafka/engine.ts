@@ -1,4 +1,4 @@
-/** Kafka as a log beside the write path. */
+/** The Kafka log engine, which reads commands from Kafka and publishes events to Kafka. */
 import { unsupportedNodeReason } from '../../connections/kafka/client.ts'
 import { Cluster } from '../../connections/kafka/cluster.ts'
 import { kafkaUrl } from '../../connections/kafka/url.ts'
@@ -11,24 +11,33 @@ import { KafkaWriter } from './writer.ts'
 export const kafkaLogCapabilities: LogCapabilities = Object.freeze({ positions: true, receipts: true })
 
 export interface KafkaLogOptions {
-  /** `kafka://user:password@host:9092,other:9092`, with the parameters `mechanism`, `topics`, `passGap`, and those of TLS. */
+  /**
+   * The URL of the brokers, such as `kafka://user:password@host:9092,other:9092`. It accepts the parameters
+   * `mechanism`, `topics` and `passGap`, and the TLS parameters.
+   */
   readonly url: string | undefined
   /**
-   * Where commands come from. With `command`, all messages of a topic are that command and need no header.
-   * In the url: `topics=shop.commands,orders:order.buy`. Default: `<app>.commands`.
+   * The topics that commands are read from. If an entry has `command`, every message in that topic is treated as that
+   * command and needs no `type` header. In the URL, write `topics=shop.commands,orders:order.buy`. Default:
+   * `<app>.commands`.
    */
   readonly topics?: readonly (string | { readonly name: string; readonly command: string })[] | undefined
-  /** As the error 'log-gap' gives it: reading goes on without the commands that it names as missing. */
+  /**
+   * Resumes reading after a 'log-gap' error, without the commands that the error reports as missing. Use the value from
+   * the error message.
+   */
   readonly passGap?: string | undefined
-  /** Longest wait for one answer of a broker, in milliseconds. Default: 10,000. */
+  /** The longest wait for one response from a broker, in milliseconds. Default: 10,000. */
   readonly timeoutMs?: number | undefined
 }
 
 const limitTable = { timeoutMs: numberOption(10_000, 1_000, 300_000, 'Longest wait for one response from a broker.') }
 
 /**
- * Commands from Kafka and events to Kafka, as `queue` of an app or of its events. It connects when the app starts.
- * Throws 'option-invalid' and 'option-unknown', and 'engine-refused' on a Node.js before 22.22.
+ * Creates a log engine that reads commands from Kafka and publishes events to Kafka. Pass it as the `queue` option of
+ * an app, or of the app's events. The engine connects when the app starts.
+ *
+ * Throws 'option-invalid' or 'option-unknown' for bad options, and 'engine-refused' on a Node.js version before 22.22.
  */
 export function kafkaLog(options: KafkaLogOptions): LogEngine {
   checkNames('kafkaLog', options, ['url', 'topics', 'passGap', 'timeoutMs'])

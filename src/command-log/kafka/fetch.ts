@@ -1,38 +1,47 @@
-/** One fetch from a leader, as a reader sees it who reads only what is committed. */
+/** Sends one Fetch request to a partition leader, and returns only the committed records (the isolation level `read_committed`). */
 import type { fetchV13, KafkaRecord } from '@platformatic/kafka'
 import type { Session } from '../../connections/kafka/cluster.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import { leaderOf, type Partition } from './topics.ts'
 
-/** Of one answer. The first batch comes whole, however large it is. */
+/** The size limit of one fetch response. The broker always returns the first record batch completely, even if that batch is larger. */
 const fetchBytesMax = 256 * 1024
 const readCommitted = 1
-/** Bits in the attributes of a batch. */
+/** Flags in the attributes field of a Kafka record batch. */
 const transactionalBit = 1 << 4
 const controlBit = 1 << 5
 
-/** A place in a partition. */
+/** A position in a Kafka partition. */
 export interface Offset {
   readonly offset: number
-  /** Of the leader that wrote the batch before that offset; -1 when it is not known. By it the broker sees whether that batch is still there. */
+  /**
+   * The epoch of the leader that wrote the record batch just before this offset, or -1 if unknown. The broker uses the
+   * epoch to check that this batch still exists.
+   */
   readonly epoch: number
 }
 
 export interface FetchResult {
-  /** 0, or why nothing else here is true. */
+  /** The Kafka error code, or 0 on success. After an error, the other fields are not valid. */
   readonly errorCode: number | undefined
-  /** Those at or behind the offset that was asked for, each with the epoch of its own batch. */
+  /** The records at or after the requested offset. Each record has the leader epoch of the batch that contains it. */
   readonly records: readonly (Offset & { readonly record: KafkaRecord })[]
-  /** Where the next fetch begins: behind aborted messages and the marks of transactions, too. */
+  /** The offset at which the next fetch begins. It also skips aborted messages and transaction markers. */
   readonly next: Offset
-  /** Behind the last message, and behind the last that may be read. */
+  /**
+   * `end` is the offset after the last message (the high watermark). `stable` is the offset after the last message that
+   * may be read (the last stable offset).
+   */
   readonly end: number
   readonly stable: number
-  /** From where the partition is not what was read before; null when it is. */
+  /** The offset from which the partition differs from the records that were read earlier, or null if the partition has not diverged. */
   readonly divergesAt: number | null
 }
 
-/** The partitions have one leader. Those in front are served first. Waits up to `waitMs` when none has anything. */
+/**
+ * Fetches records from partitions that all have the same leader. The broker serves the partitions in the order of
+ * `requests`. It waits up to `waitMs` if no partition has new records.
+ */
 export async function fetchFrom(
   session: Session,
   requests: readonly { readonly partition: Partition; readonly from: Offset }[],
@@ -67,7 +76,10 @@ export async function fetchFrom(
   })
 }
 
-/** An aborted transaction reaches from the offset that the answer names to the next mark of its producer (KIP-98). */
+/**
+ * Extracts the committed records from a fetch response. An aborted transaction extends from the first offset that the
+ * response lists for it to the next transaction marker of the same producer (KIP-98).
+ */
 export function committedRecordsOf(
   { records: batches, abortedTransactions }: Pick<fetchV13.FetchResponsePartition, 'records' | 'abortedTransactions'>,
   from: Offset,

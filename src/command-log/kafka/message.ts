@@ -1,16 +1,19 @@
-/** A record of Kafka as a message of the contract. */
+/** Converts a Kafka record to a `LogMessage`. */
 import type { KafkaRecord } from '@platformatic/kafka'
 import { commandHeaders, type LogMessage } from '../contract.ts'
 import type { Offset } from './fetch.ts'
 import { nameOf, type Partition } from './topics.ts'
 
-/** The names that CloudEvents has on Kafka. */
+/** Maps the header names that CloudEvents uses on Kafka to Headrace's header names. */
 const aliases: ReadonlyMap<string, string> = new Map([
   ['ce_type', 'type'],
   ['ce_id', 'id'],
 ])
 
-/** `command` is what all messages of the topic are, whatever their headers say. */
+/**
+ * Returns a function that converts the records of one partition to messages. If `command` is not null, every message is
+ * treated as that command, regardless of its headers.
+ */
 export function messageConverter(partition: Partition, command: string | null): (at: Offset, record: KafkaRecord) => LogMessage {
   const { topic, topicId, index } = partition
   const prefix = `${Buffer.from(topicId.replaceAll('-', ''), 'hex').toString('base64url')}.${index}`
@@ -18,7 +21,7 @@ export function messageConverter(partition: Partition, command: string | null): 
   return ({ offset, epoch }, { key, value, headers: rawHeaders }) => {
     const headers = headersOf(rawHeaders)
     if (command !== null) headers['type'] = command
-    // With the epoch: after a partition was cut at its end, its offsets are given again.
+    // The id includes the leader epoch, because Kafka reuses offsets after a partition was truncated.
     return {
       topic,
       id: `${prefix}.${offset}.${epoch}`,
@@ -30,7 +33,7 @@ export function messageConverter(partition: Partition, command: string | null): 
   }
 }
 
-/** Of several with one name the last counts, as in the clients of Kafka. */
+/** Extracts the command headers from a record. If a header name occurs several times, the last value wins, as in Kafka's own clients. */
 function headersOf(rawHeaders: KafkaRecord['headers']): Record<string, string> {
   const headers: Record<string, string> = {}
   for (const [key, value] of rawHeaders) {

@@ -1,8 +1,9 @@
 /**
- * Reads all partitions of some topics from given positions, without a consumer group.
+ * Reads all partitions of the given Kafka topics from the given positions, without a consumer group.
  *
- * Each leader has one call at a time: for offsets where a cursor lacks one, else a fetch. So a broker
- * that is away holds up only its own partitions. The next calls begin when the last entries are handed out.
+ * At most one request is in flight per leader. The request looks up offsets if a cursor needs one, and otherwise
+ * fetches records. An unavailable broker therefore blocks only its own partitions. The next requests start when `read`
+ * returns the previously fetched entries.
  */
 import { closedError, type Session } from '../../connections/kafka/cluster.ts'
 import { codes } from '../../connections/kafka/errors.ts'
@@ -19,15 +20,18 @@ import { type FetchResult, fetchFrom } from './fetch.ts'
 import { messageConverter } from './message.ts'
 import { describeTopics, noLeaderError, offsetsOf, partitionsIn, readAction, refuseCompacted } from './topics.ts'
 
-/** How long a broker holds a fetch that finds nothing, in milliseconds. */
+/** How long a broker keeps a fetch request open while there are no new records, in milliseconds. */
 const fetchWaitMs = 500
-/** Between two looks for new partitions and leaders, in milliseconds. */
+/** The interval between metadata requests, which discover new partitions and leaders, in milliseconds. */
 const metadataRefreshMs = 5_000
-/** The same while something fails, and the pause of what has failed. */
+/**
+ * The delay before a failed partition is retried, in milliseconds. It is also the interval between metadata requests
+ * while there is a failure.
+ */
 const retryMs = 250
 
 export interface KafkaReaderOptions extends ReaderOptions {
-  /** By name: the command that all messages of the topic are, or null. */
+  /** Maps each topic name to the command that all of its messages are treated as, or to null if the headers name the command. */
   readonly topics: ReadonlyMap<string, string | null>
   readonly passGap: string | undefined
 }
@@ -38,9 +42,9 @@ export class KafkaReader implements LogReader {
   readonly #options: KafkaReaderOptions
   readonly #cursors: Cursors
   readonly #wakeup = new Wakeup()
-  /** Addresses of leaders with a call under way. */
+  /** The addresses of the leaders that have a request in flight. */
   readonly #busy = new Set<string>()
-  /** When the last look has ended; null while one is under way. */
+  /** The time at which the last metadata refresh finished, or null while a refresh is in progress. */
   #refreshedAt: number | null = performance.now()
   #refreshError: HeadraceError | null = null
 
@@ -139,7 +143,8 @@ export class KafkaReader implements LogReader {
     this.#busy.delete(address)
     for (const cursor of cursors) cursor.isBusy = cursor.error !== null
     this.#wakeup.wake()
-    // A broker answers at once for a partition that fails: the others go on without it for a while.
+    // A broker responds immediately if any requested partition has an error. So leave the failed partitions out of the requests
+    // for a while, and continue with the other partitions.
     const failed = cursors.filter(({ isBusy }) => isBusy)
     if (failed.length === 0) return
     await pause(retryMs, this.#session.lifetime.signal)

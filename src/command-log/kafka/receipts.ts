@@ -1,6 +1,10 @@
 /**
- * The topic `<app>.receipts`: compacted, with one partition, and the name of a topic of events as key.
- * The offset of a consumer group would be no place for them: it is deleted a week after its last commit.
+ * Creates and reads the topic `<app>.receipts`. A *receipt* lists the events of the last page (batch) that was
+ * published to an event topic. The receipt topic is compacted and has one partition. The key of each receipt is the
+ * name of its event topic.
+ *
+ * Receipts cannot be stored with the offsets of a consumer group, because Kafka deletes such an offset a week after its
+ * last commit.
  */
 import type { Session } from '../../connections/kafka/cluster.ts'
 import { codes } from '../../connections/kafka/errors.ts'
@@ -9,15 +13,18 @@ import { retry, isRetryable } from '../../std/async/retry.ts'
 import { type FetchResult, fetchFrom } from './fetch.ts'
 import { describeTopics, offsetsOf, type Partition, partitionsIn, readAction } from './topics.ts'
 
-/** Only segments that are closed are compacted. */
+/** Use small segments, because Kafka compacts only closed segments. */
 const settings = { 'cleanup.policy': 'compact', 'segment.bytes': String(16 * 1024 ** 2) }
-/** Offsets that are read first, from the end; each further look reads so many times as many. */
+/**
+ * The search for a receipt first reads the last `firstSpan` offsets. Each further step goes backwards, and reads
+ * `spanFactor` times as many offsets as the step before.
+ */
 const firstSpan = 16
 const spanFactor = 8
 
 export const receiptTopic = (app: string): string => `${app}.receipts`
 
-/** Makes the topic, and waits until a broker knows it. */
+/** Creates the receipt topic, and waits until the topic appears in a broker's metadata. */
 export async function makeReceiptTopic(session: Session, name: string, replicas: number): Promise<Partition> {
   const configs = Object.entries(settings).map(([setting, value]) => ({ name: setting, value }))
   const topic = { name, numPartitions: 1, replicationFactor: replicas, assignments: [], configs }
@@ -34,7 +41,10 @@ export async function makeReceiptTopic(session: Session, name: string, replicas:
   return retryCall(session, async () => partitionsIn(await describeTopics(session, [name]), name)[0] as Partition, isTopicUnknown)
 }
 
-/** The last committed receipt under this key. Call it when no transaction with that key is open. */
+/**
+ * Returns the last committed receipt with this key, or null if there is none. Call this only when no open transaction
+ * has written that key.
+ */
 export async function lastReceipt(session: Session, partition: Partition, key: string): Promise<string | null> {
   const offset = async (boundary: 'first' | 'end' | 'stable'): Promise<number> => {
     const [found] = await offsetsOf(session, [partition], boundary)
@@ -71,14 +81,15 @@ async function lastBetween(
     const [fetched] = (await fetchFrom(session, [{ partition, from: { offset, epoch: -1 } }], 0)) as [FetchResult]
     session.check(fetched.errorCode, readAction(partition.topic))
     for (const { record } of fetched.records) if (record.key?.equals(key) === true) found = record.value
-    // Nothing is left of the rest, unless the leader is new and does not know yet what its followers have.
+    // An empty fetch means that no records remain in the range. The exception is a new leader that does not know yet what its
+    // followers have replicated, which is treated as an error.
     if (fetched.next.offset === offset && fetched.stable < end) session.check(codes.leaderNotAvailable, readAction(partition.topic))
     offset = fetched.next.offset === offset ? end : fetched.next.offset
   }
   return found
 }
 
-/** Repeats a call that fails for a moment, for the time of one call. */
+/** Retries a call after transient errors, for at most the timeout of one request. */
 export function retryCall<T>(session: Session, call: () => Promise<T>, shouldRetry: (error: unknown) => boolean): Promise<T> {
   return retry(call, { shouldRetry, signal: session.lifetime.signal, maxElapsedMs: session.cluster.timeoutMs, baseMs: 2, maxMs: 100 })
 }

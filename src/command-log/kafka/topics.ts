@@ -1,4 +1,4 @@
-/** What brokers tell of topics: their partitions and leaders, their offsets, whether they are compacted. */
+/** Queries Kafka brokers about topics: their partitions, leaders and offsets, and whether they are compacted. */
 import type { Session } from '../../connections/kafka/cluster.ts'
 import { type Operation, codes } from '../../connections/kafka/errors.ts'
 import type { Broker } from '../../connections/kafka/url.ts'
@@ -7,10 +7,10 @@ import { groupBy } from '../../std/collections/group-by.ts'
 
 export interface Partition {
   readonly topic: string
-  /** A topic that is made anew under its name has another one. */
+  /** Kafka's id of the topic. A topic that is deleted and recreated with the same name gets a new id. */
   readonly topicId: string
   readonly index: number
-  /** Null while it has none. One object for each broker. */
+  /** The broker that leads the partition, or null while there is no leader. Partitions with the same leader share one `Broker` object. */
   readonly leader: Broker | null
   readonly leaderEpoch: number
   readonly replicas: number
@@ -23,7 +23,10 @@ export const nameOf = ({ topic, index }: Pick<Partition, 'topic' | 'index'>): st
 
 export const readAction = (topic: string): Operation => ({ description: `read the topic '${topic}'`, privileges: 'Read on the topic' })
 
-/** The partitions of each topic in their order, or why it has none. Makes no topic, whatever the broker would do. */
+/**
+ * Returns the partitions of each topic in index order, or an error for a topic that cannot be described. Never creates
+ * a topic, even if the broker allows automatic creation.
+ */
 export async function describeTopics(session: Session, names: readonly string[]): Promise<Map<string, Partition[] | HeadraceError>> {
   const response = await session.callAny((client, connection) => client.metadataV12.api.async(connection, [...names], false, false))
   const brokers = new Map(response.brokers.map(({ nodeId, host, port }) => [nodeId, { host, port }]))
@@ -42,7 +45,10 @@ export async function describeTopics(session: Session, names: readonly string[])
   return new Map(names.map((topic) => [topic, partitionsOf(topic)]))
 }
 
-/** Throws what `describeTopics` gives in place of partitions. */
+/**
+ * Returns the partitions of one topic from the result of `describeTopics`. Throws the topic's error if the result
+ * contains an error instead.
+ */
 export function partitionsIn(described: ReadonlyMap<string, Partition[] | HeadraceError>, topic: string): Partition[] {
   const found = described.get(topic) ?? topicMissingError(topic)
   if (Array.isArray(found)) return found
@@ -67,10 +73,17 @@ export function leaderOf(partition: Partition): Broker {
   return partition.leader
 }
 
-/** The first offset that is left, the one behind the last message, and the one behind the last that no open transaction precedes. */
+/**
+ * The timestamp and isolation level with which ListOffsets returns each boundary. `first` is the earliest offset that
+ * still exists. `end` is the offset after the last message. `stable` is the offset after the last message that no open
+ * transaction precedes.
+ */
 const offsetBoundaries = { first: [-2n, 0], end: [-1n, 0], stable: [-1n, 1] } as const
 
-/** An offset for each of the partitions of one leader, or why there is none. */
+/**
+ * Returns the offset at the given boundary for each partition, or an error for a partition whose lookup failed. All
+ * partitions must have the same leader.
+ */
 export async function offsetsOf(
   session: Session,
   partitions: readonly Partition[],
@@ -90,7 +103,10 @@ export async function offsetsOf(
   })
 }
 
-/** Throws 'topic-invalid' for a compacted one. Returns the topics whose settings this user may not see. */
+/**
+ * Throws 'topic-invalid' if one of the topics is compacted. Returns the topics that could not be checked, because the
+ * Kafka user may not read their configuration.
+ */
 export async function refuseCompacted(session: Session, names: readonly string[]): Promise<string[]> {
   const resources = names.map((resourceName) => ({ resourceType: topicResource, resourceName, configurationKeys: ['cleanup.policy'] }))
   const { results } = await session.callAny((client, connection) =>

@@ -1,11 +1,16 @@
 /**
- * Publishes pages of one topic, each in a transaction with its receipt.
+ * Publishes events to one Kafka topic. Each page (batch) of events is written in one transaction, together with a
+ * *receipt* that lists those events.
  *
- *   open      FindCoordinator, InitProducerId: fences older writers, and ends their transaction. Then the last receipt.
- *   publish   AddPartitionsToTxn, Produce, EndTxn. This decides.
+ *   open      FindCoordinator and InitProducerId fence older writers and end their transaction.
+ *             Then the writer reads the last receipt.
+ *   publish   AddPartitionsToTxn, Produce, EndTxn. The page is published when EndTxn commits.
  *
- * No call is repeated whose effect is in doubt: after a failure the next writer reads the receipt.
- * AddPartitionsToTxn has version 3, since later ones are for brokers and need the right ClusterAction.
+ * A request whose effect is unknown is never retried. After such a failure, the next writer reads the receipt to learn
+ * whether the page was published.
+ *
+ * AddPartitionsToTxn is sent in version 3, because later versions are meant for brokers and require the ClusterAction
+ * permission.
  */
 import type { MessageRecord, NumericMap } from '@platformatic/kafka'
 import type { Session } from '../../connections/kafka/cluster.ts'
@@ -20,18 +25,24 @@ import type { LogEvent, LogWriter, WriterOptions } from '../contract.ts'
 import { lastReceipt, makeReceiptTopic, retryCall, receiptTopic } from './receipts.ts'
 import { describeTopics, leaderOf, nameOf, type Partition, partitionsIn } from './topics.ts'
 
-/** The key type of FindCoordinator, and the acks of Produce. */
+/** Kafka protocol constants: the key type for FindCoordinator, and the `acks` value for Produce. */
 const transactionKeyType = 1
 const allReplicas = -1
-/** A transaction may take as long as so many calls; then the broker aborts it. */
+/** The transaction timeout, as a multiple of the request timeout. The broker aborts a transaction that takes longer. */
 const transactionCalls = 3
-/** Between two looks for new partitions, in milliseconds. */
+/** The interval between metadata requests, which discover new partitions, in milliseconds. */
 const metadataRefreshMs = 30_000
-/** Of one batch, until the broker refuses one for its size. Its default limit is 1 MiB. */
+/**
+ * The initial size limit of one record batch. The writer lowers the limit if the broker refuses a batch as too large.
+ * The broker's default limit is 1 MiB.
+ */
 const batchBytesMax = 900 * 1024
 const sequencesMax = 2 ** 31
 
-/** A coordinator says these while it is made, moves, or ends the last transaction. */
+/**
+ * The transient errors that a transaction coordinator returns while it is starting, moving to another broker, or
+ * finishing the previous transaction.
+ */
 const coordinatorBusyErrors: readonly unknown[] = ['CONCURRENT_TRANSACTIONS', 'COORDINATOR_LOAD_IN_PROGRESS']
 const coordinatorMovingErrors: readonly unknown[] = [...coordinatorBusyErrors, 'COORDINATOR_NOT_AVAILABLE', 'NOT_COORDINATOR']
 const isOneOf = (ids: readonly unknown[]) => (error: unknown) => HeadraceError.is(error) && ids.includes(error.details?.['kafka'])
@@ -43,13 +54,13 @@ interface Producer {
 }
 
 interface OutgoingRecord {
-  /** Null for the receipt. */
+  /** The id of the event, or null if this record is the receipt. */
   readonly id: string | null
   readonly record: MessageRecord
   readonly bytes: number
 }
 
-/** What is left to send to one partition. */
+/** The records that still have to be sent to one partition. */
 interface PartitionRecords {
   readonly partition: Partition
   readonly outgoing: OutgoingRecord[]
@@ -125,7 +136,7 @@ export class KafkaWriter implements LogWriter {
     this.#refreshedAt = performance.now()
   }
 
-  /** A key has the partition that Java's producer gives it. */
+  /** Groups the events by partition, and adds the receipt. Each key goes to the same partition that Kafka's Java producer would choose. */
   #groupByPartition(events: readonly LogEvent[], receipt: string): PartitionRecords[] {
     const partitionRecords = [...groupBy(events, ({ key }) => partitionHash(key) % this.#partitions.length)].map(([index, own]) => {
       const partition = this.#partitions[index] as Partition
@@ -150,14 +161,17 @@ export class KafkaWriter implements LogWriter {
     )
     const results = resultsByTransaction.flatMap(({ topicResults }) => topicResults.flatMap(({ resultsByPartition }) => resultsByPartition))
     const failures = results.map(({ partitionErrorCode }) => partitionErrorCode).filter((code) => code !== 0)
-    // Beside the one that has failed, the others say that they were not tried.
+    // If one partition fails, the other partitions only report that they were not attempted, so pick the actual error.
     if (failures.length > 0) this.#session.check(failures.find((code) => code !== codes.notAttempted) ?? failures[0], this.#attempt)
   }
 
-  /** To one leader, a batch for each partition at a time. A batch that is refused for what it holds has used no sequence numbers. */
+  /**
+   * Sends records to one leader, with one batch per partition in each request. A batch that the broker refuses because
+   * of its content does not use up any sequence numbers.
+   */
   async #produce(partitionRecords: readonly PartitionRecords[]): Promise<void> {
     const options = { ...this.#producer, sequences: this.#sequences, partitionLeaderEpoch: -1 }
-    // The broker says that replicas lack before the call runs out of time.
+    // Use a wait shorter than the request timeout, so that the broker can report missing replicas before the request times out.
     const waitMs = Math.ceil(this.#session.cluster.timeoutMs * 0.8)
     for (let left = partitionRecords; left.length > 0; left = left.filter(({ outgoing }) => outgoing.length > 0)) {
       const batches = left.map(({ outgoing }) => firstBatchOf(outgoing, this.#batchBytesMax))
@@ -234,7 +248,7 @@ function outgoingRecordOf(
   return { id, bytes, record: { topic, partition: index, value, headers, ...(key !== '' && { key: Buffer.from(key) }) } }
 }
 
-/** One at least. */
+/** Returns as many of the first records as fit into `bytesMax`, but always at least one record. */
 function firstBatchOf(outgoing: readonly OutgoingRecord[], bytesMax: number): OutgoingRecord[] {
   let sum = 0
   const end = outgoing.findIndex(({ bytes }, index) => {

@@ -1,12 +1,14 @@
 /**
- * What one broker has of one topic, as an ordered group reads it:
+ * Reads the part of one RocketMQ topic that is stored on one broker, as an ordered consumer group. A message has these
+ * states:
  *
- *   waits ── receive ──> given ── acknowledge ──> gone
- *     ^────── invisibleMs ──┘
+ *   waiting ── receive ──> delivered ── acknowledge ──> done
+ *      ^────── invisibleMs ────┘
  *
- * A queue gives nothing more until all that it has given is acknowledged, or has come again.
- * The lane of a message is its queue, not its message group: a broker that has restarted
- * takes an acknowledgement for all earlier messages of the queue, too.
+ * A queue delivers no new messages until all of its delivered messages are acknowledged or redelivered.
+ *
+ * The lane (the unit of ordering) of a message is its queue, not its message group. The reason is that a restarted
+ * broker applies an acknowledgement to all earlier messages of the queue as well.
  */
 import * as client from 'rocketmq-client-nodejs/dist/util/index.js'
 import definition from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/definition_pb.js'
@@ -21,11 +23,17 @@ import { RedeliveryHorizon } from './redelivery-horizon.ts'
 
 const { Code } = definition
 
-/** Messages in one answer: the most that a broker gives. */
+/** The number of messages to request per response. This is the maximum that a broker returns. */
 const messagesMax = 32
-/** How long the proxy holds a call that finds nothing, in milliseconds: the least that it takes by default. */
+/**
+ * How long the proxy keeps a request open while there are no messages, in milliseconds. This is the lowest value that a
+ * proxy accepts by default.
+ */
 const longPollMs = 5_000
-/** A proxy forgets a consumer that has not spoken of itself for two minutes. */
+/**
+ * How often the consumer registers with the proxy again, in milliseconds. A proxy drops a consumer that has not
+ * announced itself for two minutes.
+ */
 const joinEveryMs = 10_000
 
 export interface BrokerTopicOptions {
@@ -36,11 +44,11 @@ export interface BrokerTopicOptions {
 
 export interface Delivery extends LogEntry {
   readonly brokerTopic: BrokerTopic
-  /** The same at each delivery. */
+  /** Identifies the message by its queue, offset and message id. The name is the same for every delivery of the message. */
   readonly name: string
   readonly queue: number
   readonly messageId: string
-  /** Of the last delivery: only that can be acknowledged. */
+  /** The receipt handle of the latest delivery. Only the latest delivery of a message can be acknowledged. */
   handle: string
 }
 
@@ -50,7 +58,10 @@ export class BrokerTopic {
   readonly #options: BrokerTopicOptions
   readonly #topic: string
   readonly #horizon: RedeliveryHorizon
-  /** By name. At most `messagesMax` of each queue. */
+  /**
+   * The delivered messages that are not yet acknowledged, keyed by `Delivery.name`. The map holds at most `messagesMax`
+   * messages per queue.
+   */
   readonly #unacknowledged = new Map<string, Delivery>()
   #joinedAt = Number.NEGATIVE_INFINITY
 
@@ -66,7 +77,10 @@ export class BrokerTopic {
     return this.#horizon.at(this.#queues)
   }
 
-  /** Tells the proxy who reads. Answers after how many deliveries the group gives a message up. Throws for a group that keeps no order. */
+  /**
+   * Registers this consumer with the proxy. Returns the number of deliveries after which the consumer group stops
+   * retrying a message. Throws if the group is not ordered.
+   */
   async join(): Promise<number> {
     const { topics, group } = this.#options
     const subscription = new definition.Subscription().setGroup(client.createResource(group))
@@ -84,20 +98,23 @@ export class BrokerTopic {
     return response.getSettings()?.getBackoffPolicy()?.getMaxAttempts() ?? 0
   }
 
-  /** The next messages, without those that were given and wait for their acknowledgement. One call at a time. */
+  /**
+   * Returns the next messages, except redeliveries of messages that were already returned and still await
+   * acknowledgement. Calls must not overlap.
+   */
   async receive(): Promise<Delivery[]> {
     try {
       if (performance.now() - this.#joinedAt > joinEveryMs) await this.join()
       return await this.#receive()
     } catch (error) {
-      // The next call may reach a proxy that has restarted, or another one.
+      // Register again before the next request, which may reach a restarted proxy or a different proxy.
       this.#joinedAt = Number.NEGATIVE_INFINITY
       this.#horizon.recordFailure(performance.now())
       throw error
     }
   }
 
-  /** Never rejects. */
+  /** Acknowledges the messages at the broker. Never rejects. */
   async acknowledge(deliveries: readonly Delivery[]): Promise<void> {
     const request = new service.AckMessageRequest().setGroup(client.createResource(this.#options.group)).setTopic(resourceOf(this.#topic))
     for (const { messageId, handle } of deliveries) request.addEntries().setMessageId(messageId).setReceiptHandle(handle)
@@ -116,7 +133,7 @@ export class BrokerTopic {
 
   async #receive(): Promise<Delivery[]> {
     const { group, invisibleMs } = this.#options
-    // The proxy reads all queues of the broker, whichever is named.
+    // The proxy reads from all queues of the broker, regardless of which queue the request names.
     const request = new service.ReceiveMessageRequest()
       .setGroup(client.createResource(group))
       .setMessageQueue(this.route.queues[0])
@@ -132,7 +149,7 @@ export class BrokerTopic {
     if (status?.getCode() !== Code.MESSAGE_NOT_FOUND)
       checkStatus(status, `read the topic '${nameInRocketmq(this.#topic)}' as the group '${group}'`)
     const messages = responses.flatMap((each) => each.getMessage() ?? [])
-    // By the clocks of RocketMQ alone.
+    // Compute the age of the messages from RocketMQ's timestamps only, so that the local clock does not matter.
     const now = msOf(responses.find((each) => each.hasDeliveryTimestamp())?.getDeliveryTimestamp()) ?? Date.now()
     const systemProperties = messages.flatMap((message) => message.getSystemProperties() ?? [])
     const ages = new Map(systemProperties.map((system) => [system.getQueueId(), now - (msOf(system.getStoreTimestamp()) ?? 0)]))
@@ -172,7 +189,10 @@ const matchAllFilter = (): definition.FilterExpression =>
 
 const msOf = (timestamp: { toDate(): Date } | undefined): number | undefined => timestamp?.toDate().getTime()
 
-/** One error for both: by default a broker makes a missing group by itself, without order. */
+/**
+ * A missing group and an unordered group share this error, because by default a broker automatically creates a missing
+ * group as unordered.
+ */
 const unorderedGroupError = (group: string): HeadraceError =>
   new HeadraceError(
     'engine-refused',

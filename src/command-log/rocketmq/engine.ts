@@ -1,4 +1,4 @@
-/** RocketMQ as a log beside the write path. */
+/** The RocketMQ log engine, which reads commands from RocketMQ and publishes events to RocketMQ. */
 import { closedError, Session } from '../../connections/rocketmq/session.ts'
 import { rocketmqUrl } from '../../connections/rocketmq/url.ts'
 import { checkBounds, checkNames, numberOption } from '../../std/options/bounds.ts'
@@ -12,15 +12,24 @@ import { openWriter } from './writer.ts'
 export const rocketmqLogCapabilities: LogCapabilities = Object.freeze({ positions: false, receipts: false })
 
 export interface RocketmqLogOptions {
-  /** The gRPC port of proxies: `rocketmq://key:secret@host:8081,other:8081`, with the other options as parameters, and those of TLS. */
+  /**
+   * The URL of the proxies' gRPC ports, such as `rocketmq://key:secret@host:8081,other:8081`. It accepts the other
+   * options as parameters, and the TLS parameters.
+   */
   readonly url: string | undefined
-  /** Where commands come from; a dot is `_` in RocketMQ. In the url: `topics=shop.commands,orders`. Default: `<app>.commands`. */
+  /**
+   * The topics that commands are read from. A dot in a name becomes `_` in RocketMQ. In the URL, write
+   * `topics=shop.commands,orders`. Default: `<app>.commands`.
+   */
   readonly topics?: readonly string[] | undefined
-  /** The consumer group that reads them; a dot is `_` in RocketMQ. Default: the name of the app. */
+  /** The consumer group that reads the command topics. A dot in the name becomes `_` in RocketMQ. Default: the name of the app. */
   readonly group?: string | undefined
-  /** After how long a message that is not acknowledged comes again, in milliseconds. Default: 10,000, the least that a proxy takes by default. */
+  /**
+   * The time after which an unacknowledged message is redelivered, in milliseconds. Default: 10,000, which is the
+   * lowest value that a proxy accepts by default.
+   */
   readonly invisibleMs?: number | undefined
-  /** Longest wait for one answer of a proxy, in milliseconds. Default: 10,000. */
+  /** The longest wait for one response from a proxy, in milliseconds. Default: 10,000. */
   readonly timeoutMs?: number | undefined
 }
 
@@ -32,8 +41,10 @@ const limitTable = {
 const optionNames = ['topics', 'group', 'invisibleMs', 'timeoutMs']
 
 /**
- * Commands from RocketMQ 5 and events to it, as `queue` of an app or of its events. It connects when the app starts.
- * Throws 'option-invalid' and 'option-unknown'.
+ * Creates a log engine that reads commands from RocketMQ 5 and publishes events to it. Pass it as the `queue` option of
+ * an app, or of the app's events. The engine connects when the app starts.
+ *
+ * Throws 'option-invalid' or 'option-unknown' for bad options.
  */
 export function rocketmqLog(options: RocketmqLogOptions): LogEngine {
   checkNames('rocketmqLog', options, ['url', ...optionNames])

@@ -1,4 +1,4 @@
-/** Names and messages of RocketMQ, from and to those of the contract. */
+/** Converts names and messages between RocketMQ's format and the types in `command-log/contract.ts`. */
 import { hash } from 'node:crypto'
 import { unzipSync } from 'node:zlib'
 import * as client from 'rocketmq-client-nodejs/dist/util/index.js'
@@ -6,19 +6,22 @@ import definition from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/definiti
 import { digestOf } from '../../std/hash.ts'
 import { commandHeaders, type LogEvent, type LogMessage } from '../contract.ts'
 
-/** What a proxy takes as a message group by default. */
+/** The longest message group that a proxy accepts by default, in bytes. */
 const groupBytesMax = 63
-/** Of a compressed body, when it is unpacked: what a broker takes by default of one that is not. */
+/** The size limit of a compressed body after decompression. It equals the broker's default limit for an uncompressed body. */
 const decompressedBytesMax = 4 * 1024 ** 2
 
-/** RocketMQ takes no dots in the names of topics and groups. */
+/** Replaces dots with underscores, because RocketMQ does not allow dots in the names of topics and groups. */
 export const nameInRocketmq = (name: string): string => name.replaceAll('.', '_')
 
-/** `topic` is the name that the app has for it; `queue` tells a person where it is. */
+/**
+ * Converts a RocketMQ message to a `LogMessage`. `topic` is the topic name that the app uses. `queue` is a
+ * human-readable name of the queue that holds the message.
+ */
 export function toLogMessage(topic: string, queue: string, message: definition.Message): LogMessage {
   const system = message.getSystemProperties() ?? new definition.SystemProperties()
   const messageId = system.getMessageId()
-  // Its producer chooses it.
+  // The producer can choose any message id, so replace an invalid id with its digest.
   const id = /^[!-~]{1,128}$/.test(messageId) ? messageId : digestOf(messageId)
   const headers: Record<string, string> = {}
   for (const name of commandHeaders) {
@@ -31,7 +34,11 @@ export function toLogMessage(topic: string, queue: string, message: definition.M
   return { topic, id, place, key: system.getMessageGroup() ?? '', headers, body: body.length === 0 ? null : body }
 }
 
-/** The proxy says gzip of what older clients have packed with zlib, too. What cannot be unpacked is no JSON, and is set aside. */
+/**
+ * Decompresses a gzip or zlib body. The proxy also reports gzip for bodies that older clients compressed with zlib. A
+ * body that cannot be decompressed is returned unchanged. It is then not valid JSON, so the message becomes a dead
+ * event.
+ */
 function decompress(bytes: Buffer): Buffer {
   try {
     return unzipSync(bytes, { maxOutputLength: decompressedBytesMax })
@@ -40,7 +47,10 @@ function decompress(bytes: Buffer): Buffer {
   }
 }
 
-/** The key where RocketMQ takes it as a message group, else its digest. An event without a key has a group of its own. */
+/**
+ * Returns the message group for an event: the event's key if RocketMQ accepts that key as a group, and otherwise a
+ * digest of the key. Each event without a key gets a separate group.
+ */
 export function groupOf({ key, id }: LogEvent): string {
   const fits = Buffer.byteLength(key) <= groupBytesMax && key.trim() !== '' && !/[\p{Cc}\p{Cs}]/u.test(key)
   return fits ? key : digestOf(key === '' ? id : key)
@@ -63,5 +73,8 @@ export function toRocketmqMessage(topic: string, event: LogEvent): definition.Me
   return message
 }
 
-/** The proxy refuses a call with half of a surrogate pair, and names no message. */
+/**
+ * Replaces unpaired surrogates in a text. The proxy refuses a request that contains one, and does not report which
+ * message was the cause.
+ */
 const wellFormed = (text: string): string => Buffer.from(text).toString()

@@ -1,7 +1,9 @@
 /**
- * Reads some topics as one ordered group. Each source has one call at a time, so a broker that is
- * away holds up only its own queues. The next calls begin when the last entries are handed out:
- * while the owner takes nothing, no message uses up its deliveries.
+ * Reads the given RocketMQ topics as one ordered consumer group.
+ *
+ * At most one receive request is in flight per topic and broker, so an unavailable broker blocks only its own queues.
+ * The next requests start when `read` returns the previously received entries. So while the owner is not reading, no
+ * message uses up its delivery attempts.
  */
 import { closedError, type Session } from '../../connections/rocketmq/session.ts'
 import { pause } from '../../std/async/backoff.ts'
@@ -16,19 +18,22 @@ import type { LogEntry, LogReader } from '../contract.ts'
 import { nameInRocketmq } from './message.ts'
 import { type Delivery, BrokerTopic, type BrokerTopicOptions } from './broker-topic.ts'
 
-/** Between two looks for new brokers and queues, in milliseconds. */
+/** The interval between route lookups, which discover new brokers and queues, in milliseconds. */
 const routeRefreshMs = 10_000
-/** The same while something fails, the pause of what has failed, and the longest wait of `read`. */
+/**
+ * The delay before a failed request is retried, in milliseconds. It is also the longest wait of `read`, and the
+ * interval between route lookups while there is a failure.
+ */
 const retryMs = 500
-/** Longest wait of `close` for acknowledgements, in milliseconds. */
+/** The longest time that `close` waits for acknowledgements in flight, in milliseconds. */
 const closeMsMax = 1_000
-/** A group that gives a message up after fewer deliveries is warned of. */
+/** The reader logs a warning if the consumer group stops retrying a message after fewer deliveries than this. */
 const deliveriesMin = 1_000
 
 interface ReadState {
   readonly brokerTopic: BrokerTopic
   isBusy: boolean
-  /** That of the source, once its messages are among the entries. */
+  /** A copy of `brokerTopic.settledAt`. It is updated only after the received messages were added to the reader's entries. */
   settledAt: number
   error: HeadraceError | null
 }
@@ -47,10 +52,10 @@ export class RocketmqReader implements LogReader {
   readonly #options: BrokerTopicOptions
   readonly #lifetime = new Lifetime()
   readonly #wakeup = new Wakeup()
-  /** By topic and broker. */
+  /** The read state for each pair of topic and broker. */
   #readStates = new Map<string, ReadState>()
   #entries: Delivery[] = []
-  /** When the last look has ended; null while one is under way. */
+  /** The time at which the last route lookup finished, or null while a lookup is in progress. */
   #refreshedAt: number | null = performance.now()
   #refreshError: HeadraceError | null = null
 
@@ -59,7 +64,7 @@ export class RocketmqReader implements LogReader {
     await reader.#findBrokerTopics()
     const joins = await Promise.allSettled([...reader.#readStates.values()].map(({ brokerTopic }) => brokerTopic.join()))
     const deliveries = joins.flatMap((join) => (join.status === 'fulfilled' ? [join.value] : []))
-    // What one broker of several fails with is a trouble of reading.
+    // Opening fails only if no broker could be joined. If only some brokers fail, their errors are reported later as read errors.
     if (deliveries.length === 0) throw (joins[0] as PromiseRejectedResult).reason
     if (Math.min(...deliveries) < deliveriesMin) {
       const message = `The RocketMQ group '${options.group}' stops retrying a command after ${Math.min(...deliveries)} deliveries, and later commands then overtake that command. Raise the limit with mqadmin updateSubGroup and -o true -r 1000000.`

@@ -1,22 +1,28 @@
 /**
- * Up to which time the queues of one broker have given again what was given before and not acknowledged.
- * Until then home keeps the outcomes that make a repetition harmless.
+ * Tracks the *redelivery horizon* of one broker: the time up to which its queues have redelivered all messages that
+ * were delivered earlier and not acknowledged. Home must retain a command's outcome until the horizon has passed it,
+ * because the outcome makes a redelivery harmless.
  *
- * A queue gives its messages from the first one that is not acknowledged. So it is through
- * - up to the time at which a message was stored, when it gives that message;
- * - up to now, when it gives nothing though there was room, and nothing that was given can block it.
+ * A queue delivers its messages in order, starting at the first unacknowledged message. So the horizon of a queue
+ * advances in two cases:
+ * - If the queue delivers a message, the horizon becomes the time at which that message was stored.
+ * - If the queue delivers nothing, although the response was not full and no earlier delivery can be blocking the
+ *   queue, the horizon becomes the current time.
  */
 
-/** A broker writes acknowledgements to its disk every 5 seconds, and forgets the later ones when it is killed. */
+/**
+ * A safety margin for acknowledgements that the broker has not persisted. A broker writes acknowledgements to disk
+ * every 5 seconds, and loses the newer acknowledgements if it is killed.
+ */
 const unsavedMsMax = 10_000
 
 export interface ReceiveResult {
   readonly startedAt: number
-  /** Queues with messages that this reader had not acknowledged at the start. */
+  /** The queues that had messages which this reader had not yet acknowledged when the request started. */
   readonly busy: ReadonlySet<number>
-  /** By queue: for how long its last message in the answer had been stored, in milliseconds. */
+  /** For each queue, the age of its last message in the response: the time since the broker stored that message, in milliseconds. */
   readonly ages: ReadonlyMap<number, number>
-  /** The answer has fewer messages than were asked for. */
+  /** True if the response contains fewer messages than were requested. */
   readonly hadCapacity: boolean
 }
 
@@ -25,18 +31,21 @@ export class RedeliveryHorizon {
   readonly #horizonByQueue = new Map<number, number>()
   #failedAt: number
 
-  /** `blockedMsMax` is for how long a call whose answer nobody has read may block a queue. */
+  /** `blockedMsMax` is the longest time for which a receive request can block a queue if the response to that request was lost. */
   constructor(blockedMsMax: number, now: number) {
     this.#blockedMsMax = blockedMsMax
     this.#failedAt = now
   }
 
-  /** Minus infinity while it is not known of each queue. */
+  /**
+   * Returns the time up to which all given queues have completed their redeliveries, or negative infinity while that
+   * time is unknown for any queue.
+   */
   at(queues: readonly number[]): number {
     return Math.min(...queues.map((queue) => this.#horizonByQueue.get(queue) ?? Number.NEGATIVE_INFINITY)) - unsavedMsMax
   }
 
-  /** A call has failed. */
+  /** Records that a request to the broker has failed. */
   recordFailure(now: number): void {
     this.#failedAt = now
   }

@@ -1,6 +1,7 @@
 /**
- * Publishes events to one topic. The proxy places a message by its group only when a call has no other,
- * so the events of a group go one after the other, each when the last is confirmed, and groups side by side.
+ * Publishes events to one RocketMQ topic. The proxy routes a message by its message group only if the request contains
+ * no other message. So the events of a group are sent one at a time, each after the previous event is confirmed.
+ * Different groups are sent concurrently.
  */
 import definition from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/definition_pb.js'
 import service from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/service_pb.js'
@@ -13,10 +14,10 @@ import { groupOf, toRocketmqMessage } from './message.ts'
 
 const { Code } = definition
 
-/** Calls at a time. A broker refuses what has waited for 200 ms in its line. */
+/** The maximum number of concurrent requests. A broker refuses a request that has waited in its send queue for 200 ms. */
 const callsMax = 16
 
-/** What the proxy says of a message that it will never take. */
+/** The status codes with which the proxy permanently refuses a message, mapped to Headrace's error codes. */
 const refusals: ReadonlyMap<number | undefined, 'message-too-large' | 'message-invalid'> = new Map([
   [Code.MESSAGE_BODY_TOO_LARGE, 'message-too-large'],
   [Code.MESSAGE_PROPERTIES_TOO_LARGE, 'message-too-large'],

@@ -1,12 +1,14 @@
 /**
- * One HTTP/2 connection to one member, with its login. It has no time limits and repeats
- * nothing: `connection.ts` does that.
+ * A channel is one HTTP/2 connection to one etcd member, together with its login token. It has no timeouts and no
+ * retries, because `connection.ts` implements those.
  *
- *   connecting ──> open ── retire() ──> retired ── its last user leaves ──> ended
- *        └──────────┴───── lost, or its owner closes ──────────────────────> ended
+ *   connecting ──> open ── retire() ──> retired ── last user releases it ──> ended
+ *        └──────────┴───── connection lost, or `EtcdConnection` closed ────> ended
  *
- * What must hold: a channel that is retired sends nothing more, and every promise of a
- * channel that has ended is settled. All of them reject with a `Failure`.
+ * Invariants:
+ * - A retired channel sends no new requests.
+ * - When a channel has ended, all of its promises are settled.
+ * - Every rejection is a `Failure`.
  */
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants, type IncomingHttpHeaders } from 'node:http2'
 import { connect as connectPlain, type Socket } from 'node:net'
@@ -20,20 +22,23 @@ import { logIn, type Request } from './requests.ts'
 import type { Cluster, Member } from './url.ts'
 import { createFrameDecoder, Message, messageBytesMax } from './protobuf.ts'
 
-/** What Node may hold for the connection, in megabytes; past it, it refuses streams. */
+/** The maximum memory that Node.js may use for the HTTP/2 session, in megabytes. Above this limit, Node.js refuses new streams. */
 const sessionMegabytesMax = (2 * messageBytesMax) / 2 ** 20
 
 export interface Stream {
-  /** Resolves at its end, with null when the status is OK. */
+  /** Resolves when the stream ends: with null if the gRPC status is OK, and otherwise with the failure. */
   readonly ended: Promise<Failure | null>
   cancel(): void
 }
 
 export class Channel {
-  /** 'etcd at host:port'. */
+  /** The member's name for error messages, in the form 'etcd at host:port'. */
   readonly where: string
   readonly #account: Cluster['account']
-  /** With `hasleader`, a member that is cut off refuses at once and ends its watches, in place of keeping silent. */
+  /**
+   * The headers of every request. With `hasleader`, a member that is cut off from the cluster refuses requests
+   * immediately and cancels its watches, instead of not responding.
+   */
   readonly #headers: Readonly<Record<string, string>>
   readonly #socket: Socket
   readonly #session: ClientHttp2Session
@@ -49,7 +54,8 @@ export class Channel {
     this.#account = account
     const socket = tls === null ? connectPlain(port, host) : connectSecure(tls)
     this.#socket = socket
-    // Node only parses this url: the socket is ours, so that it can be destroyed while it connects.
+    // Node.js only parses this URL and does not connect to it. We supply our own socket, so that we can destroy it while it is
+    // still connecting.
     this.#session = connect(`${tls === null ? 'http' : 'https'}://localhost`, {
       createConnection: () => socket,
       maxSessionMemory: sessionMegabytesMax,
@@ -58,7 +64,8 @@ export class Channel {
       this.#opened.resolve(unreachableFailure(this.where, message, tls !== null))
       this.#end()
     }
-    // Only its settings tell how many streams the member takes at once; Node queues the others.
+    // Wait for the member's HTTP/2 settings, because only they state how many concurrent streams it accepts. Node.js queues the
+    // streams beyond that limit.
     this.#session.once('remoteSettings', () => this.#opened.resolve(null))
     this.#session.on('goaway', () => this.retire())
     for (const each of [socket, this.#session]) {
@@ -73,7 +80,7 @@ export class Channel {
     return this.#isRetired
   }
 
-  /** Keeps the channel from ending by `retire` until what it returns is called. */
+  /** Prevents `retire` from closing the channel until the returned function is called. */
   retain(): () => void {
     this.#users += 1
     return () => {
@@ -82,7 +89,7 @@ export class Channel {
     }
   }
 
-  /** Answers that are on their way may still come. */
+  /** Stops new requests on this channel, and closes it once it has no users. Responses to requests in flight can still arrive. */
   retire(): void {
     this.#isRetired = true
     if (this.#users === 0) this.#end()
@@ -96,7 +103,7 @@ export class Channel {
     this.#socket.destroy()
   }
 
-  /** Runs `use` when the channel is open, with the token of its login; null where there is none. */
+  /** Waits until the channel is open and logged in, then calls `use` with the auth token. The token is null if no login is needed. */
   async withToken<T>(use: (token: string | null) => Promise<T>): Promise<T> {
     this.#token ??= this.#logIn()
     const login = this.#token
@@ -116,7 +123,7 @@ export class Channel {
     }
   }
 
-  /** One request, and its one answer. */
+  /** Sends one request and returns its single response. */
   async request<Response>(request: Request<Response>, token: string | null): Promise<Response> {
     const responses: Response[] = []
     const failure = await this.#send(request, token, 'end', (response) => responses.splice(0, 1, response)).ended
@@ -125,12 +132,12 @@ export class Channel {
     return responses[0] as Response
   }
 
-  /** One request, and answers until the stream ends. */
+  /** Sends one request, and calls `onResponse` for each response until the stream ends. */
   listen<Response>(request: Request<Response>, token: string | null, onResponse: (response: Response) => void): Stream {
     return this.#send(request, token, 'write', onResponse)
   }
 
-  /** For an error that etcd has put into an answer. */
+  /** Creates the `Failure` for an error that etcd reported inside a response message. */
   refusal(message: string): Failure {
     return serverFailure(this.where, grpcStatus.unknown, message, this.#account !== null)
   }
@@ -142,7 +149,8 @@ export class Channel {
     try {
       return await this.request(logIn(this.#account.user, this.#account.password), null)
     } catch (refusal) {
-      // So that a password can be given to the programs before etcd asks for one.
+      // Continue without a token if authentication is disabled. This lets operators configure a password in the clients before
+      // they enable authentication in etcd.
       if (isInstance(refusal, Failure) && refusal.reason === 'auth-disabled') return null
       throw refusal
     }
@@ -171,7 +179,7 @@ export class Channel {
     stream.on('response', (headers) => {
       trailers = headers
       const status = Number(headers[':status'])
-      // A proxy in front answers 5xx for a member that is away.
+      // A proxy in front of etcd responds with a 5xx status if the member is unavailable.
       if (status >= 500) end(connectionLostFailure(this.where))
       else if (status !== 200)
         end(permanentFailure(this.where, `it responded with HTTP ${status}. Check that its url points to the client port of etcd`))
@@ -187,7 +195,7 @@ export class Channel {
         end(permanentFailure(this.where, errorMessage(error)))
       }
     })
-    // The trailers may be told before the last piece.
+    // Read the status only at the end of the stream, because Node.js may emit the trailers before the last data chunk.
     stream.on('end', () => {
       const status = readStatus(trailers)
       if (status === null) return

@@ -1,15 +1,16 @@
 /**
- * The one way to an etcd cluster. Requests go to one member, the first of the url, until
- * that member fails, has no leader or keeps silent; then they go to the next.
+ * All access to an etcd cluster goes through this connection. Requests go to one member, initially the first in the
+ * URL. If that member fails, has no leader or does not respond, requests go to the next member.
  *
- * What must hold:
- * - A call ends within `timeoutMs`, with its answer or an error of the table.
- * - A request is sent again when its answer is missing: a request to a leader that has
- *   died is answered by nobody. So each request must be one that may be applied twice,
- *   or late, by what it compares. The answer to an earlier try still counts: its repeat may
- *   fail only because that try was applied.
- * - A watch is on the member that gets the requests, since only they notice its silence.
- * - An error tells whether the call may have been applied (`mayBeApplied` of `errors.ts`).
+ * Invariants:
+ * - A call finishes within `timeoutMs`, with either a response or a `HeadraceError`.
+ * - A request without a response is resent, because a request to a leader that has died never gets a response. Each
+ *   request must therefore use comparisons that make it safe to apply twice or late.
+ * - A late response to an earlier attempt is still accepted, because the retry may fail only because the earlier
+ *   attempt was applied.
+ * - A watch runs on the member that receives the requests, because only requests can detect that a member has stopped
+ *   responding.
+ * - An error states whether the call may have been applied (see `mayBeApplied` in `errors.ts`).
  */
 import { checkBounds, numberOption } from '../../std/options/bounds.ts'
 import { deferred } from '../../std/async/deferred.ts'
@@ -26,11 +27,17 @@ import { type Request, type WatchResponse, watchKey } from './requests.ts'
 import { type Cluster, type Member, parseUrl } from './url.ts'
 
 export interface EtcdConnectionOptions {
-  /** `etcd://user:password@host:port,host:port`, with the parameters of TLS. Default: 'etcd://127.0.0.1:2379'. */
+  /**
+   * The URL of the cluster, in the form `etcd://user:password@host:port,host:port`, with optional TLS parameters.
+   * Default: 'etcd://127.0.0.1:2379'.
+   */
   readonly url?: string | undefined
-  /** Starts every key: 1 to 64 of letters, digits, `/`, `:`, `_`, `.`, `-`. Default: 'headrace/'. */
+  /**
+   * The prefix of every key in etcd. It must have 1 to 64 characters, which may be letters, digits, `/`, `:`, `_`, `.`
+   * or `-`. Default: 'headrace/'.
+   */
   readonly prefix?: string | undefined
-  /** Longest time of one request, with its tries at other members, in milliseconds. Default: 5000. */
+  /** The timeout of one request, including its retries on other members, in milliseconds. Default: 5000. */
   readonly timeoutMs?: number | undefined
 }
 
@@ -38,42 +45,45 @@ export const etcdConnectionOptions = ['url', 'prefix', 'timeoutMs']
 
 const boundTable = { timeoutMs: numberOption(5_000, 10, 60_000, 'Timeout of one request.') }
 
-/** Requests on their way at once, and those that wait for their turn. */
+/** The maximum number of calls in flight, and the maximum number of calls queued behind them. */
 const callsMax = 128
 const waitingMax = 50_000
-/** How long the first try waits for its answer. Each silence doubles it. After a slow answer it begins higher. */
+/**
+ * How long the first attempt of a call waits for a response. The timeout doubles after each attempt that times out, and
+ * starts higher if the previous response was slow.
+ */
 const firstAttemptMs = 1_000
 const retryBaseMs = 10
 const retryMaxMs = 200
 
 export interface CallResult<Response> {
   readonly response: Response
-  /** Another try had no answer: it may have been applied, or may still be. */
+  /** True if another attempt of this call got no response. That attempt may have been applied, or may still be applied later. */
   readonly wasRetried: boolean
 }
 
 type Send<T> = (channel: Channel, token: string | null) => Promise<T>
 
-/** What the tries of one call have found so far. */
+/** The state that all attempts of one call share. */
 interface Attempts<Result> {
   readonly deadline: number
-  /** The call has ended; a try that is still on its way is the last. */
+  /** True once the call has finished. An attempt that is still in flight is not retried. */
   isDone: boolean
-  /** Leave the channels on which a late answer may come. */
+  /** Functions that release the channels that are kept open for a late response. */
   readonly releases: (() => void)[]
-  /** Takes the answer to a try that was given up; null when that is worth nothing. */
+  /** Receives the late response to an attempt that timed out. Null if the call cannot use a late response. */
   readonly onLateResponse: ((response: Result) => void) | null
-  /** How long the next one waits for its answer. */
+  /** How long the next attempt waits for its response. */
   nextTimeoutMs: number
-  /** Places of members. When it has them all, the call fails at once. */
+  /** The indexes of the members that could not be reached. Once the set contains all members, the call fails immediately. */
   readonly unreachable: Set<number>
   hasLostResponse: boolean
   mayBeApplied: boolean
-  /** The failure that tells the caller most. */
+  /** The most informative failure so far, which is reported to the caller if the call fails. */
   bestFailure: Failure | null
 }
 
-/** Connects with the first call. Throws what is wrong with the options. */
+/** Creates an etcd connection, which connects when the first call is made. Throws if the options are invalid. */
 export function etcdConnection(options: EtcdConnectionOptions): EtcdConnection {
   const { url = 'etcd://127.0.0.1:2379', prefix = 'headrace/' } = options
   if (typeof prefix !== 'string' || !/^[\w/:.-]{1,64}$/.test(prefix))
@@ -88,7 +98,7 @@ const notSentError = (message: string): HeadraceError =>
 
 const closed = { reason: 'closed', error: () => notSentError('The connection to etcd is closed.') }
 
-/** Ends a try that has waited for its channel while another was answered. */
+/** Stops an attempt if its call finished through another attempt while this attempt was waiting for its channel. */
 const callEndedError = new Error('The call is over.')
 
 export class EtcdConnection {
@@ -97,12 +107,12 @@ export class EtcdConnection {
   readonly #cluster: Cluster
   readonly #lifetime = new Lifetime(closed.error)
   readonly #semaphore = new Semaphore(callsMax)
-  /** By the place of the member in the url. */
+  /** The channel to each member, indexed by the member's position in the URL. */
   readonly #channels: (Channel | undefined)[] = []
-  /** What ends each watch, and its channel. */
+  /** Maps the cancel function of each active watch to the channel that the watch uses. */
   readonly #watches = new Map<() => void, Channel>()
   #memberIndex = 0
-  /** How long the last answer took. */
+  /** The latency of the most recent response, in milliseconds. */
   #responseMs = 0
 
   constructor(cluster: Cluster, prefix: string, timeoutMs: number) {
@@ -111,29 +121,35 @@ export class EtcdConnection {
     this.timeoutMs = timeoutMs
   }
 
-  /** Aborts at `close()`. */
+  /** A signal that is aborted when `close()` is called. */
   get signal(): AbortSignal {
     return this.#lifetime.signal
   }
 
-  /** Another connection to the same cluster, which begins at the member that serves this one. */
+  /** Creates another connection to the same cluster. The new connection starts with the member that this connection currently uses. */
   duplicate(): EtcdConnection {
     const duplicate = new EtcdConnection(this.#cluster, this.prefix, this.timeoutMs)
     duplicate.#memberIndex = this.#memberIndex
     return duplicate
   }
 
-  /** `operation` is the work in words, for errors: 'taking a lock'. */
+  /**
+   * Sends a request, with retries, and returns the response. `operation` describes the request in error messages, such
+   * as 'taking a lock'.
+   */
   async call<Response>(operation: string, request: Request<Response>): Promise<Response> {
     return (await this.write(operation, request)).response
   }
 
-  /** As `call`, for a caller that must know whether the request was sent more than once. */
+  /** Like `call`, but also reports whether the request may have reached etcd more than once. */
   write<Response>(operation: string, request: Request<Response>): Promise<CallResult<Response>> {
     return this.#run(operation, 'any', (channel, token) => channel.request(request, token))
   }
 
-  /** Resolves when etcd has set the watch up. `onResponse` gets every answer, also the first. The watch ends when its member fails or is left. */
+  /**
+   * Watches a key, and resolves when etcd has created the watch. `onResponse` receives every response, including the
+   * first. The watch ends if its member fails or the connection switches to another member.
+   */
   async watch(operation: string, key: string, after: bigint, onResponse: (response: WatchResponse) => void): Promise<Stream> {
     const watched = await this.#run(operation, 'last', async (channel, token) => {
       const first = deferred<Failure | null>()
@@ -157,21 +173,24 @@ export class EtcdConnection {
     return watched.response
   }
 
-  /** Ends the calls under way, and waits for no server. */
+  /** Aborts the calls in flight and closes the connection, without waiting for any server. */
   close(): Promise<void> {
     return this.#lifetime.close()
   }
 
-  /** `acceptFrom`: the tries whose answer counts. A watch is of no use on a channel that was retired for its silence. */
+  /**
+   * Runs one call with retries. `acceptFrom` selects whether a response to any attempt is accepted, or only to the last
+   * attempt. A watch needs the last attempt, because it is useless on a channel that was retired after a timeout.
+   */
   #run<Response>(operation: string, acceptFrom: 'any' | 'last', send: Send<Response>): Promise<CallResult<Response>> {
     return this.#lifetime.call(async () => {
       const deadline = performance.now() + this.timeoutMs
       const mustWait = this.#semaphore.acquired >= callsMax
       if (this.#semaphore.waiting >= waitingMax)
         throw notSentError(`${waitingMax} calls are already queued for etcd, so the call for ${operation} was refused.`)
-      // The wait for a turn needs no limit of its own: that of each call in front comes earlier.
+      // Waiting for the semaphore needs no separate timeout, because every call ahead in the queue has an earlier deadline.
       return this.#semaphore.use(() => {
-        // A try with almost no time would take a member for silent that is only busy.
+        // Do not send a queued call that has almost no time left. Its timeout would make a member that is only busy appear unresponsive.
         if (!mustWait || deadline - performance.now() >= Math.min(firstAttemptMs, this.timeoutMs) / 2)
           return this.#sendWithRetries(operation, acceptFrom, send, deadline)
         throw notSentError(

@@ -1,4 +1,4 @@
-/** What it means when a request to one member of etcd fails, without anything secret in it. */
+/** Classifies the failures of a request to one etcd member. The resulting errors contain no secrets. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { fieldOf } from '../../std/errors/thrown.ts'
 import { grpcStatus } from '../grpc.ts'
@@ -6,32 +6,35 @@ import { tlsFailure } from '../tls.ts'
 
 const messageCharactersMax = 200
 
-/** `weight`: of several failures of one call, the caller is told the heaviest. A dead member says less than one without a leader. */
+/**
+ * The possible reasons for a failure. If several attempts of a call fail, the caller gets the failure with the highest
+ * `weight`. For example, a member without a leader is more informative than an unreachable member.
+ */
 const reasons = {
-  /** No connection came about. */
+  /** No connection to the member could be established. */
   'unreachable': { isRetryable: true, mayBeApplied: false, weight: 1 },
-  /** The answer is missing, or tells nothing. */
+  /** No response arrived, or the response does not say whether the request was applied. */
   'unanswered': { isRetryable: true, mayBeApplied: true, weight: 2 },
   'token-expired': { isRetryable: true, mayBeApplied: false, weight: 2 },
   'no-leader': { isRetryable: true, mayBeApplied: false, weight: 3 },
   'auth-disabled': { isRetryable: false, mayBeApplied: false, weight: 4 },
   'lease-unknown': { isRetryable: false, mayBeApplied: false, weight: 4 },
   'denied': { isRetryable: false, mayBeApplied: false, weight: 4 },
-  /** etcd applies the write that exceeds its quota, and answers it with this error all the same. */
+  /** etcd applies the write that exceeds its storage quota, but still responds to that write with this error. */
   'full': { isRetryable: false, mayBeApplied: true, weight: 4 },
   'failed': { isRetryable: false, mayBeApplied: true, weight: 4 },
 } as const
 
 type Reason = keyof typeof reasons
 
-/** The failure of one try. */
+/** The failure of one attempt to send a request to an etcd member. */
 export class Failure extends Error {
   readonly reason: Reason
-  /** Whether another try, or another member, may succeed. */
+  /** True if a retry, on the same or another member, may succeed. */
   readonly isRetryable: boolean
   readonly mayBeApplied: boolean
   readonly weight: number
-  /** For the caller. `operation` is the work in words: 'taking a lock'. */
+  /** Creates the error for the caller. `operation` describes the request in the message, such as 'taking a lock'. */
   readonly error: (operation: string) => HeadraceError
 
   constructor(reason: Reason, error: (operation: string) => HeadraceError) {
@@ -46,16 +49,16 @@ export class Failure extends Error {
 
 export const hasFailureReason = (reason: Reason, error: unknown): boolean => fieldOf(fieldOf(error, 'details'), 'reason') === reason
 
-/** False only when it is certain that the call has changed nothing, and never will. */
+/** Returns false only if it is certain that the failed call has changed nothing in etcd, and never will. */
 export const mayBeApplied = (error: unknown): boolean => fieldOf(fieldOf(error, 'details'), 'mayBeApplied') !== false
 
-/** Whether a try of the call may still be on its way. */
+/** Returns true if an attempt of the failed call may still be in flight. */
 export const mayBeInFlight = (error: unknown): boolean => fieldOf(fieldOf(error, 'details'), 'unanswered') !== false
 
 const unavailable = (message: string): HeadraceError => new HeadraceError('engine-unavailable', message)
 const refused = (message: string): HeadraceError => new HeadraceError('engine-refused', message)
 
-/** `server` is 'etcd at host:port'. */
+/** Creates the failure for a member that cannot be reached. `server` has the form 'etcd at host:port'. */
 export function unreachableFailure(server: string, message: string, isSecure: boolean): Failure {
   const wasReached = !/ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UNREACH|ETIMEDOUT/.test(message)
   const tlsHint = isSecure ? 'If it does not use TLS on that port, turn TLS off in the url.' : 'If it expects TLS, add sslmode=require.'
@@ -80,10 +83,10 @@ export const timeoutFailure = (server: string, timeoutMs: number): Failure =>
       ),
   )
 
-/** The gRPC statuses with which a member reports a transient problem of its own or of its leader. */
+/** The gRPC statuses that indicate a transient problem in an etcd member or in its leader. */
 const transientStatuses: readonly number[] = [grpcStatus.cancelled, grpcStatus.unknown, grpcStatus.deadlineExceeded, grpcStatus.unavailable]
 
-/** For an error that etcd has answered. By its text where one status has many meanings, or differs between versions. */
+/** Classifies an error response from etcd. Uses the message text if a gRPC status has several meanings or differs between etcd versions. */
 export function serverFailure(server: string, status: number, message: string, hasAccount: boolean): Failure {
   const text = firstLine(message)
   if (/no leader/.test(message))

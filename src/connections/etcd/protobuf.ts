@@ -1,8 +1,8 @@
 /**
  * The subset of protobuf that etcd's messages need.
  *
- * What must hold: whatever bytes come, reading them ends, takes no more memory than
- * `messageBytesMax`, and gives a value or throws 'engine-failed'.
+ * For any input bytes, decoding must terminate, use no more memory than `messageBytesMax`, and either return a value or
+ * throw 'engine-failed'.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { FrameDecoder } from '../grpc.ts'
@@ -12,7 +12,7 @@ const varintBytesMax = 10
 const wireTypes = { varint: 0, fixed64: 1, bytes: 2, fixed32: 5 } as const
 const emptyBuffer: Buffer = Buffer.alloc(0)
 
-/** The number of a field, and its value; `undefined` leaves the field out. */
+/** A protobuf field number and its value. A field whose value is `undefined` is omitted. */
 export type Field = readonly [number, bigint | number | boolean | string | Buffer | undefined]
 
 const unreadableError = (what: string): HeadraceError =>
@@ -34,7 +34,7 @@ export function encode(fields: readonly Field[]): Buffer {
 
 const isBytes = (value: Field[1]): value is string | Buffer => typeof value === 'string' || typeof value === 'object'
 
-/** Returns where it ends. */
+/** Writes a varint at offset `from`, and returns the offset after its last byte. */
 function writeVarint(bytes: Buffer, from: number, value: bigint | number | boolean): number {
   if (typeof value === 'number' && value >= 0 && value < 128) return bytes.writeUInt8(value, from)
   let at = from
@@ -43,7 +43,7 @@ function writeVarint(bytes: Buffer, from: number, value: bigint | number | boole
   return bytes.writeUInt8(Number(rest), at)
 }
 
-/** One message, read. A field that is absent, or has another wire type, has its default: 0, or nothing. */
+/** A decoded protobuf message. A field that is absent or has an unexpected wire type reads as its default value, which is 0 or empty. */
 export class Message {
   readonly #integers = new Map<number, bigint>()
   readonly #parts = new Map<number, Buffer[]>()

@@ -1,7 +1,10 @@
-/** The requests of etcd's API v3 that Headrace makes, and how their answers are read. The numbers are those of its `rpc.proto`. */
+/** Encodes the etcd v3 API requests that Headrace uses, and decodes their responses. The field numbers come from etcd's `rpc.proto`. */
 import { encode, type Field, type Message } from './protobuf.ts'
 
-/** Comparisons, and operations of each branch, in one transaction: the default of `--max-txn-ops`. */
+/**
+ * The maximum number of comparisons in one etcd transaction, and of operations in its success or failure branch. This
+ * is the default of etcd's `--max-txn-ops`.
+ */
 export const operationsMax = 128
 
 export interface Request<Response> {
@@ -13,9 +16,9 @@ export interface Request<Response> {
 export interface KeyValue {
   readonly key: string
   readonly value: Buffer
-  /** The revision of its last change. */
+  /** The revision at which the key was last modified. */
   readonly revision: bigint
-  /** 0 when it has none. */
+  /** The id of the lease that the key is attached to, or 0 if the key has no lease. */
   readonly lease: bigint
 }
 
@@ -27,10 +30,10 @@ const keyValueOf = (item: Message): KeyValue => ({
 })
 const revisionOf = (response: Message): bigint => response.message(1).integer(3)
 
-/** The first key after all that start with this prefix, which is ASCII. */
+/** Returns the first key that sorts after all keys with this prefix. The prefix must be ASCII. */
 export const prefixEnd = (prefix: string): string => prefix.slice(0, -1) + String.fromCharCode(prefix.charCodeAt(prefix.length - 1) + 1)
 
-/** What a transaction compares. A key that is absent has the revision 0 and the lease 0. */
+/** Builders for the comparisons of an etcd transaction. A key that does not exist has revision 0 and lease 0. */
 export const when = {
   exists: (key: string): Buffer =>
     encode([
@@ -45,7 +48,7 @@ export const when = {
       [3, key],
       [6, revision],
     ]),
-  /** Every key from `key` to before `end`. */
+  /** True if no key exists in the range from `key` (inclusive) to `end` (exclusive). */
   allAbsent: (key: string, end: string): Buffer =>
     encode([
       [2, 2],
@@ -53,7 +56,7 @@ export const when = {
       [6, 0],
       [64, end],
     ]),
-  /** There are keys from `key` to before `end`, and each was changed after this revision. */
+  /** True if the range from `key` (inclusive) to `end` (exclusive) contains keys, and all of them were modified after `revision`. */
   allChangedAfter: (key: string, end: string, revision: bigint): Buffer =>
     encode([
       [1, 1],
@@ -71,10 +74,10 @@ export const when = {
 }
 
 export interface Range {
-  /** The first key after the range. Default: one key alone. */
+  /** The exclusive end of the key range. By default, only a single key is read. */
   readonly end?: string
   readonly limit?: number
-  /** Default: by key. */
+  /** If true, the results are sorted by creation, oldest first. By default, they are sorted by key. */
   readonly oldestFirst?: boolean
 }
 
@@ -89,7 +92,7 @@ export function get(key: string, { end, limit, oldestFirst = false }: Range = {}
   return encode([[1, encode(fields)]])
 }
 
-/** 'same' keeps the lease of a key that exists. */
+/** Builds a put operation. If `lease` is 'same', the existing key stays attached to its current lease. */
 export function put(key: string, value: string | Buffer, lease?: bigint | 'same'): Buffer {
   return encode([[2, encode([[1, key], [2, value], lease === 'same' ? [6, true] : [3, lease]])]])
 }
@@ -97,14 +100,14 @@ export function put(key: string, value: string | Buffer, lease?: bigint | 'same'
 export const remove = (key: string): Buffer => encode([[3, encode([[1, key]])]])
 
 export interface TransactionResponse {
-  /** Whether all comparisons held. */
+  /** True if all comparisons of the transaction were true. */
   readonly succeeded: boolean
   readonly revision: bigint
-  /** For each operation of the branch that ran: the keys that it found, if it is a `get`. */
+  /** One entry for each operation in the branch that etcd executed. The entry of a `get` lists the keys that it found. */
   readonly found: readonly (readonly KeyValue[])[]
 }
 
-/** Linearizable, also when it only reads. */
+/** Builds an etcd transaction. The transaction is linearizable, even if it only reads. */
 export function transaction(
   comparisons: readonly Buffer[],
   success: readonly Buffer[],
@@ -121,28 +124,34 @@ export function transaction(
   }
 }
 
-/** Answers the lease, and its seconds: etcd gives more where they are fewer than an election takes. */
+/**
+ * Requests a lease. The response contains the lease id and its duration in seconds. etcd grants a longer duration if
+ * the requested duration is shorter than a leader election.
+ */
 export const grantLease = (seconds: number): Request<{ readonly lease: bigint; readonly seconds: number }> => ({
   path: '/etcdserverpb.Lease/LeaseGrant',
   body: encode([[1, seconds]]),
   read: (response) => ({ lease: response.integer(2), seconds: Number(response.integer(3)) }),
 })
 
-/** Answers whether the lease is still there. */
+/** Renews a lease. The response is true if the lease still exists. */
 export const renewLease = (lease: bigint): Request<boolean> => ({
   path: '/etcdserverpb.Lease/LeaseKeepAlive',
   body: encode([[1, lease]]),
   read: (response) => response.integer(3) > 0n,
 })
 
-/** Answers how many milliseconds ago, at least, the lease was granted. etcd rounds the time left down, and starts it anew with each leader. */
+/**
+ * Requests a lower bound on the time since the lease was granted, in milliseconds. The exact age is unknown, because
+ * etcd rounds the remaining time down and restarts it after each leader change.
+ */
 export const ageOfLease = (lease: bigint): Request<number> => ({
   path: '/etcdserverpb.Lease/LeaseTimeToLive',
   body: encode([[1, lease]]),
   read: (response) => Math.max(0, Number(response.integer(4) - response.integer(3) - 1n)) * 1_000,
 })
 
-/** Answers a token. */
+/** Authenticates a user. The response is an auth token. */
 export const logIn = (user: string, password: string): Request<string> => ({
   path: '/etcdserverpb.Auth/Authenticate',
   body: encode([
@@ -153,17 +162,17 @@ export const logIn = (user: string, password: string): Request<string> => ({
 })
 
 export interface WatchResponse {
-  /** Of the member that answers. */
+  /** The current revision of the member that sent the response. */
   readonly revision: bigint
-  /** Why etcd has ended the watch; null while it goes on. */
+  /** The reason why etcd cancelled the watch, or null if the watch is still active. */
   readonly ended: string | null
-  /** Whether changes that were asked for are gone from its history. */
+  /** True if some of the requested changes have been removed from etcd's history by compaction. */
   readonly isCompacted: boolean
-  /** The key after each change; empty when it was deleted. */
+  /** The state of the key after each change. The value is empty if the change deleted the key. */
   readonly changes: readonly KeyValue[]
 }
 
-/** Answers once when the watch is set up, and then with the changes of the key after this revision. */
+/** Watches a key. etcd responds once when the watch has been created, and then sends the key's changes after revision `after`. */
 export function watchKey(key: string, after: bigint): Request<WatchResponse> {
   const create = encode([
     [1, key],

@@ -1,4 +1,7 @@
-/** The url of an etcd cluster: `etcd://user:password@host:port,host:port?sslmode=require`. No message shows a part of it. */
+/**
+ * Parses the URL of an etcd cluster, such as `etcd://user:password@host:port,host:port?sslmode=require`. Error messages
+ * never quote any part of the URL.
+ */
 import { unescape as decoded } from 'node:querystring'
 import type { ConnectionOptions } from 'node:tls'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -10,9 +13,9 @@ const defaultPort = 2379
 const membersMax = 16
 
 export interface Member extends Address {
-  /** As the url has it, with its port. */
+  /** The member's address as written in the URL, always including the port. */
   readonly address: string
-  /** For `tls.connect`; null for plain text. */
+  /** The options for `tls.connect`, or null for an unencrypted connection. */
   readonly tls: ConnectionOptions | null
 }
 
@@ -26,10 +29,13 @@ const invalid = (reason: string): HeadraceError =>
     details: { option: 'url' },
   })
 
-/** By hand: `URL` takes only one host. Throws 'option-invalid', 'option-unknown', and 'engine-refused' for files of TLS. */
+/**
+ * Parses an etcd URL without using `URL`, which accepts only one host. Throws 'option-invalid' or 'option-unknown', or
+ * 'engine-refused' if the TLS files are unusable.
+ */
 export function parseUrl(input: unknown): Cluster {
   if (typeof input !== 'string' || !/^\s*etcd:\/\//i.test(input)) throw invalid('must start with etcd://, also for TLS (?sslmode=require)')
-  // What stands before a # in a password would be taken for the address, and shown.
+  // If a password contains a #, the text before the # would be parsed as the address, and would appear in error messages.
   if (input.includes('#')) throw invalid('has a # (in a password, encode # as %23)')
   const { url, tls } = parseServerUrl('etcd', input, { parameters: [] })
   const [, login, addresses = ''] = /^etcd:\/\/(?:(.*)@)?(.*?)\/?$/is.exec(url) ?? []

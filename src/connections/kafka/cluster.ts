@@ -1,9 +1,10 @@
 /**
- * The one way to Kafka: calls of its protocol, each within a time limit, on the connections of the client library.
- * Its producer and consumer are not used: they join groups, jump over what is missing, and repeat without an end.
+ * All access to Kafka goes through this module. It sends Kafka protocol requests, each with a timeout, on the
+ * connections of the client library. The library's producer and consumer are not used, because they join groups, skip
+ * missing messages and retry without a limit.
  *
- * A broker answers the calls of a connection in turn, and holds a fetch until it has something.
- * So each reader and each writer has a *session*: connections of its own, which end with it.
+ * A broker responds to the requests of a connection in order, and delays a fetch until it has data. Each reader and
+ * each writer therefore has a *session*: a set of dedicated connections that are closed when the session ends.
  */
 import type { Connection } from '@platformatic/kafka'
 import { clientName } from '../../std/os/client-name.ts'
@@ -19,19 +20,22 @@ import { type Operation, failureOf, refusalOf } from './errors.ts'
 import { formatAddress } from '../../std/net/address.ts'
 import type { Broker, KafkaUrl } from './url.ts'
 
-/** For how long a broker that has failed is asked last, in milliseconds. */
+/** How long a broker stays at the end of the list of candidates after it has failed, in milliseconds. */
 const failurePenaltyMs = 30_000
 
 export const closedError = (): HeadraceError => new HeadraceError('queue-closed', 'The connection to Kafka is closed.')
 
-/** One call of the protocol. The client gives an answer with error codes as a rejection, which `Session` takes back. */
+/**
+ * One Kafka protocol request. The client library rejects if the response contains error codes, and `Session` converts
+ * that rejection back into the response.
+ */
 export type Call<Response> = (client: Client, connection: Connection) => Promise<Response>
 
 export class Cluster {
   readonly url: KafkaUrl
   readonly timeoutMs: number
   readonly #lifetime = new Lifetime(closedError)
-  /** As a broker has named them last. */
+  /** The brokers of the cluster, as most recently reported by a broker. */
   #knownBrokers: readonly Broker[] = []
   readonly #failedAt = new Map<string, number>()
   #rotation = 0
@@ -41,7 +45,7 @@ export class Cluster {
     this.timeoutMs = timeoutMs
   }
 
-  /** What `open` makes with a new session. When that fails, the session ends. */
+  /** Creates a session, passes it to `open` and returns the result. Closes the session if `open` fails. */
   async session<T>(open: (session: Session) => Promise<T>): Promise<T> {
     const session = new Session(this, await this.#lifetime.untilClosed(loadClient()))
     session.lifetime.onClose(this.#lifetime.onClose(() => session.close()))
@@ -53,7 +57,10 @@ export class Cluster {
     }
   }
 
-  /** Whom to ask what any broker knows. In turn, since one that is cut off from the others answers with old news. */
+  /**
+   * Returns the brokers to try, in order, for a request that any broker can serve. The order rotates on each call,
+   * because a broker that is cut off from the cluster returns stale data.
+   */
   candidates(): Broker[] {
     const all = [...new Map([...this.#knownBrokers, ...this.url.brokers].map((broker) => [formatAddress(broker), broker])).values()]
     const first = this.#rotation++ % all.length
@@ -79,7 +86,10 @@ export class Cluster {
 interface BrokerConnection {
   readonly connection: Connection
   readonly connected: Promise<unknown>
-  /** What its socket has failed with. Calls hear only that it is closed. */
+  /**
+   * The error with which the socket failed. It is saved here because pending calls fail only with a generic error about
+   * a closed connection.
+   */
   failure?: unknown
 }
 
@@ -94,7 +104,10 @@ export class Session {
     this.client = client
   }
 
-  /** `line` names one of several connections to a broker. The caller looks at the error codes in the answer. */
+  /**
+   * Sends a request to a broker. `purpose` selects one of several connections to the same broker. The caller must check
+   * the error codes in the response.
+   */
   async call<Response>(broker: Broker, call: Call<Response>, purpose = ''): Promise<Response> {
     this.lifetime.throwIfClosed()
     const { url, timeoutMs } = this.cluster
@@ -114,7 +127,7 @@ export class Session {
     }
   }
 
-  /** Asks one broker after the other until one answers. Throws the failure of the first. */
+  /** Sends the request to one broker after another until a broker responds. If all brokers fail, throws the first failure. */
   async callAny<Response>(call: Call<Response>): Promise<Response> {
     let first: unknown
     for (const broker of this.cluster.candidates()) {
@@ -128,12 +141,12 @@ export class Session {
     throw first
   }
 
-  /** Throws unless `code` says that all is well. */
+  /** Throws unless the Kafka error code is 0, which means success. */
   check(code: number | undefined, operation: Operation): void {
     if (code !== 0) throw this.refusal(code, operation)
   }
 
-  /** Without a code, the answer lacks what was asked for. */
+  /** Creates the error for a Kafka error code. An undefined `code` means that the response lacks the requested item. */
   refusal(code: number | undefined, operation: Operation): HeadraceError {
     return refusalOf(this.client, code ?? -1, operation)
   }
@@ -146,7 +159,7 @@ export class Session {
   #connect({ host, port }: Broker, name: string): BrokerConnection {
     const { url, timeoutMs } = this.cluster
     const connection = new this.client.Connection(clientName(), {
-      // The limit of `call` comes first.
+      // Make the library's timeouts longer than the timeout of `call`, so that the timeout of `call` always fires first.
       connectTimeout: 2 * timeoutMs,
       requestTimeout: 2 * timeoutMs,
       ...(url.tls && { tls: tlsOptions('Kafka', url.tls, {}) }),
@@ -165,7 +178,7 @@ export class Session {
     if (this.#connections.get(name) !== entry) return
     this.#connections.delete(name)
     detach(entry.connection.close())
-    // The client would wait until a silent broker has read what was written.
+    // Destroy the socket. Otherwise the client library would wait for an unresponsive broker to read the buffered data.
     entry.connection.socket?.on('error', () => undefined).destroy()
   }
 }

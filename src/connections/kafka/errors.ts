@@ -1,11 +1,14 @@
-/** What a broker or the way to it fails with, as errors of Headrace. None has an error of the client as its cause: those hold requests. */
+/**
+ * Converts Kafka broker errors and network errors to `HeadraceError`. The client library's errors are never attached as
+ * the cause, because they contain the requests.
+ */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage, fieldOf } from '../../std/errors/thrown.ts'
 import { tlsFailure } from '../tls.ts'
 import type { Client } from './client.ts'
 import type { KafkaUrl } from './url.ts'
 
-/** Codes of the protocol that are dealt with by name. */
+/** The Kafka protocol error codes that Headrace handles individually. */
 export const codes = Object.freeze({
   offsetOutOfRange: 1,
   unknownTopic: 3,
@@ -18,17 +21,17 @@ export const codes = Object.freeze({
   invalidRecord: 87,
 })
 
-/** After these a new writer gets on, though the client calls them final. */
+/** The client library treats these errors as permanent, but a new writer can continue after them. */
 const fencingErrors = ['PRODUCER_FENCED', 'INVALID_PRODUCER_EPOCH']
 const producerStateErrors = ['INVALID_TXN_STATE', 'INVALID_PRODUCER_ID_MAPPING', 'OUT_OF_ORDER_SEQUENCE_NUMBER', 'UNKNOWN_PRODUCER_ID']
 
-/** A call as errors tell of it: "read the topic 'orders'", and the rights that it needs. */
+/** Describes a request for error messages: what it does, such as "read the topic 'orders'", and the privileges that it needs. */
 export interface Operation {
   readonly description: string
   readonly privileges: string
 }
 
-/** The error for a code in an answer. */
+/** Creates the error for an error code in a broker's response. */
 export function refusalOf(client: Client, code: number, { description, privileges }: Operation): HeadraceError {
   const id = client.protocolErrorsCodesById[code] ?? `error ${code}`
   const known = client.protocolErrors[id]
@@ -55,7 +58,7 @@ export function refusalOf(client: Client, code: number, { description, privilege
   )
 }
 
-/** The error for a call that has no answer. */
+/** Creates the error for a request that got no response from the broker. */
 export function failureOf(error: unknown, address: string, { sasl, tls }: KafkaUrl): HeadraceError {
   if (HeadraceError.is(error)) return error
   const causes = causesOf(error)
@@ -75,7 +78,7 @@ export function failureOf(error: unknown, address: string, { sasl, tls }: KafkaU
   const last = messages.at(-1) ?? ''
   const tlsError = tls === undefined ? null : tlsFailure(where, last)
   if (tlsError !== null) return tlsError
-  // A broker hangs up without a word on whoever does not speak as its port asks.
+  // A broker closes the connection without an error message if the client does not use the TLS or login that the port requires.
   const missing = [...(tls === undefined ? ['TLS (sslmode=verify-full)'] : []), ...(sasl === undefined ? ['a user and a password'] : [])]
   const disconnectHint =
     missing.length > 0 && has(/^Connection (closed|error)|requires TLS/)
@@ -85,7 +88,10 @@ export function failureOf(error: unknown, address: string, { sasl, tls }: KafkaU
   return new HeadraceError('engine-unavailable', `${where} cannot be reached: ${last.replace(/\.$/, '')}.${hint}`)
 }
 
-/** An error, and its causes to the deepest. A name with several addresses fails with a list. */
+/**
+ * Returns the error followed by its chain of causes. For a host name with several addresses, the error contains a list
+ * of errors, and the chain continues with the first one.
+ */
 function causesOf(error: unknown): unknown[] {
   const causes: unknown[] = []
   for (let each = error; each !== undefined && causes.length < 8; each = fieldOf(each, 'cause') ?? fieldOf(fieldOf(each, 'errors'), '0'))

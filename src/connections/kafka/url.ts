@@ -1,4 +1,4 @@
-/** The url of a Kafka cluster: `kafka://user:password@host:9092,other:9092?mechanism=scram-sha-512&sslmode=verify-full`. */
+/** Parses the URL of a Kafka cluster, such as `kafka://user:password@host:9092,other:9092?mechanism=scram-sha-512&sslmode=verify-full`. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { type Address, parseAddress } from '../../std/net/address.ts'
 import type { Tls } from '../tls.ts'
@@ -12,7 +12,7 @@ export interface KafkaUrl {
   readonly brokers: readonly Broker[]
   readonly sasl: { readonly mechanism: (typeof mechanisms)[number]; readonly username: string; readonly password: string } | undefined
   readonly tls: Tls | undefined
-  /** Those of `extraParameters` that it has. */
+  /** The values of `mechanism` and of the caller's `extraParameters`, if the URL sets them. */
   readonly parameters: ReadonlyMap<string, string>
 }
 
@@ -20,7 +20,10 @@ const defaultPort = 9092
 
 const invalid = (reason: string): HeadraceError => new HeadraceError('option-invalid', `The url of Kafka ${reason}.`)
 
-/** `extraParameters` are the parameters that the caller reads. Throws 'option-invalid' and 'option-unknown', never with a part of the url. */
+/**
+ * Parses a Kafka URL. `extraParameters` lists the additional parameters that the caller reads. Throws 'option-invalid'
+ * or 'option-unknown', with a message that never quotes the URL.
+ */
 export function kafkaUrl(input: unknown, extraParameters: readonly string[]): KafkaUrl {
   if (typeof input !== 'string' || !/^\s*kafka:\/\//i.test(input)) throw invalid('must have the form kafka://host:9092,other:9092')
   const { url, parameters, tls } = parseServerUrl('Kafka', input, { parameters: ['mechanism', ...extraParameters] })

@@ -1,11 +1,10 @@
 /**
- * One connection while somebody has it: one statement at a time, each within a
- * bound, and known for lost as soon as it is.
+ * A MySQL connection while it is checked out of its pool. It runs one statement at a time, each with a timeout, and is
+ * marked as lost as soon as it fails.
  *
- * A statement that runs out of time, or whose signal is given, is ended by KILL
- * QUERY from another connection. If that does not come through, the connection
- * is closed. A connection whose state is not known is never given back to its
- * pool: it is closed, which ends what was open on it (but for what is prepared).
+ * If a statement times out or its signal is aborted, the statement is stopped with KILL QUERY from another connection.
+ * If that fails, the connection is closed. A connection in an unknown state never returns to its pool. It is closed
+ * instead, which rolls back its open transaction unless the transaction is prepared.
  */
 import type { PoolConnection } from 'mysql2/promise'
 import { ioTimeout } from '../../std/async/io-timeout.ts'
@@ -17,63 +16,75 @@ import { coreOf, destroyConnection } from './driver.ts'
 import { errno, errnoOf, type ErrorContext, isLost, isReadOnly, mysqlError } from './errors.ts'
 import { execute, query, type Result, rowsOf } from './results.ts'
 
-/** How long an interrupted statement may take to end before its connection is closed, in milliseconds. */
+/** How long an interrupted statement may take to stop before its connection is closed, in milliseconds. */
 const interruptGraceMs = 1_000
-/** Room in a packet for the command, and for the separator behind XA START. */
+/** The bytes of a packet that are reserved for the protocol command and for the separator after XA START. */
 const packetHeadBytes = 8
 
 export interface RunOptions {
   readonly timeoutMs: number
   readonly signal?: AbortSignal | undefined
-  /** For messages: the statement without its values. */
+  /** The statement without its values, for use in error messages. */
   readonly shape?: string
-  /** It reads or writes Headrace's own tables. */
+  /** True if the statement reads or writes Headrace's own tables. */
   readonly own?: boolean
-  /** It is one statement, sent by `execute` of `results.ts`. Nothing can go ahead of it. */
+  /**
+   * If true, the text is sent as a prepared statement through `execute` in `results.ts`. It must be a single statement,
+   * so no XA START can be prepended.
+   */
   readonly prepared?: boolean
-  /** False: out of time it is not ended but given up, and the connection closed: for commits, which must not be half told. */
+  /**
+   * If false, a timeout closes the connection instead of sending KILL QUERY. This is for commits, because an
+   * interrupted commit could report an ambiguous result.
+   */
   readonly interruptible?: boolean
-  /** Asked right before it is sent: throws when whoever asks for it has ended meanwhile. */
+  /** Called just before the statement is sent. Throws if the caller has been closed in the meantime. */
   checkOpen?(): void
 }
 
-/** What stays the same from one holder of a connection to the next. */
+/** The state of a connection that persists from one checkout to the next. */
 export interface ConnectionState {
-  /** How long the server lets the session idle, in seconds; null until its settings are pinned. */
+  /** The session's idle timeout on the server, in seconds. Null until Headrace has applied its session settings. */
   idleS: number | null
-  /** Its idle limit inside a transaction, in seconds; null: that of the server. */
+  /** The session's idle timeout inside a transaction, in seconds. Null if the server's default applies. */
   branchIdleS: number | null
-  /** The SQL mode that the session came with, by which statements of the app are meant. */
+  /** The session's original SQL mode, which determines how the app's statements are meant to be interpreted. */
   sqlMode: ReadonlySet<string>
-  /** The session's `max_allowed_packet`, which the server fixes at the login. */
+  /** The session's `max_allowed_packet`. The server sets this limit at login, and it cannot change afterwards. */
   packetBytesMax: number
   readOnly: boolean
   lockWaitS: number | null
-  /** The deployment whose session it is, as others can find out. */
+  /** The deployment that this session is marked with. Other sessions can look up this mark on the server. */
   owner: string | null
-  /** The name of a lock that this session alone has, on any server; null where there are no such locks. */
+  /**
+   * The name of a lock that only this session holds, which identifies the session across all servers. Null if the
+   * server does not support named locks.
+   */
   sessionLockName: string | null
-  /** Until when, by `performance.now()`, its server counts as the one that its address leads to. */
+  /** The `performance.now()` time until which the connection assumes, without checking, that no switchover has replaced its server. */
   trustedUntil: number
 }
 
 export interface ConnectionHost {
   readonly context: ErrorContext
-  /** Ends the statement of a connection, from another one; rejects when it cannot. */
+  /** Stops the connection's current statement by sending KILL QUERY on another connection. Rejects if that fails. */
   killQuery(connection: Connection): Promise<void>
   release(connection: Connection, isReusable: boolean): void
 }
 
 export class Connection {
-  /** XA START, to go ahead of the next statement, in the same call; for pools that take several. */
+  /**
+   * An XA START that will be prepended to the next statement and sent in the same round trip. Used only with pools that
+   * allow multiple statements per call.
+   */
   pendingXaStart: string | null = null
   readonly client: PoolConnection
   readonly state: ConnectionState
   readonly #host: ConnectionHost
   #interrupt: ((code: 'engine-timeout' | 'wait-aborted' | 'transaction-closed') => void) | null = null
-  /** Lets go of the statement under way: nobody will hear its answer. */
+  /** Closes the socket and rejects the statement in flight, without waiting for its response. */
   #abandonStatement: ((error: HeadraceError) => void) | null = null
-  /** XA START that went ahead of a statement in a call that failed. */
+  /** An XA START that was prepended to a statement in a call that failed. It is unknown whether this XA START took effect. */
   #unconfirmedXaStart: string | null = null
   #lost = false
   #tainted = false
@@ -85,12 +96,12 @@ export class Connection {
     this.#host = host
   }
 
-  /** The number that the server knows it by. */
+  /** The server's id for this connection. */
   get id(): number {
     return this.client.threadId
   }
 
-  /** Nothing more can be asked of it. */
+  /** True if the connection has failed or was closed, and cannot run any more statements. */
   get lost(): boolean {
     return this.#lost
   }
@@ -99,32 +110,38 @@ export class Connection {
     return (coreOf(this.client).config.clientFlags & 2) !== 0
   }
 
-  /** Ends the statement under way, if there is one. */
+  /** Interrupts the statement in flight, if there is one. */
   interrupt(): void {
     this.#interrupt?.('transaction-closed')
   }
 
-  /** Whether the server takes this text in one call. A character has at most three bytes, so most texts need not be counted. */
+  /**
+   * Returns true if the text fits into one packet. A UTF-16 code unit needs at most three bytes in UTF-8, so the exact
+   * size of most texts does not have to be computed.
+   */
   fits(text: string): boolean {
     const bytesMax = this.state.packetBytesMax - packetHeadBytes - (this.pendingXaStart?.length ?? 0)
     return text.length * 3 <= bytesMax || Buffer.byteLength(text) <= bytesMax
   }
 
-  /** Runs statements; throws errors of the table. An empty text sends what goes ahead, and nothing more. */
+  /**
+   * Runs one or more statements, and throws a `HeadraceError` on failure. If the text is empty, only the pending XA
+   * START is sent, if there is one.
+   */
   async run(text: string, options: RunOptions): Promise<Result[]> {
     const context: ErrorContext = {
       ...this.#host.context,
       ...(options.shape === undefined ? {} : { statement: options.shape }),
       own: options.own === true,
     }
-    // Once it is given back, others may have it.
+    // After its release, the connection may already be in use by another caller.
     if (this.#lost || this.#isReleased)
       throw new HeadraceError('engine-unavailable', `The connection to MySQL '${context.name}' at ${context.address} is lost.`)
     options.checkOpen?.()
     if (options.signal?.aborted === true) throw interruptedError('wait-aborted', context, options)
-    // The server would close the connection, which looks like an outage.
+    // Do not send an oversized statement. The server would close the connection, which would look like an outage.
     if (!this.fits(text)) {
-      // Only a new connection gets a limit that has been raised.
+      // Do not reuse this connection. If an operator raises `max_allowed_packet`, only new connections get the new limit.
       this.#tainted = true
       throw tooLargeError(this.state.packetBytesMax, context)
     }
@@ -137,15 +154,16 @@ export class Connection {
     } catch (error) {
       this.#unconfirmedXaStart ??= pendingXaStart
       if (!HeadraceError.is(error) && isLost(error)) this.#lost = true
-      // Where queries read, no write will ever pass.
+      // In a session that is deliberately read-only, as for queries, a refused write is a permanent error.
       if (!isReadOnly(error) || this.state.readOnly) throw mysqlError(error, context)
-      // After a failover the address may lead to another server, and only a new connection gets there.
+      // Do not reuse this connection. After a failover the address may point to another server, and only a new connection reaches
+      // that server.
       this.#tainted = true
       throw transientReadOnlyError(mysqlError(error, context))
     }
   }
 
-  /** Asks the server. If it takes none, the connection does not go back to its pool. */
+  /** Checks whether the server accepts writes. If the server is read-only, the connection will not return to its pool. */
   async acceptsWrites(timeoutMs: number): Promise<boolean> {
     const text = 'select @@global.read_only or @@global.innodb_read_only as read_only'
     const acceptsWrites = Number(rowsOf((await this.run(text, { timeoutMs, interruptible: false }))[0])[0]?.['read_only']) === 0
@@ -154,9 +172,9 @@ export class Connection {
   }
 
   /**
-   * The server does not say which statement of a call has failed. If it was XA
-   * START, the next statement would commit by itself. So XA START is sent again:
-   * it is refused as begun already, or again for the reason it was refused before.
+   * Ensures that the XA transaction has started after a failed call. The server does not report which statement of a
+   * call failed. If it was XA START, the next statement would run in autocommit mode. So XA START is sent again, and
+   * fails either because the transaction has already started or for the same reason as before.
    */
   async #confirmXaStart(xaStart: string, options: RunOptions, context: ErrorContext): Promise<void> {
     await this.#runWithTimeout(xaStart, options, context).catch((error: unknown) => {
@@ -193,7 +211,8 @@ export class Connection {
         else detach(kill(error))
       }
       const kill = async (error: HeadraceError): Promise<void> => {
-        // The statement may end by itself meanwhile; the kill must have come through all the same, or it would hit the next one.
+        // The statement may finish before the KILL arrives. Wait for the KILL anyway, because it could otherwise interrupt the
+        // next statement.
         const ends = await withTimeout(Promise.allSettled([this.#host.killQuery(this), running]), interruptGraceMs)
         if (this.#lost) return
         if (ends === timedOut || ends[0].status === 'rejected') return abandon(error)
@@ -218,7 +237,7 @@ export class Connection {
     })
   }
 
-  /** Gives the connection back: to its pool when nothing is open on it, else it is closed. */
+  /** Returns the connection to its pool if it is in a clean state, and closes it otherwise. */
   release(): void {
     if (this.#isReleased) return
     this.#isReleased = true

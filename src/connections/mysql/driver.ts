@@ -1,4 +1,7 @@
-/** The client library `mysql2`: an optional peer dependency, loaded when the first participant connects; and how its connections are closed. */
+/**
+ * Loads the client library `mysql2`, and force-closes its connections. The library is an optional peer dependency, and
+ * is loaded when the first participant connects.
+ */
 import type { Connection, ConnectionOptions, Pool, PoolOptions, QueryOptions } from 'mysql2/promise'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
@@ -14,16 +17,16 @@ interface Login {
   readonly ssl?: unknown
   readonly socketPath?: string
   readonly serverPublicKey?: unknown
-  /** Older clients do not have it, and always ask for the key. */
+  /** Older versions of `mysql2` lack this option, and always request the server's public key. */
   readonly allowPublicKeyRetrieval?: boolean
 }
 
-/** A connection of `mysql2` itself, which the one with promises wraps. */
+/** The callback-based `mysql2` connection that underlies the promise-based connection. */
 export interface CoreConnection extends NodeJS.EventEmitter {
   readonly config: { clientFlags: number; jsonStrings: boolean; decimalNumbers: boolean; charsetNumber: number } & Login
   clientEncoding: string
   readonly stream: { destroy(error: Error): void }
-  /** Answers nothing when the connection is closed. */
+  /** Returns undefined if the connection is closed. */
   query(options: QueryOptions, done: (error: Error | null, results: unknown, fields: unknown) => void): NodeJS.EventEmitter | undefined
   execute(options: QueryOptions, done: (error: (Error & { readonly fatal?: boolean }) | null, result: unknown) => void): void
   unprepare(options: QueryOptions): void
@@ -32,7 +35,7 @@ export interface CoreConnection extends NodeJS.EventEmitter {
 
 export const coreOf = (client: Connection): CoreConnection => (client as unknown as { connection: CoreConnection }).connection
 
-/** Whether the client sends no password when the server asks for that itself, as MySQL does after a restart. */
+/** Returns true if the client would refuse to log in when the server requests the full password, as MySQL does after a restart. */
 export function withholdsPassword({ config }: CoreConnection): boolean {
   return (
     config.allowPublicKeyRetrieval === false && Boolean(config.password) && !(config.ssl || config.socketPath || config.serverPublicKey)
@@ -40,9 +43,8 @@ export function withholdsPassword({ config }: CoreConnection): boolean {
 }
 
 /**
- * Closes a connection, and fails the calls on it. `mysql2` only ends its own side of
- * the socket and forgets the calls: they would wait for ever, and a silent server
- * would keep the process alive.
+ * Closes a connection and fails its pending calls. `mysql2` closes only its own side of the socket and discards the
+ * pending calls. Those calls would then wait forever, and an unresponsive server would keep the process alive.
  */
 export function destroyConnection(connection: CoreConnection): void {
   connection.on('error', () => {})
@@ -50,7 +52,7 @@ export function destroyConnection(connection: CoreConnection): void {
   connection.stream.destroy(Object.assign(new Error('The connection was closed'), { code: 'PROTOCOL_CONNECTION_LOST' }))
 }
 
-/** Throws 'engine-refused' with the command that installs the library when it is missing. */
+/** Imports `mysql2`. If the library is missing, throws 'engine-refused' with the command that installs it. */
 export async function loadDriver(load: () => Promise<unknown> = () => import('mysql2/promise')): Promise<MysqlDriver> {
   let loaded: unknown
   try {

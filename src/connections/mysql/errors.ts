@@ -1,9 +1,9 @@
 /**
- * The errors of MySQL, MariaDB and their client, as errors of the table.
+ * Converts the errors of MySQL, MariaDB and `mysql2` to `HeadraceError`. See
  * https://mariadb.com/kb/en/mariadb-error-code-reference/
  *
- * The client's own errors carry the text of the statement with its values, so
- * `mysqlError` hands none of them on, not even as a cause. Passwords are in none.
+ * The errors of `mysql2` contain the statement text with its values, so `mysqlError` never passes them on, not even as
+ * a cause. No error contains a password.
  */
 import { tlsFailure } from '../tls.ts'
 import { notNullNames, violationDetails } from '../constraint-violation.ts'
@@ -11,7 +11,7 @@ import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage, fieldOf, isError, textFieldOf } from '../../std/errors/thrown.ts'
 
-/** What the client throws. */
+/** An error that `mysql2` throws. */
 export interface MysqlClientError extends Error {
   readonly errno?: number
   readonly code?: string
@@ -42,7 +42,10 @@ export const errno = Object.freeze({
   passwordExpired: 1820,
 })
 
-/** The server is up, and will take calls later: connections are used up, it is starting, stopping or offline, or ProxySQL (9001) does not reach it. */
+/**
+ * The error numbers of a server that cannot accept calls now but will later. The server has run out of connections, is
+ * starting, stopping or in offline mode, or ProxySQL cannot reach it (9001).
+ */
 const transientErrnos = new Set([
   1040, 1203, 1226, 1053, 1077, 1079, 1080, 1152, 1158, 1159, 1160, 1161, 1184, 1927, 2006, 2013, 3032, 4031, 9001,
 ])
@@ -82,41 +85,52 @@ const remedies: ReadonlyMap<number, string> = new Map([
   [3159, 'Encrypt the connection: add sslmode=require to the url.'],
 ])
 
-/** The number that the server has given an error, which is the client's or ours; null when there is none. */
+/** Returns the server's error number from a `mysql2` error or a `HeadraceError`, or null if the error has no number. */
 export function errnoOf(error: unknown): number | null {
   const number = HeadraceError.is(error) ? error.details?.['errno'] : fieldOf(error, 'errno')
   if (typeof number !== 'number' || number <= 0) return null
   return imitatesOutage(error, number) ? errno.signalled : number
 }
 
-/** SIGNAL may give any number. No failure of a server has a SQLSTATE of the classes for data, constraints and the user's own errors. */
+/**
+ * Detects an error that SIGNAL raised with the number of a server failure, since SIGNAL can set any number. A real
+ * server failure never has a SQLSTATE in class 22 (data), 23 (constraint) or 45 (user-defined).
+ */
 function imitatesOutage(error: unknown, number: number): boolean {
   if (!/^(?:22|23|45)/.test(textFieldOf(error, 'sqlState'))) return false
   return transientErrnos.has(number) || codes.has(number) || readOnly.has(number) || Math.trunc(number / 1_000) === 2
 }
 
-/** Numbers with which the server ends a COMMIT in the middle: shutdown, error during COMMIT, interrupted, killed. */
+/**
+ * The error numbers with which the server aborts a COMMIT in progress: server shutdown, error during COMMIT, query
+ * interrupted, connection killed.
+ */
 const endedInCommit = new Set([1053, 1180, errno.interrupted, 1927])
 
-/** After an error of COMMIT. Not when the server refused. Errors of a client have no number, or one of 2000 to 2999, which proxies pass on. */
+/**
+ * Returns true if a COMMIT that failed with this error may still have committed, and false if the server refused the
+ * COMMIT. Client-side errors leave the result unknown. They have either no number, or a number from 2000 to 2999, which
+ * proxies also pass on.
+ */
 export function mayHaveCommitted(error: unknown): boolean {
   const number = errnoOf(error)
   return number === null || Math.trunc(number / 1_000) === 2 || endedInCommit.has(number)
 }
 
-/** The transaction, the server, InnoDB, the database. */
+/** The error numbers for a read-only transaction, server, InnoDB engine and database, in that order. */
 const readOnly = new Set([errno.readOnlyTransaction, 1836, 1874, 3989])
 
 /**
- * Whether the server has refused a write because it is read-only, or makes all transactions so.
- * 1290 is for any option, and names it in every language.
+ * Returns true if the server refused a write because it is read-only or makes all transactions read-only. Error 1290
+ * can be caused by any server option, so its message is checked too. The message contains the option's name in every
+ * language.
  */
 export function isReadOnly(error: unknown): boolean {
   const number = errnoOf(error)
   return readOnly.has(number ?? 0) || (number === 1290 && /read.only/.test(errorMessage(error)))
 }
 
-/** Whether the connection is gone, so that nothing is known of what was under way on it. */
+/** Returns true if the error means that the connection is lost, so that the result of the statement in flight is unknown. */
 export function isLost(error: unknown): boolean {
   if (!isError(error)) return false
   const { fatal, code } = error as MysqlClientError
@@ -126,19 +140,19 @@ export function isLost(error: unknown): boolean {
 }
 
 export interface ErrorContext {
-  /** Name of the participant. */
+  /** The name of the database as a transaction participant. */
   readonly name: string
-  /** Host, port and database, without credentials. */
+  /** The host, port and database name, without credentials. */
   readonly address: string
-  /** The statement without its values. */
+  /** The SQL statement without its values, for use in error messages. */
   readonly statement?: string
-  /** It reads or writes Headrace's own tables. */
+  /** True if the statement reads or writes Headrace's own tables. */
   readonly own?: boolean
-  /** There is no connection yet. */
+  /** True if the error occurred while the connection was being established. */
   readonly connecting?: boolean
 }
 
-/** An error about the database `name` in the words of Headrace. Errors that are ours already pass through. */
+/** Converts an error from `mysql2` to a `HeadraceError` that names the database. An existing `HeadraceError` is returned unchanged. */
 export function mysqlError(error: unknown, context: ErrorContext): HeadraceError {
   if (HeadraceError.is(error)) return error
   const { name, address } = context
@@ -154,7 +168,8 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
   }
   const failure = number === 0 ? tlsFailure(`MySQL '${name}' at ${address}`, errorMessage(error), details) : null
   if (failure !== null) return failure
-  // MySQL says that it is a fatal error, and that the data must be checked.
+  // The account lacks the privilege for XA RECOVER. Replace MySQL's message, which misleadingly reports a fatal error and advises
+  // checking the data.
   if (number === errno.xaFailed && context.statement === 'xa recover')
     return new HeadraceError(
       'engine-refused',
@@ -191,41 +206,47 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
   return new HeadraceError('engine-failed', `MySQL '${name}' at ${address}: ${message}${inStatement(context.statement)}`, { details })
 }
 
-/** Names stand in the message alone, in the same order in every language. */
+/**
+ * Returns the names of the violated constraint, or null if the error is not a violation. MySQL reports the names only
+ * in the message text, where they appear in the same order in every language.
+ */
 function violatedNames(number: number, { sqlState = '', sqlMessage = '' }: MysqlClientError): string[] | null {
-  // The last one: the value stands before it.
+  // Take the last quoted string in the message, because the offending value comes before the name.
   const quoted = /'([^']*)'[^']*$/.exec(sqlMessage)?.[1] ?? ''
   switch (number) {
     case errno.duplicateKey:
     case 1586:
-      // MySQL puts the table before the key, MariaDB does not.
+      // MySQL prefixes the key name with the table name, but MariaDB does not.
       return [...new Set([quoted, quoted.slice(quoted.indexOf('.') + 1)])]
-    // Null, and no value for a column without a default.
+    // NULL was written to a NOT NULL column (1048), or no value was provided for a column without a default (1364).
     case 1048:
     case 1364:
       return notNullNames('', quoted)
-    // A check of MySQL.
+    // A CHECK constraint failed on MySQL.
     case 3819:
       return [quoted]
     case errno.signalled:
       if (sqlState.startsWith('23')) return [sqlMessage]
       break
-    // An ambiguous column, which has the SQLSTATE of a constraint.
+    // An ambiguous column name is not a violation, although it has the SQLSTATE of a constraint violation.
     case 1052:
       return null
-    // A text that is no value of the type or the character set, without class 22.
+    // A string is invalid for the column's type or character set. These errors do not have a SQLSTATE in class 22.
     case 1265:
     case 1366:
     case 1411:
     case 3988:
       return []
   }
-  // Foreign keys, and checks of MariaDB.
+  // This covers foreign key violations, and CHECK constraints on MariaDB.
   if (sqlState.startsWith('23')) return /CONSTRAINT `([^`]+)`/.exec(sqlMessage)?.slice(1) ?? []
   return sqlState.startsWith('22') ? [] : null
 }
 
-/** The server is there, and the client will not log in as it asks: what it asks, and the remedy. */
+/**
+ * Detects that the server is reachable but requires a login method that the client refuses. Returns a text with the
+ * requirement and the remedy, or null for any other error.
+ */
 function loginFailure(error: unknown): string | null {
   const message = errorMessage(error)
   if (message.includes('allowPublicKeyRetrieval')) return `requires the full password, as it does after each restart. ${plainLoginRemedy}`
@@ -233,7 +254,7 @@ function loginFailure(error: unknown): string | null {
   return `requires an authentication method that the client refuses: ${firstLine(message)} Give the account another authentication plugin, or add sslmode=require and the option from that message to the url.`
 }
 
-/** For a login with a password and without TLS, which the client refuses once the server has forgotten it. */
+/** The remedy for a password login without TLS. The client refuses such a login once the password is no longer in the server's cache. */
 export const plainLoginRemedy =
   'Encrypt the connection: add sslmode=verify-ca&sslrootcert=FILE to the url, where FILE is the ca.pem of the server. On a network that you trust, you can use allowPublicKeyRetrieval=true instead, but a man in the middle could then read the password.'
 

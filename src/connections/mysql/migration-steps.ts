@@ -1,13 +1,14 @@
 /**
- * Runs steps in MySQL and MariaDB (`migration-steps.ts`). Each statement has a condition in SQL that tells
- * whether it is missing, so Headrace and the script for a migration of the user decide alike.
+ * Runs migration steps on MySQL and MariaDB (see `connections/migration-steps.ts`). Each statement has a SQL condition
+ * that shows whether it still has to run. Headrace and the script in a user's migration therefore make the same
+ * decisions.
  *
- * A statement that changes a table commits by itself, before its record. So a step is one
- * statement, and `done` tells whether it has run:
+ * A statement that alters a table commits implicitly, before the new version is recorded. So each step is a single
+ * statement, and its `done` condition shows whether it has run:
  *
- *   not done ── sql ──> done, not recorded ── record ──> recorded
+ *   not done ── run sql ──> done, not recorded ── record version ──> recorded
  *
- * A script that was cut off goes on from any of the three.
+ * An interrupted script can resume from any of these three states.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
@@ -25,18 +26,24 @@ import {
   versionRefusal,
 } from '../migration-steps.ts'
 
-/** Such a lock is one of the whole server, and its name has at most 64 characters. */
+/**
+ * The name of the migration lock. It includes the database name because named locks are server-wide, and it is
+ * truncated to the limit of 64 characters.
+ */
 const lock = "left(concat('headrace ', database()), 64)"
-/** How long a script waits for another one, in seconds. */
+/** How long a migration script waits for a concurrent migration to release the lock, in seconds. */
 const scriptWaitS = 600
-/** The server ends the session of a migration whose process stands still or is gone, and so frees the lock, after so many seconds. */
+/**
+ * The idle timeout of a migration's session, in seconds. If the migrating process is paused or has died, the server
+ * closes the session after this time, which releases the lock.
+ */
 const idleSMax = 30
 
-/** For `done` of a step. */
+/** Returns a SQL condition that is true if the column exists, for use as `done` in a migration step. */
 export const hasColumn = (table: string, column: string): string =>
   `exists (select 1 from information_schema.columns where table_schema = database() and table_name = '${table}' and column_name = '${column}')`
 
-/** The note is the comment of the table. */
+/** Returns how the version of the tables is stored. By default, it is stored in the comment of the first table. */
 function recordOf(tables: Tables): VersionRecord {
   if (tables.record !== undefined) return tables.record
   const { name } = versionNoteTable(tables)
@@ -48,7 +55,7 @@ function recordOf(tables: Tables): VersionRecord {
   }
 }
 
-/** Statements, and the condition in SQL under which they run. With a condition, it is one statement or none. */
+/** SQL statements with an optional condition under which they run. If `when` is set, `sql` contains at most one statement. */
 interface GuardedStatement {
   readonly sql: string
   readonly when?: string
@@ -71,30 +78,37 @@ function statementsOf(tables: Tables, { version, sql, done }: Step, index: numbe
 }
 
 /**
- * Outside of a stored program, MySQL has no IF: the statement is chosen as a text. The commits are for a session
- * without autocommit: SET locks what it reads, and two that kept those locks would deadlock at the record.
+ * Converts a guarded statement to script text. MySQL has no IF statement outside stored programs, so the script selects
+ * the statement as a string and runs it as dynamic SQL. The commits are for sessions without autocommit: SET locks the
+ * rows that it reads, and two sessions that kept those locks would deadlock when they record the version.
  */
 const toScript = ({ when, sql }: GuardedStatement): string =>
   when === undefined ? sql : dynamicSql(`if(${when},\n  ${sqlLiteral(sql.trim().replace(/;$/, ''))}, 'do 0')`)
 
-/** Runs the statement that an expression gives. */
+/** Returns a script that evaluates the SQL expression `text` and runs the resulting string as a statement. */
 export const dynamicSql = (text: string): string => `\nset @headrace_step = ${text}; commit;
 prepare headrace_step from @headrace_step; execute headrace_step; deallocate prepare headrace_step; commit;\n`
 
-/** Makes or upgrades the tables, in one session. Safe to run again, and by several at once. It changes no table that is newer. */
+/**
+ * Returns a script that creates or upgrades the tables. The script must run in one session. It is safe to run
+ * repeatedly and concurrently, and does not change tables of a newer version.
+ */
 export function mysqlScript(tables: Tables): string {
   const [createSql = '', ...changes] = tables.steps.map((step, index) => statementsOf(tables, step, index).map(toScript).join(''))
   if (changes.length === 0) return createSql
   return `${withSemicolon(createSql)}\ndo get_lock(${lock}, ${scriptWaitS}); commit;${changes.join('')}do release_lock(${lock});\n`
 }
 
-/** Sends statements, and answers the rows of a single one. */
+/** Sends one or more statements. Returns the rows if the text is a single statement. */
 type Query = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[]>
 
-/** The statement that answers `version`. It fails when the table of the record is missing. */
+/** Returns a query that selects the version of the tables as `version`. The query fails if the table that stores the version is missing. */
 export const selectVersion = (tables: Tables): string => `select coalesce(${recordOf(tables).read}, 0) as version`
 
-/** The session keeps the lock until it ends, and may take it again. Throws 'sql-busy' when another one has it for `waitS`. */
+/**
+ * Acquires the migration lock. The session holds the lock until it is closed, and may acquire it again. Throws
+ * 'sql-busy' if another session holds the lock for longer than `waitS` seconds.
+ */
 export async function lockMysqlSteps(query: Query, where: string, waitS: number): Promise<void> {
   await query(`set autocommit = 1, wait_timeout = ${idleSMax}`)
   const [got] = await query(`select get_lock(${lock}, ${waitS}) as locked`)
@@ -102,8 +116,9 @@ export async function lockMysqlSteps(query: Query, where: string, waitS: number)
 }
 
 /**
- * Does what the script does, in a session that takes several statements at once, and throws the driver's errors.
- * The session keeps the lock until it ends. Throws 'tables-outdated', and 'sql-busy' when another one has the lock for `waitS`.
+ * Creates or upgrades the tables in the same way as the script from `mysqlScript`. The session must allow multiple
+ * statements per call, and holds the migration lock until it is closed. Throws 'tables-outdated', the driver's errors,
+ * or 'sql-busy' if another session holds the lock for longer than `waitS` seconds.
  */
 export async function runMysqlSteps(query: Query, tables: Tables, where: string, waitS: number): Promise<void> {
   const version = async (): Promise<number> => {
@@ -117,7 +132,7 @@ export async function runMysqlSteps(query: Query, tables: Tables, where: string,
   await lockMysqlSteps(query, where, waitS)
   refuseNewer(tables, where, await version())
   try {
-    // Not by PREPARE, which a server refuses at its max_prepared_stmt_count.
+    // Evaluate each condition with a query instead of using PREPARE, which a server refuses once it has reached max_prepared_stmt_count.
     for (const { when, sql } of tables.steps.flatMap((step, index) => statementsOf(tables, step, index)))
       if (when === undefined || Number((await query(`select ${when} as due`))[0]?.['due']) === 1) await query(sql)
   } catch (error) {

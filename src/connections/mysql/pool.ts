@@ -1,4 +1,4 @@
-/** Pools of `mysql2`: those that Headrace makes, and what it must know of one that it is handed. */
+/** Creates and closes `mysql2` pools, and inspects the pools that users pass to Headrace. */
 import type { Connection, ConnectionOptions, Pool, PoolOptions } from 'mysql2/promise'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -14,15 +14,19 @@ export interface PoolLimits {
   readonly connectTimeout: number
 }
 
-/** Connects when it is asked for a connection. Reads the certificates, and throws 'engine-refused'. */
+/**
+ * Creates a pool, which connects only when a connection is requested. Reads the TLS certificates, and throws
+ * 'engine-refused' if they are unusable.
+ */
 export function openPool(driver: MysqlDriver, target: MysqlTarget, limits: PoolLimits): Pool {
   return driver.createPool({
     ...target.options(driver),
     ...limits,
     idleTimeout: idleMs,
-    // The statements of Headrace's own at the ends of a branch go in one call; a statement of the app is looked at first.
+    // Headrace sends its own statements at the start and end of a branch together in one call. The app's statements are checked
+    // before they are sent.
     multipleStatements: true,
-    // Counts rows that were changed, not rows that were found; and no file of this machine goes to a server that asks for it.
+    // Count changed rows instead of matched rows, and never send a local file to a server that requests one.
     flags: ['-FOUND_ROWS', '-LOCAL_FILES'],
     maxPreparedStatements: preparedStatementsMax,
     jsonStrings: true,
@@ -31,22 +35,28 @@ export function openPool(driver: MysqlDriver, target: MysqlTarget, limits: PoolL
   } as PoolOptions)
 }
 
-/** Ends a pool, and waits for no server. The pool itself would wait for connections that are being made, and a silent server closes none. */
+/**
+ * Closes a pool without waiting for the server. The pool's own `end` would wait for connections that are still being
+ * established, and an unresponsive server never closes its side of a connection.
+ */
 export function endPool(pool: Pool): void {
   const { _allConnections: all } = pool.pool as unknown as { _allConnections?: { length: number; get(index: number): CoreConnection } }
   const connections = all === undefined ? [] : Array.from({ length: all.length }, (_, index) => all.get(index))
-  // It tells the server of those that idle.
+  // `pool.end()` notifies the server that the idle connections are closing.
   detach(pool.end().catch(() => undefined))
   for (const connection of connections) destroyConnection(connection)
 }
 
-/** The options that say where the server is, and how to log in there. */
+/** The connection options that specify the server's address and the login. */
 const connectionOptionNames = `host port socketPath localAddress stream ssl database user password password2 password3 passwordSha1
   authPlugins enableCleartextPlugin allowPublicKeyRetrieval serverPublicKey`.split(/\s+/)
 
-/** A connection beside those of the pool, made in the same way. It takes several statements in one call, and keeps the settings of the server. */
+/**
+ * Opens a connection outside the pool, with the pool's address and login. The connection allows multiple statements per
+ * call, and keeps the server's default session settings.
+ */
 export function connectOutsidePool(driver: MysqlDriver, pool: Pool, connectTimeout: number): Promise<Connection> {
-  // A stream that is no function is one socket, and that is the pool's.
+  // Copy the `stream` option only if it is a function. Otherwise it is a single socket, which belongs to the pool.
   const options = Object.entries(configOf(pool).connectionConfig ?? {}).filter(
     ([name, value]) => connectionOptionNames.includes(name) && (name === 'stream' ? typeof value === 'function' : Boolean(value)),
   )
@@ -86,5 +96,5 @@ export function addressOf(pool: Pool): string {
   return `${host}:${port}/${database}`
 }
 
-/** Whether its connections take several statements in one call. */
+/** Returns true if the pool's connections allow multiple statements per call. */
 export const allowsMultipleStatements = (pool: Pool): boolean => configOf(pool).connectionConfig?.multipleStatements === true

@@ -1,14 +1,15 @@
 /**
- * What `mysql2` returns, as the rows of the contract: integers beyond 2^53 as
- * bigint, sums of integers as integers, decimals with places as text (they have
- * no exact number in JavaScript), BIT as a number, bytes as Uint8Array, DATE as its
- * text, and DATETIME and TIMESTAMP as Date.
+ * Converts the results of `mysql2` to the row values that Headrace's database API guarantees:
+ * - Integers beyond 2^53 become bigint, and sums of integers become integers.
+ * - Decimals with fractional digits are strings, because a JavaScript number cannot represent them exactly.
+ * - BIT becomes a number, and binary data becomes a Uint8Array.
+ * - DATE is a string. DATETIME and TIMESTAMP become a Date.
  */
 import type { FieldPacket, QueryOptions, ResultSetHeader } from 'mysql2/promise'
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import type { CoreConnection } from './driver.ts'
 
-/** How every statement is read, whatever the pool's own settings are. */
+/** The options for reading the result of every statement. They override the pool's own settings. */
 const readOptions = Object.freeze({
   supportBigNumbers: true,
   bigNumberStrings: false,
@@ -26,7 +27,7 @@ const longlong = 8
 const bit = 16
 const newDecimal = 246
 const json = 245
-/** The `decimals` of a number that has no fixed places. */
+/** The value of a field's `decimals` that means that the number of decimal places is not fixed. */
 const anyPlaces = 31
 
 export type Result = Row[] | ResultSetHeader
@@ -44,8 +45,9 @@ function toBytes(value: unknown): SqlValue {
 }
 
 /**
- * A BIT column comes as its bytes. An expression of that type, such as COALESCE, may come as
- * digits, and nothing says so. What could be both is left as bytes; with up to 5 bits nothing can.
+ * Returns a converter for BIT values. The server sends a BIT column as bytes. It may send a BIT expression, such as
+ * COALESCE, as decimal digits, and nothing indicates which form it used. A value that is valid in both forms is left as
+ * bytes. Values of up to 5 bits are never ambiguous.
  */
 function bitsOf({ schema, columnLength: width = 64 }: FieldPacket): Convert {
   return (value) => {
@@ -57,10 +59,13 @@ function bitsOf({ schema, columnLength: width = 64 }: FieldPacket): Convert {
   }
 }
 
-/** Doubles that the client was made to read as texts. */
+/** The DOUBLE fields whose type `readDoublesAsText` has changed, so that `mysql2` returns their values as strings. */
 const doubles = new WeakSet<FieldPacket>()
 
-/** The client reads a double digit by digit, and may miss the last bit of one with 16 digits. A decimal it leaves as it comes. */
+/**
+ * Changes the type of DOUBLE fields to DECIMAL, so that `mysql2` returns their text unparsed. `mysql2` parses a double
+ * digit by digit, and can get the last bit of a 16-digit number wrong.
+ */
 function readDoublesAsText(fields: FieldPacket[] | undefined): void {
   for (const field of fields ?? []) {
     if (field.columnType !== double) continue
@@ -86,7 +91,7 @@ function converterOf(field: FieldPacket): Convert | null {
   }
 }
 
-/** Sends statements, and answers a result for each. Throws the errors of the client. */
+/** Sends one or more statements, and returns one result per statement. Throws the errors of `mysql2` unchanged. */
 export function query(connection: CoreConnection, sql: string): Promise<Result[]> {
   return new Promise<[results: unknown, fields: unknown]>((resolve, reject) => {
     connection
@@ -95,14 +100,17 @@ export function query(connection: CoreConnection, sql: string): Promise<Result[]
   }).then(([results, fields]) => resultsOf(results, fields))
 }
 
-/** Sends one statement as a prepared one, whose numbers come as they are stored. The rows are those of the client. */
+/**
+ * Runs one statement as a prepared statement, so that the server sends numbers exactly as they are stored. The rows are
+ * returned as `mysql2` provides them, without conversion.
+ */
 export function execute(connection: CoreConnection, sql: string): Promise<Result[]> {
   const options = { sql, ...readOptions }
   return new Promise((resolve, reject) => {
     connection.execute(options, (error, result) => {
       if (error === null) resolve([result as Result])
       else reject(error)
-      // Values stand in its text, so it does not come again.
+      // Close the prepared statement. Its text contains the values, so it will not be reused.
       if (error?.fatal !== true) connection.unprepare(options)
     })
   })
@@ -110,11 +118,12 @@ export function execute(connection: CoreConnection, sql: string): Promise<Result
 
 const shortFloats = new WeakMap<Row[], readonly string[]>()
 
-/** The columns of these rows that are FLOATs, of which the server has printed six digits. */
+/** Returns the names of the FLOAT columns in these rows whose values the server has rounded to six digits. */
 export const shortFloatsOf = (rows: Row[]): readonly string[] => shortFloats.get(rows) ?? []
 
 function resultsOf(results: unknown, fields: unknown): Result[] {
-  // Several statements: the fields are a list of lists, or undefined where a statement has no rows.
+  // For multiple statements, `fields` has one entry per statement. The entry is a list of fields, or undefined if the statement
+  // returns no rows.
   const isMultiple = Array.isArray(fields) && fields.length > 0 && fields.every((each) => each === undefined || Array.isArray(each))
   if (!isMultiple) return [convertResult(results, fields as FieldPacket[] | undefined)]
   return (results as unknown[]).map((each, index) => convertResult(each, (fields as (FieldPacket[] | undefined)[])[index]))
@@ -126,7 +135,7 @@ function convertResult(result: unknown, fields: FieldPacket[] | undefined): Resu
   const converted = (fields ?? []).flatMap((field, index, all) => {
     const convert = converterOf(field)
     const isShort = field.columnType === float && field.decimals >= anyPlaces
-    // Of two columns of one name, a row has the later.
+    // If two columns have the same name, the row contains the value of the later column, so skip the earlier column.
     if ((convert === null && !isShort) || all.findLastIndex(({ name }) => name === field.name) > index) return []
     if (isShort) floats.push(field.name)
     return convert === null || isShort ? [] : [[field.name, convert] as const]
@@ -143,7 +152,10 @@ function convertResult(result: unknown, fields: FieldPacket[] | undefined): Resu
 export const rowsOf = (result: Result | undefined): Row[] => (Array.isArray(result) ? result : [])
 export const changedRows = (result: Result | undefined): number => (result === undefined || Array.isArray(result) ? 0 : result.affectedRows)
 
-/** The rows that an UPDATE found, whether it changed them or not: the first number of `info`, in every language of a server. */
+/**
+ * Returns the number of rows that an UPDATE matched, whether or not it changed them. This is the first number in
+ * `info`, in every server language.
+ */
 export function matchedRows(result: Result | undefined): number {
   if (result === undefined || Array.isArray(result)) return 0
   const match = /\d+/.exec(result.info)

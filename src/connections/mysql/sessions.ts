@@ -1,11 +1,10 @@
 /**
- * Connections of a pool, by number: at most so many at once, each pinned to the
- * settings that Headrace relies on before it is used.
+ * Hands out the connections of a MySQL pool, and limits how many are in use at once. Before a connection is used, it
+ * gets the settings that Headrace relies on.
  *
- * The settings are those of the session (strict SQL mode, utf8mb4, UTC, READ
- * COMMITTED, bounded waits for locks), so a pool that is handed over should serve Headrace
- * alone. Nothing is reset on release: a reset after XA PREPARE breaks a
- * connection of MariaDB for good.
+ * These are session settings: strict SQL mode, utf8mb4, UTC, READ COMMITTED and lock timeouts. A pool that the user
+ * passes in should therefore be used only by Headrace. Sessions are not reset on release, because a reset after XA
+ * PREPARE permanently breaks a MariaDB connection.
  */
 import { randomUUID } from 'node:crypto'
 import type { Pool, PoolConnection } from 'mysql2/promise'
@@ -20,19 +19,22 @@ import { errno, errnoOf, type ErrorContext, mysqlError } from './errors.ts'
 import { rowsOf } from './results.ts'
 import { type ConnectionState, Connection, type ConnectionHost } from './connection.ts'
 
-/** How long the server keeps a connection that says nothing, at least, in seconds: one that is lost to the network holds its locks no longer. */
+/**
+ * The minimum idle timeout of a session on the server, in seconds. The timeout limits how long a connection that was
+ * lost in the network keeps its locks.
+ */
 const idleSMin = 300
-/** How often the first waiter looks for a connection that can be spared, in milliseconds. */
+/** How often the first caller in the wait queue checks for a spare connection that can be closed, in milliseconds. */
 const spareEveryMs = 250
-/** How long a statement waits for a change of the schema, in seconds. */
+/** How long a statement waits for a metadata lock during a schema change, in seconds. */
 const schemaWaitS = 10
 
-/** utf8mb4_unicode_ci, the default of the client. */
+/** The id of the collation utf8mb4_unicode_ci, which is the default of `mysql2`. */
 const utf8mb4 = 224
 
 /**
- * The SQL modes that change what the text of a statement means: those of the server are kept.
- * Not NO_BACKSLASH_ESCAPES, since the client escapes values with backslashes.
+ * The SQL modes that change the meaning of a statement's text. A session keeps these modes if the server has them
+ * enabled. NO_BACKSLASH_ESCAPES is not kept, because `mysql2` escapes values with backslashes.
  */
 const syntaxModes = [
   'ANSI_QUOTES',
@@ -43,12 +45,16 @@ const syntaxModes = [
   'SIMULTANEOUS_ASSIGNMENT',
 ]
 
-/** For SET. A server may pass over the character set that the client has asked for. */
+/**
+ * The assignments for a SET statement that switch the session to utf8mb4. They are needed because a server may ignore
+ * the character set that the client requested at login.
+ */
 export const inUtf8mb4 = `session character_set_client = utf8mb4, session character_set_results = utf8mb4,
   session collation_connection = if(@@character_set_connection = 'utf8mb4', @@collation_connection, 'utf8mb4_unicode_ci')`
 
 function sessionSettingsSql(idleS: number, sqlMode: ReadonlySet<string>): string {
-  // The client turns IGNORE_SPACE on by itself, which makes names of functions reserved words.
+  // `mysql2` always enables IGNORE_SPACE, which turns function names into reserved words. Keep that mode only if the server is in
+  // ANSI mode.
   const preservedModes = [...syntaxModes.filter((mode) => sqlMode.has(mode)), ...(sqlMode.has('ANSI') ? ['IGNORE_SPACE'] : [])]
   const settings = {
     sql_mode: `'${['STRICT_TRANS_TABLES', 'ERROR_FOR_DIVISION_BY_ZERO', 'NO_ENGINE_SUBSTITUTION', ...preservedModes].join()}'`,
@@ -56,7 +62,8 @@ function sessionSettingsSql(idleS: number, sqlMode: ReadonlySet<string>): string
     wait_timeout: idleS,
     lock_wait_timeout: schemaWaitS,
     autocommit: 1,
-    // Else COMMIT may begin the next transaction, a select may leave rows out, and IS NULL may find the last new row.
+    // Without the next three settings, COMMIT could start a new transaction, SELECT could omit rows, and IS NULL could match the
+    // last inserted row.
     completion_type: 0,
     sql_select_limit: 2n ** 64n - 1n,
     sql_auto_is_null: 0,
@@ -66,38 +73,41 @@ function sessionSettingsSql(idleS: number, sqlMode: ReadonlySet<string>): string
 
 export interface ServerInfo {
   readonly mariadb: boolean
-  /** The answers to `serverInfoColumns`. */
+  /** The row with the values of `serverInfoColumns`. */
   readonly row: Row | undefined
 }
 
 export interface MysqlSessionsOptions {
   readonly pool: Pool
-  /** Connections in use at the same time, at most. */
+  /** The maximum number of connections in use at the same time. */
   readonly max: number
   readonly context: ErrorContext
-  /** Its end closes the connections in use, and refuses whoever waits for one. */
+  /** When this lifetime ends, the connections in use are closed, and callers that wait for a connection are rejected. */
   readonly lifetime: Lifetime
-  /** How long a connection may be left without a statement, in milliseconds. */
+  /** The minimum time for which the server must let a connection stay idle, in milliseconds. */
   readonly idleMsMin: number
-  /** Further columns for the select that asks the first connection about its server. */
+  /** Additional select columns for the query that reads the server's properties on the first connection. */
   readonly serverInfoColumns: string
   killQuery(connection: Connection): Promise<void>
-  /** Called when all are in use: closes one that can be spared, if there is one. */
+  /** Called when all connections are in use. Closes a connection that is not essential, if there is one. */
   closeSpare(): void
 }
 
-/** What a connection is taken for. */
+/** The caller's requirements for the connection that it acquires. */
 export interface AcquireOptions {
-  /** The longest wait for it. */
+  /** The maximum time to wait for a connection. */
   readonly timeoutMs: number
-  /** How long its statements wait for a row lock. */
+  /** How long the connection's statements wait for a row lock, in seconds. */
   readonly lockWaitS: number
-  /** How long it may be left without a statement inside a transaction, where the server has such a limit. Default: as long as outside. */
+  /**
+   * How long the connection may be idle inside a transaction, in seconds, if the server supports such a timeout. By
+   * default, the normal idle timeout applies.
+   */
   readonly branchIdleS?: number | null
   readonly readOnly?: boolean
-  /** It must read the last writes, which a server that has turned read-only may lack. */
+  /** True if the connection must see the latest writes. A server that has become read-only may lack those writes. */
   readonly needsLatestWrites?: boolean
-  /** Ends the wait. */
+  /** Aborts the wait for a connection. */
   readonly signal?: AbortSignal | undefined
 }
 
@@ -108,7 +118,10 @@ export class MysqlSessions implements ConnectionHost {
   readonly context: ErrorContext
   readonly #options: MysqlSessionsOptions
   readonly #idleS: number
-  /** Each takes the place of a connection that is given back; the oldest first. */
+  /**
+   * The callers that wait for a connection slot, oldest first. Calling an entry passes the slot of a released
+   * connection to that caller.
+   */
   readonly #waiting = new Set<() => void>()
   readonly #acquired = new Set<Connection>()
   #used = 0
@@ -162,7 +175,7 @@ export class MysqlSessions implements ConnectionHost {
         lifetime.throwIfClosed()
         this.#acquired.add(connection)
         if (!needsLatestWrites || (await isTrusted(connection, leftMs()))) break
-        // Its place is kept for the next one.
+        // Discard this connection, but keep its slot for the replacement connection.
         this.#acquired.delete(connection)
         destroyConnection(coreOf(client))
         connection = null
@@ -180,7 +193,7 @@ export class MysqlSessions implements ConnectionHost {
     const { lifetime, max, closeSpare } = this.#options
     const slot = deferred<void>()
     this.#waiting.add(slot.resolve)
-    // A branch may be prepared later, and keep its connection for long.
+    // Keep checking for a spare connection, because a branch may be prepared during the wait and then hold its connection for a long time.
     const stopPolling = lifetime.every(spareEveryMs, 'busy', () => {
       const [first] = this.#waiting
       if (first === slot.resolve) closeSpare()
@@ -195,9 +208,9 @@ export class MysqlSessions implements ConnectionHost {
       closeSpare()
       await withTimeout(withAbort(lifetime.untilClosed(slot.promise), signal, refuse), timeoutMs, refuse)
     } catch (error) {
-      // It may have got the place in this very turn.
+      // This caller may have been granted a slot in the same turn of the event loop. In that case, release the slot.
       if (!this.#waiting.delete(slot.resolve)) this.#releaseSlot()
-      // Ends the watches of its wait.
+      // Settle the promise, so that the listeners that were registered for this wait are removed.
       slot.resolve()
       throw error
     } finally {
@@ -231,9 +244,10 @@ export class MysqlSessions implements ConnectionHost {
     const connection = coreOf(client)
     const known = states.get(connection)
     if (known !== undefined) return known
-    // A connection that breaks while nobody waits for it must not end the process.
+    // Without an error listener, a connection that fails while it is idle would crash the process.
     connection.on('error', noListener)
-    // The settings that the client takes per connection alone: values go and come the same whatever the pool says.
+    // `mysql2` accepts these settings only per connection, not per statement. Override them, so that values are encoded and
+    // decoded in the same way regardless of the pool's options.
     connection.config.jsonStrings = true
     connection.config.decimalNumbers = false
     connection.config.charsetNumber = utf8mb4
@@ -263,12 +277,13 @@ export class MysqlSessions implements ConnectionHost {
     if (state.idleS === null) {
       state.trustedUntil = performance.now() + readOnlyCheckIntervalMs
       const mark = `headrace ${randomUUID()}`
-      // Clusters may refuse named locks.
+      // Some MySQL clusters refuse named locks. In that case, continue without the lock.
       state.sessionLockName = await run(`do get_lock('${mark}', 0)`).then(
         () => mark,
         (error: unknown) => {
           if (connection.lost) throw error
-          // The server has let the session in only to change the password, and refuses its statements for good.
+          // The password has expired. The server accepted the login only so that the password can be changed, and will refuse all
+          // other statements in this session.
           if (HeadraceError.is(error) && errnoOf(error) === errno.passwordExpired)
             throw new HeadraceError(error.code, error.message, { details: { ...error.details, connecting: true } })
           return null
@@ -283,10 +298,11 @@ export class MysqlSessions implements ConnectionHost {
       await run('set session transaction isolation level read committed')
       state.idleS = this.#idleS
     }
-    // The sessions of a pool that is handed over may have been pinned by an earlier participant.
+    // Read the server info even if the session is already configured. In a pool that the user passed in, an earlier participant
+    // may have configured the session.
     this.#server ??= await readServerInfo(connection, this.#options.serverInfoColumns, timeoutMs)
     if (state.lockWaitS !== lockWaitS) {
-      // MySQL waits a second at least; MariaDB takes 0 as not at all.
+      // MySQL's minimum lock wait is one second. MariaDB accepts 0, which means no waiting.
       await run(`set session innodb_lock_wait_timeout = ${Math.max(lockWaitS, this.#server?.mariadb === true ? 0 : 1)}`)
       state.lockWaitS = lockWaitS
     }
@@ -301,7 +317,7 @@ export class MysqlSessions implements ConnectionHost {
   }
 }
 
-/** Whether it reads the last writes: it is new, or its server takes writes. */
+/** Returns true if the connection can be trusted to see the latest writes, because it is new or its server accepts writes. */
 async function isTrusted(connection: Connection, timeoutMs: number): Promise<boolean> {
   const { state } = connection
   const checkedAt = performance.now()

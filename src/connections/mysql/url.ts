@@ -1,4 +1,4 @@
-/** The url of a MySQL or MariaDB server, as options of `mysql2`. No url reaches `mysql2` any other way. */
+/** Converts the URL of a MySQL or MariaDB server to `mysql2` options. Every URL that reaches `mysql2` goes through this module. */
 import { connect, isIP, type Socket } from 'node:net'
 import type { ConnectionOptions, SslOptions } from 'mysql2/promise'
 import { tlsOptions } from '../tls.ts'
@@ -7,9 +7,9 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { MysqlDriver } from './driver.ts'
 
 export interface MysqlTarget {
-  /** Host, port and database, without credentials. */
+  /** The host, port and database name, without credentials. */
   readonly address: string
-  /** Reads the certificates. Throws 'engine-refused'. */
+  /** Returns the connection options. Reads the TLS certificates, and throws 'engine-refused' if they are unusable. */
   options(driver: MysqlDriver): ConnectionOptions
 }
 
@@ -24,13 +24,14 @@ const dialect = {
 }
 
 /**
- * After a restart MySQL asks for the password itself. Without TLS the client encrypts it with a
- * key that it gets from the server, and somebody in between could hand out his own. So `mysql2`
- * refuses that since 3.26.1, unless this option is set. On the way to this machine there is nobody in between.
+ * After a restart, MySQL requests the full password. Without TLS, the client encrypts the password with a public key
+ * from the server, and a man in the middle could substitute another key. Since version 3.26.1, `mysql2` therefore
+ * refuses this login unless this option is set. Headrace sets the option for loopback addresses, where there can be no
+ * man in the middle.
  */
 const keyRetrieval = 'allowPublicKeyRetrieval'
 
-/** `server` names the database in messages. Throws 'option-invalid' and 'option-unknown'. */
+/** Parses a MySQL URL. `server` is the name of the database in error messages. Throws 'option-invalid' or 'option-unknown'. */
 export function mysqlTarget(server: string, input: string): MysqlTarget {
   const refuse = (reason: string): HeadraceError =>
     new HeadraceError('option-invalid', `The url of ${server} ${reason}: write mysql://user:password@host:port/database.`)
@@ -53,14 +54,17 @@ export function mysqlTarget(server: string, input: string): MysqlTarget {
           ...(isOnThisMachine && !parameters.has(keyRetrieval) && keyRetrieval in settingsOf(driver, {}) ? { [keyRetrieval]: true } : {}),
         }
       const authorities = tls.profile === undefined ? {} : (settingsOf(driver, { ssl: tls.profile }).ssl as SslOptions)
-      // `mysql2` checks no name unless it is told to.
+      // `mysql2` does not verify the host name in the certificate unless `verifyIdentity` is set.
       const ssl = tlsOptions(server, tls, { ...authorities, verifyIdentity: tls.check === 'name' }) as SslOptions
       return { uri, ssl, ...(isIP(host) === 0 || parameters.has('socketPath') ? {} : { stream: () => socketTo(host, port) }) }
     },
   }
 }
 
-/** For the command line: a url without a password gets that of MYSQL_PWD, as in the programs of MySQL. `mysql2` does not read it. */
+/**
+ * Adds the password from MYSQL_PWD to a URL that has no password, so that the Headrace CLI behaves like MySQL's own
+ * tools. `mysql2` does not read this variable.
+ */
 export function withMysqlPassword(input: string): string {
   const url = new URL(input)
   const password = process.env['MYSQL_PWD'] ?? ''
@@ -70,14 +74,18 @@ export function withMysqlPassword(input: string): string {
 }
 
 /**
- * `mysql2` gives TLS no name for an IP address. Node.js then compares the certificate
- * with the `_host` of the socket, which it sets for names only, or else with 'localhost'.
+ * Opens a socket whose `_host` is the IP address, so that the certificate is verified against that address. `mysql2`
+ * passes no server name to TLS for an IP address. Node.js then uses the socket's `_host`, which it sets only for host
+ * names, and otherwise falls back to 'localhost'.
  */
 function socketTo(host: string, port: number): Socket {
   return Object.assign(connect({ host, port, noDelay: true, keepAlive: true }), { _host: host })
 }
 
-/** What the client makes of options, with its defaults. It tells that only as the settings of a pool; this one never connects. */
+/**
+ * Returns the settings that `mysql2` derives from these options, including its defaults. `mysql2` exposes them only
+ * through a pool's configuration, so this creates a pool that never connects.
+ */
 function settingsOf(driver: MysqlDriver, options: ConnectionOptions): ConnectionOptions {
   const { pool } = driver.createPool(options)
   return (pool as unknown as { config: { connectionConfig: ConnectionOptions } }).config.connectionConfig

@@ -1,19 +1,19 @@
 /**
- * The request that ends a statement, on a connection of its own.
+ * Sends a PostgreSQL cancel request, which stops a running statement, on a separate connection. See
  * https://www.postgresql.org/docs/current/protocol-flow.html#PROTOCOL-FLOW-CANCELING-REQUESTS
  *
- * What must hold: whoever reads the request can cancel every statement of the
- * session. So it is encrypted and checked as the session is, or not sent at all.
+ * Anyone who intercepts the request can cancel every statement of the session. The request must therefore use the same
+ * encryption and certificate checks as the session, or not be sent at all.
  *
- * The other side closes the connection. PgBouncer drops a request whose sender has
- * gone, and version 1.18 crashes if it was passing the request on.
+ * The client waits for the server to close the connection. PgBouncer drops a cancel request whose sender has
+ * disconnected, and version 1.18 crashes if it was forwarding the request at that moment.
  */
 import { connect, type Socket } from 'node:net'
 import { type ConnectionOptions, connect as connectTls } from 'node:tls'
 import type { PoolClient } from 'pg'
 import { serverName } from '../tls.ts'
 
-/** What a client of `pg` knows of its session. */
+/** The fields of a `pg` client that are needed to cancel a statement in its session. */
 interface Session {
   readonly host: string
   readonly port: number
@@ -25,10 +25,16 @@ interface Session {
 
 const cancelCode = 80877102
 const sslCode = 80877103
-/** How long a pooler may wait for a silent server, in milliseconds. That keeps no process from ending. */
+/**
+ * How long the connection stays open while a pooler waits for an unresponsive server, in milliseconds. This wait does
+ * not keep the process alive.
+ */
 const pooledMsMax = 60_000
 
-/** Sends it, and gives up after `timeoutMs` of silence. The server does not answer, so nothing tells whether it has arrived. */
+/**
+ * Sends the cancel request, and closes the socket after `timeoutMs` of inactivity (`pooledMsMax` behind a pooler). The
+ * server sends no response, so it is unknown whether the request has arrived.
+ */
 export function requestCancel(client: PoolClient, timeoutMs: number, isPooled: boolean): void {
   const { host, port, ssl, sslNegotiation, processID, secretKey } = client as unknown as Session
   if (typeof processID !== 'number' || typeof secretKey !== 'number') return
@@ -46,7 +52,7 @@ export function requestCancel(client: PoolClient, timeoutMs: number, isPooled: b
   }
   const isDirect = sslNegotiation === 'direct'
   const encrypt = (): void => {
-    // `pg` hides the key from whoever copies the options.
+    // Copy the private key explicitly, because `pg` makes that property non-enumerable.
     const own = ssl === true ? {} : { ...ssl, key: ssl.key }
     const names = { ...serverName(host), ...(isDirect ? { ALPNProtocols: ['postgresql'] } : {}) }
     try {
@@ -60,7 +66,7 @@ export function requestCancel(client: PoolClient, timeoutMs: number, isPooled: b
   else socket.once('data', (response) => (response.toString() === 'S' ? encrypt() : socket.destroy())).write(message(sslCode))
 }
 
-/** Its length, and numbers of four bytes. */
+/** Encodes a protocol message: its length, followed by the numbers as four-byte integers. */
 function message(...numbers: readonly number[]): Buffer {
   const bytes = Buffer.alloc(4 * (numbers.length + 1))
   for (const [place, number] of [bytes.length, ...numbers].entries()) bytes.writeInt32BE(number, 4 * place)

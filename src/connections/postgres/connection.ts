@@ -1,14 +1,14 @@
 /**
- * A connection to PostgreSQL, as databases, queues and locks use it: a client of `pg`,
- * taken from a pool (`pool.ts`) for one call, one transaction or one listener.
+ * A PostgreSQL connection for databases, queues and locks. It wraps a `pg` client that is acquired from a pool
+ * (`pool.ts`) for one call, one transaction or one listener.
  *
- * What must hold: every query ends within its deadline, for when it passes the
- * connection is destroyed; a connection goes back to its pool only when it is
- * known to be idle, and is neither lost nor read-only; an error between queries
- * ends nobody's process.
+ * Invariants:
+ * - Every query finishes within its deadline, because the connection is destroyed when the deadline expires.
+ * - A connection returns to its pool only if it is known to be idle, and is neither lost nor read-only.
+ * - An error between queries never crashes the process.
  *
- * States: taken → (queries) → released or destroyed. A connection that breaks,
- * or answers too late, is lost: it takes no query any more.
+ * States: acquired → (queries) → released or destroyed. A connection that breaks or responds too late is *lost*, and
+ * accepts no more queries.
  */
 import type { CustomTypesConfig, PoolClient } from 'pg'
 import { ioTimeout } from '../../std/async/io-timeout.ts'
@@ -28,15 +28,18 @@ import {
 } from './pipeline.ts'
 import type { PreparedStatements } from './prepared-statements.ts'
 
-/** How long a cancel request may take, in milliseconds; then the connection is destroyed. */
+/** How long a cancel request may take before the connection is destroyed, in milliseconds. */
 const cancelTimeoutMs = 1_000
-/** The server ends a statement by itself; the client waits this much longer for it to say so, in milliseconds. */
+/**
+ * The server enforces the statement timeout itself. The client waits this many milliseconds longer, so that the
+ * server's timeout error can arrive.
+ */
 export const deadlineGraceMs = 1_000
 
-/** Whether the server takes no writes, whatever this session has set for itself. */
+/** A SQL condition that is true if the server is read-only, regardless of this session's own settings. */
 export const serverIsReadOnly = "pg_is_in_recovery() or set_config('default_transaction_read_only', null, true) = 'on'"
 const readOnlyQuery: PipelineStatement = { text: `select ${serverIsReadOnly} as read_only`, values: [], cacheable: false, rows: true }
-/** A branch leaves its short wait for locks in the session. */
+/** Resets `lock_timeout`, because a transaction branch leaves its short lock timeout set in the session. */
 const resetLockTimeout: PipelineStatement = {
   text: "select set_config('lock_timeout', null, true)",
   values: [],
@@ -44,51 +47,57 @@ const resetLockTimeout: PipelineStatement = {
   rows: true,
 }
 
-/** What a connection says about its server when it is used for the first time. */
+/** The properties of the server, which are read when a connection is used for the first time. */
 export interface ServerInfo {
   readonly version: number
   readonly preparedMax: number
-  /** A pooler is between, which may give each transaction another session: nothing may be left in one. */
+  /**
+   * True if the connection goes through a pooler. A pooler may run each transaction in a different session, so no state
+   * may be left in a session.
+   */
   readonly pooled: boolean
   readonly standby: boolean
-  /** It takes no writes: a standby, or by a setting. */
+  /** True if the server accepts no writes, because it is a standby or is configured as read-only. */
   readonly readOnly: boolean
-  /** The time zone of the session, before Headrace has set any. */
+  /** The session's time zone before Headrace changes it. */
   readonly zone: string
-  /** Of the database, such as UTF8 or WIN1252. */
+  /** The database's character encoding, such as UTF8 or WIN1252. */
   readonly encoding: string
 }
 
-/** What is known of a client from one use to the next. */
+/** The state of a `pg` client that persists from one checkout to the next. */
 export interface ClientState {
   readonly serverInfo: ServerInfo
   readonly prepared: PreparedStatements
-  /** The statement that set its session as it is; null: as the server starts it; empty: not known. */
+  /**
+   * The SQL that applied the session's current settings. Null if the session has the server's defaults, and an empty
+   * string if its settings are unknown.
+   */
   settings: string | null
-  /** Code of the app has had the client. */
+  /** True if app code has had direct access to the `pg` client. */
   wasExposed: boolean
-  /** By `performance.now()`. */
+  /** The time at which the client connected, from `performance.now()`. */
   readonly connectedAt: number
-  /** Until when, by `performance.now()`, its server counts as the one that its address leads to. */
+  /** The `performance.now()` time until which the connection assumes, without checking, that no switchover has replaced its server. */
   trustedUntil: number
-  /** Tells the connection that has the client now that it has broken. */
+  /** Notifies the `PostgresConnection` that currently holds the client that the client's connection has failed. */
   onBroken: ((error?: Error) => void) | null
 }
 
-/** What a connection has from its pool. */
+/** The options that a connection receives from its pool. */
 export interface ConnectionOptions {
-  /** Of the database, in messages. */
+  /** The name of the database in error messages. */
   readonly name: string
-  /** How values are read. Default: as the client reads them. */
+  /** The parsers for result values. By default, the `pg` client's own parsers are used. */
   readonly types?: CustomTypesConfig | undefined
-  /** Statements that a connection keeps parsed, unless a pooler is between. */
+  /** The maximum number of prepared statements that a connection caches. Behind a pooler, no statements are cached. */
   readonly statementsMax: number
 }
 
 export class PostgresConnection {
-  /** The client of `pg`. */
+  /** The underlying `pg` client. */
   readonly client: PoolClient
-  /** Queries may be sent before the earlier ones are answered. */
+  /** True if a query can be sent before the responses to earlier queries have arrived. */
   readonly pipelined: boolean
   readonly #name: string
   readonly #types: CustomTypesConfig | undefined
@@ -102,7 +111,10 @@ export class PostgresConnection {
   #endListener: (() => void) | null = null
   #lost: HeadraceError | null = null
   #tainted = false
-  /** As of when it was taken, so that a new one is trusted however slow its server is. */
+  /**
+   * True if reads can skip the check for a read-only server. It is computed when the connection is acquired, so that a
+   * new connection is trusted even if its server is slow.
+   */
   readonly #isTrusted: boolean
   #isReadOnly = false
   #done = false
@@ -128,14 +140,20 @@ export class PostgresConnection {
     return this.#state.serverInfo
   }
 
-  /** Why it takes no queries any more; null while it does. Made when it is asked for: each transaction gives its connection back. */
+  /**
+   * The error that explains why the connection accepts no more queries, or null while it is usable. The error for a
+   * released connection is created lazily, because every transaction releases its connection.
+   */
   get lost(): HeadraceError | null {
     if (this.#lost === null && this.#done)
       this.#lost = new HeadraceError('engine-unavailable', `The connection to PostgreSQL '${this.#name}' was released or closed.`)
     return this.#lost
   }
 
-  /** The server has turned out read-only. Its address may lead to another server by now, and only a new connection gets there. */
+  /**
+   * True if the server was found to be read-only. The address may already point to another server, which only a new
+   * connection can reach.
+   */
   get isReadOnly(): boolean {
     return this.#isReadOnly
   }
@@ -144,41 +162,47 @@ export class PostgresConnection {
     return this.#deadlines.length
   }
 
-  /** The address of this machine, as it reaches the server; null by a socket of the machine itself. */
+  /** The local IP address of the connection, or null for a Unix domain socket. */
   get localAddress(): string | null {
     const { connection } = this.client as { readonly connection?: { readonly stream?: { readonly localAddress?: string } } }
     return connection?.stream?.localAddress ?? null
   }
 
-  /** 'T' in a transaction, 'E' in one that failed, 'I' outside; null when the client does not tell. */
+  /**
+   * The transaction status: 'T' in a transaction, 'E' in a failed transaction, and 'I' outside a transaction. Null if
+   * the `pg` client does not report the status.
+   */
   get status(): string | null {
     return (this.client as { getTransactionStatus?: () => string | null }).getTransactionStatus?.() ?? null
   }
 
-  /** Calls `listener` when it is lost. It has one such listener. */
+  /** Sets the listener that is called when the connection is lost. Replaces any previous listener. */
   onLoss(listener: () => void): void {
     this.#lossListener = listener
   }
 
-  /** Calls `listener` when it is released or destroyed. It has one such listener. */
+  /** Sets the listener that is called when the connection is released or destroyed. Replaces any previous listener. */
   onEnd(listener: () => void): void {
     this.#endListener = listener
   }
 
-  /** Several statements in one round trip, without parameters: it stops at the first that fails. */
+  /** Runs several statements without parameters in one round trip. Execution stops at the first statement that fails. */
   async script(text: string, phase: QueryPhase, deadlineMs: number): Promise<Result[]> {
     const results = await this.#runWithDeadline(text, phase, deadlineMs, () => this.#send({ text, types: this.#types }))
     return Array.isArray(results) ? results : [results]
   }
 
-  /** One statement with parameters. */
+  /** Runs one statement with parameters. */
   query(text: string, values: readonly unknown[], phase: QueryPhase, deadlineMs: number): Promise<Result> {
-    // The extended protocol takes one statement only, also when there are no parameters.
+    // Force the extended protocol even if there are no parameters, because that protocol accepts only a single statement.
     const query = { text, values, types: this.#types, queryMode: 'extended' }
     return this.#runWithDeadline(text, phase, deadlineMs, () => this.#send(query)) as Promise<Result>
   }
 
-  /** Several statements with parameters in one round trip; it stops at the first that fails. Results in their order. */
+  /**
+   * Runs several statements with parameters in one round trip, and returns their results in order. Execution stops at
+   * the first statement that fails.
+   */
   async sendPipeline(parts: readonly PipelineStatement[], phase: QueryPhase, deadlineMs: number): Promise<Result[]> {
     const { client } = this
     const PipelineQuery = pipelineQueryClassOf(client)
@@ -190,7 +214,10 @@ export class PostgresConnection {
     return (await this.#runWithDeadline(statement, phase, deadlineMs, send)) as Result[]
   }
 
-  /** A flight outside of branches. Null: its server has turned read-only and may lack the last writes, so ask over another connection. */
+  /**
+   * Runs a pipeline of statements outside any transaction branch. Returns null if the server has become read-only and
+   * may lack the latest writes. The caller must then retry on another connection.
+   */
   async read(parts: readonly PipelineStatement[], phase: QueryPhase, deadlineMs: number): Promise<Result[] | null> {
     const checkedAt = performance.now()
     const ahead = [...(this.#isTrusted ? [] : [readOnlyQuery]), ...(this.#state.settings === null ? [] : [resetLockTimeout])]
@@ -202,31 +229,34 @@ export class PostgresConnection {
     return results.slice(ahead.length)
   }
 
-  /** Asks whether the server has turned read-only: a connection that does not write hears of it in no other way. */
+  /** Checks whether the server has become read-only. A connection that never writes has no other way to detect that. */
   async checkReadOnly(deadlineMs: number): Promise<boolean> {
     return this.#recordReadOnly(await this.sendPipeline([readOnlyQuery], 'call', deadlineMs))
   }
 
-  /** Undoes the open transaction, if need be by closing the connection. Never rejects. */
+  /** Rolls back the open transaction, and closes the connection if ROLLBACK fails. Never rejects. */
   rollBack(deadlineMs: number): Promise<unknown> {
     return this.lost === null ? this.script('rollback', 'call', deadlineMs).catch(() => this.destroy()) : Promise.resolve()
   }
 
-  /** Sets the session once, until another text is asked for. Settings that the app changes through its client are set again. */
+  /**
+   * Runs the `settings` SQL unless the session already has those settings. The settings are applied again if the app
+   * may have changed them through the `pg` client.
+   */
   async applySettings(settings: string, deadlineMs: number): Promise<void> {
     if (this.#state.settings === settings) return
     await this.script(settings, 'statement', deadlineMs)
     this.#state.settings = settings
   }
 
-  /** Whoever gets the client may set the session otherwise. */
+  /** Marks the session's settings as unknown, because app code that gets the `pg` client may change them. */
   invalidateSettings(): void {
-    // Not null: what a branch has set is there still.
+    // Use an empty string rather than null, because the settings that a branch applied are still in the session.
     this.#state.settings &&= ''
     this.#state.wasExposed = true
   }
 
-  /** Its session may have lost what it was given when it was opened. */
+  /** True if app code has had access to the client. The session may then have lost the settings that it got when it was opened. */
   get wasExposed(): boolean {
     return this.#state.wasExposed
   }
@@ -236,7 +266,10 @@ export class PostgresConnection {
     return this.#isReadOnly
   }
 
-  /** For clients that take one statement at a time. What is cancelled ends there, as it would in one message. */
+  /**
+   * Sends the statements one at a time, for clients that do not support pipelines. After a cancellation, the remaining
+   * statements are not sent, just as they would not run in a pipeline.
+   */
   async #sendOneByOne(parts: readonly PipelineStatement[]): Promise<Result[]> {
     const results: Result[] = []
     try {
@@ -268,7 +301,8 @@ export class PostgresConnection {
     try {
       return await send()
     } catch (error) {
-      // The words of the deadline rather than those of the socket that it closed; but a commit stays unknown.
+      // If the deadline closed the socket, report the timeout rather than the socket error. For a COMMIT, report that the result
+      // is unknown.
       const lostError = this.lost
       if (lostError?.code === 'engine-timeout') {
         if (phase === 'commit')
@@ -290,7 +324,8 @@ export class PostgresConnection {
         failedPhase === 'statement' || failedPhase === 'read' ? statement : undefined,
       )
       if (isConnectionLost(error)) this.#markLost(postgresError(this.#name, error, 'statement'))
-      // Where queries read, it is the session that is read-only.
+      // In the 'read' phase, which queries use, the session is deliberately read-only. A refused write then does not mean that
+      // the server is read-only.
       if (!isRefusedAsReadOnly(error) || phase === 'read') throw translated
       this.#isReadOnly = true
       throw transientReadOnlyError(translated)
@@ -304,15 +339,15 @@ export class PostgresConnection {
     }
   }
 
-  /** Resolves when nothing is under way. */
+  /** Resolves when no query is in flight on this connection. */
   async settled(): Promise<void> {
     if (this.#deadlines.length > 0) await new Promise<void>((resolve) => this.#idleWaiters.add(resolve))
   }
 
   /**
-   * Asks the server to end the statement under way. The request goes another
-   * way and may come late, so the connection is not used by anybody afterwards;
-   * when nothing ends within a second, it is destroyed.
+   * Requests that the server cancel the running statement. The request travels on a separate connection and may arrive
+   * late, so this connection is never reused. If the statement has not stopped within one second, the connection is
+   * destroyed.
    */
   cancel(): void {
     if (this.#done || this.#lost !== null || this.#tainted) return
@@ -321,7 +356,7 @@ export class PostgresConnection {
     detach(withTimeout(this.settled(), cancelTimeoutMs, () => this.#markLost(timeoutError(this.#name))))
   }
 
-  /** Back to the pool when it is idle and clean; else it is closed. */
+  /** Returns the connection to its pool if it is idle and in a clean state, and closes it otherwise. */
   release(): void {
     if (this.#done) return
     if (this.#lost !== null || this.#tainted || this.#isReadOnly || this.#deadlines.length > 0 || (this.status ?? 'I') !== 'I') {
@@ -332,7 +367,10 @@ export class PostgresConnection {
     this.client.release()
   }
 
-  /** Closes it, whatever it is doing; the server then undoes what is not committed or prepared. */
+  /**
+   * Closes the connection immediately, even if a query is running. The server then rolls back any transaction that is
+   * not committed or prepared.
+   */
   destroy(): void {
     if (this.#done) return
     this.#finish()
@@ -345,14 +383,14 @@ export class PostgresConnection {
   }
 
   #markLost(error: HeadraceError): void {
-    // Once it is given back, others may have it.
+    // After its release, the client may already be in use by another caller, so its socket must not be destroyed.
     if (this.#done || this.#lost !== null) return
     this.#lost = error
     destroySocket(this.client)
     this.#lossListener?.()
   }
 
-  /** The deadline of the oldest query runs from when it is the oldest. */
+  /** Starts the timer for the oldest pending query. A query's timeout starts to run only when all earlier queries have finished. */
   #restartWatchdog(): void {
     this.#watchdog?.()
     this.#watchdog = null
@@ -369,13 +407,16 @@ export class PostgresConnection {
   }
 }
 
-/** Closes the socket. The client itself would wait for answers that are under way, and for the server to close its side. */
+/**
+ * Destroys the client's socket. Closing the `pg` client normally would wait for pending responses, and for the server
+ * to close its side.
+ */
 export function destroySocket(client: object): void {
   const { connection } = client as { readonly connection?: { readonly stream?: { destroy(): void } } }
   connection?.stream?.destroy()
 }
 
-/** How much its server has sent; undefined when the client does not tell. */
+/** Returns the number of bytes that the client has received from the server, or undefined if the client does not expose that number. */
 export function bytesReadBy(client: object): number | undefined {
   return (client as { readonly connection?: { readonly stream?: { readonly bytesRead?: number } } }).connection?.stream?.bytesRead
 }

@@ -1,24 +1,29 @@
 /**
- * Text for a database whose encoding is not UTF8. Such a server refuses a whole statement for one character that
- * it lacks, so Headrace's own tables get these characters as JSON escapes.
+ * Encodes text for a PostgreSQL database whose encoding is not UTF8. Such a server refuses a whole statement if it
+ * contains one character that the encoding lacks. Headrace's own tables therefore store those characters as JSON
+ * escapes.
  *
- * What must hold:
- * - A character that the encoding has is never escaped. Keys are compared as text, also with the keys that
- *   earlier releases have stored.
- * - Escapes have upper-case digits. `JSON.stringify` writes no such escape beyond ASCII, so its text is restored exactly.
+ * Invariants:
+ * - A character that the encoding supports is never escaped. Keys are compared as text, and must match the keys that
+ *   earlier releases stored.
+ * - Escapes use upper-case hex digits. `JSON.stringify` never writes such an escape for a non-ASCII character, so its
+ *   output can be restored exactly.
  */
 import type { PostgresConnection } from './connection.ts'
 
 const beyondAscii = /[\u0080-\uffff]/g
-/** An escaped backslash is matched so that its second half begins no escape. */
+/**
+ * Matches the escapes that `encodeJson` writes. It also matches an escaped backslash, so that the second backslash is
+ * not mistaken for the start of an escape.
+ */
 const escapes = /\\\\|\\uD[89AB][\dA-F]{2}\\uD[C-F][\dA-F]{2}|\\u(?!00[0-7]|D[89A-F])[\dA-F]{4}/g
-/** Precedes a plain text that is stored as a JSON string. */
+/** The prefix that marks a plain text that has been stored as a JSON string. */
 const jsonPrefix = 'headrace-json:'
 
 export class ServerEncoding {
   readonly #characters: ReadonlySet<string> | null
 
-  /** `characters`: those that the encoding has beyond ASCII; null if it has all. */
+  /** `characters` contains the non-ASCII characters that the encoding supports, or is null if the encoding supports all characters. */
   constructor(characters: ReadonlySet<string> | null) {
     this.#characters = characters
   }
@@ -27,7 +32,10 @@ export class ServerEncoding {
     return this.#characters === null
   }
 
-  /** JSON with the same meaning that the server can store. Inside an array literal, `backslash` must be doubled. */
+  /**
+   * Returns equivalent JSON in which the characters that the server cannot store are escaped. For use inside an array
+   * literal, pass a doubled `backslash`.
+   */
   encodeJson(json: string, backslash = '\\'): string {
     const characters = this.#characters
     if (characters === null) return json
@@ -40,7 +48,7 @@ export class ServerEncoding {
     return this.isComplete ? stored : unescapedJson(stored)
   }
 
-  /** Any text in a form that the server can store. */
+  /** Converts any text to a form that the server can store. */
   encodeText(text: string): string {
     if (this.isComplete || (this.encodeJson(text) === text && !text.startsWith(jsonPrefix))) return text
     return jsonPrefix + this.encodeJson(JSON.stringify(text))
@@ -51,7 +59,8 @@ export class ServerEncoding {
     try {
       return JSON.parse(stored.slice(jsonPrefix.length)) as string
     } catch {
-      // An earlier release has stored a text that happens to begin with the prefix.
+      // The text is not valid JSON after the prefix. An earlier release stored it as plain text, and it only happens to begin
+      // with the prefix.
       return stored
     }
   }
@@ -59,16 +68,20 @@ export class ServerEncoding {
 
 export const completeEncoding = new ServerEncoding(null)
 
-/** For JSON that is never compared as text, and so needs no knowledge of the encoding: every encoding has ASCII. */
+/**
+ * Escapes all non-ASCII characters, which is safe because every encoding supports ASCII. Use it only for JSON that is
+ * never compared as text.
+ */
 export const asciiEncoding = new ServerEncoding(new Set())
 
-/** Undoes `ServerEncoding.json`. Changes no text that `JSON.stringify` has written. */
+/** Reverses `ServerEncoding.encodeJson`. Leaves any output of `JSON.stringify` unchanged. */
 export const unescapedJson = (json: string): string =>
   json.includes('\\u') ? json.replace(escapes, (found) => (found === '\\\\' ? found : (JSON.parse(`"${found}"`) as string))) : json
 
 /**
- * Lists the code points that the server converts to its encoding and back unchanged. It has no function that tells this
- * without raising an error. No single-byte encoding has a character beyond U+25FF, and those beyond U+FFFF are always escaped.
+ * Lists the code points that the server can convert to its encoding and back without change. PostgreSQL has no function
+ * that tests this without raising an error. The search stops at U+25FF for single-byte encodings, which have no higher
+ * characters. Characters beyond U+FFFF are always escaped.
  */
 const codePointsSql = `do $$
 declare
@@ -86,10 +99,13 @@ begin
 end $$;
 select current_setting('headrace.code_points') as points`
 
-/** SQL_ASCII stores the bytes that it gets. */
+/** The known encodings by name. SQL_ASCII supports all characters, because it stores the received bytes unchanged. */
 const encodings = new Map(['UTF8', 'SQL_ASCII'].map((name) => [name, completeEncoding]))
 
-/** Asks the server once per process and encoding, and never for UTF8. The connection must be outside of a transaction. */
+/**
+ * Returns the server's encoding. Queries the server for the supported characters once per process and encoding, and
+ * never for UTF8. The connection must not be in a transaction.
+ */
 export async function encodingOf(connection: PostgresConnection, deadlineMs: number): Promise<ServerEncoding> {
   const name = connection.serverInfo.encoding
   let encoding = encodings.get(name)

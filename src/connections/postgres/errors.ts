@@ -1,9 +1,9 @@
 /**
- * SQLSTATE and the errors of `pg`, as errors of the table.
+ * Converts SQLSTATE codes and the errors of `pg` to `HeadraceError`. See
  * https://www.postgresql.org/docs/current/errcodes-appendix.html
  *
- * A message names the database, what was being done and the remedy. It never
- * holds a password: the client is never asked for its configuration.
+ * Each message names the database, the operation and the remedy. Messages never contain a password, because this module
+ * never reads the client's configuration.
  */
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -14,14 +14,17 @@ import { stepsRefusedSqlState } from './migration-steps.ts'
 import { tlsFailure } from '../tls.ts'
 import { notNullNames, violationDetails } from '../constraint-violation.ts'
 
-/** What was under way: some codes mean another thing at `prepare`, and a lost connection another thing at `commit`. */
+/**
+ * The operation during which an error occurred. Some SQLSTATE codes have a different meaning during `prepare`, and a
+ * lost connection has a different meaning during `commit`.
+ */
 export type QueryPhase = 'connect' | 'statement' | 'prepare' | 'commit' | 'read' | 'call'
 
 interface PostgresError extends Error {
   readonly code?: string
-  /** Where in the server it was raised. */
+  /** The function in the server's source code that raised the error. */
   readonly routine?: string
-  /** Where in the text of the statement. */
+  /** The position of the error in the statement's text. */
   readonly position?: string
   readonly table?: string
   readonly constraint?: string
@@ -39,14 +42,15 @@ const phaseLabels: Readonly<Record<QueryPhase, string>> = {
 const statementCharactersMax = 200
 const messageCharactersMax = 300
 
-/** How a pool of `pg` says that no connection came free in time. */
+/** The error message of a `pg` pool when no connection became available before the timeout. */
 export const poolTimeoutMessage = 'timeout exceeded when trying to connect'
 
 export const sqlState = (error: unknown): string => textFieldOf(error, 'code')
 
 /**
- * Whether a statement has caused an error whose SQLSTATE says that the server or the connection has failed. A function
- * may RAISE any SQLSTATE, and a zero character in a statement's text violates the protocol. The session survives both.
+ * Returns true if the SQLSTATE indicates a server or connection failure, but the statement itself caused the error. A
+ * function can RAISE any SQLSTATE, and a zero character in a statement's text causes a protocol violation. The session
+ * survives both.
  */
 function imitatesOutage(error: unknown): boolean {
   return (
@@ -58,32 +62,42 @@ function imitatesOutage(error: unknown): boolean {
 
 const isFatal = (error: unknown): boolean => /^(FATAL|PANIC)/.test(textFieldOf(error, 'severity'))
 
-/** Whether the connection is gone, or about to be: what was under way may have happened or not. */
+/** Returns true if the connection is lost or about to close. The statement in flight may or may not have taken effect. */
 export function isConnectionLost(error: unknown): boolean {
   if (imitatesOutage(error)) return false
   const code = sqlState(error)
-  // Without a SQLSTATE it is the client's own: a socket error, or a connection that was ended.
+  // An error without a SQLSTATE comes from the client. It is a socket error, or reports that the connection was closed.
   if (!/^[0-9A-Z]{5}$/.test(code) || /^E[A-Z]{4}$/.test(code)) return true
-  // A server may translate the severity. Then the usual codes tell, and else the socket, which closes next.
+  // The server may translate the severity into another language, so also check the usual SQLSTATE codes. Any other fatal error is
+  // detected when the socket closes just afterwards.
   return isFatal(error) || /^(08|57P|25P0[34])/.test(code)
 }
 
-/** Whether the code of an error that ends a session tells more than that: why none is begun, or that the disk is full. */
+/**
+ * Returns true if the SQLSTATE of a fatal error says more than that the session has ended. Such a code explains why a
+ * connection was refused, or reports a full disk.
+ */
 function hasSpecificCause(code: string, phase: QueryPhase): boolean {
   return phase === 'connect' ? /^(0A|22|28|3D|42|53[123]00|55)/.test(code) : phase !== 'commit' && code === '53100'
 }
 
-/** Where the server finds out that it cannot use a planned statement any more; the same SQLSTATEs have other causes, too. */
+/**
+ * For each SQLSTATE, the server function that reports that a prepared statement has become unusable. The function name
+ * is checked because these SQLSTATEs also have other causes.
+ */
 const planRoutines: Readonly<Record<string, RegExp>> = {
-  // Its table has changed.
+  // A table that the prepared statement uses has changed.
   '0A000': /^RevalidateCachedQuery$/,
-  // The type of a parameter was dropped.
+  // The type of one of the prepared statement's parameters was dropped.
   XX000: /^getType(Binary)?InputInfo$/,
 }
 
-/** What the server does not report: a statement that is kept has other types of parameters than it would get now. */
+/**
+ * Indicates that a cached prepared statement has different parameter types than it would get if it were prepared again.
+ * The server does not report this condition itself.
+ */
 export class OutdatedParameters extends Error {
-  /** As for other types of its result. */
+  /** The same SQLSTATE that the server reports when the result types of a prepared statement have changed. */
   readonly code = '0A000'
 
   constructor() {
@@ -91,7 +105,7 @@ export class OutdatedParameters extends Error {
   }
 }
 
-/** A statement that was planned before cannot be used any more, or it was closed (26000). */
+/** Returns true if a previously prepared statement has become unusable, or has been deallocated (SQLSTATE 26000). */
 export function isStalePlan(error: unknown): boolean {
   const code = sqlState(error)
   return (
@@ -99,47 +113,66 @@ export function isStalePlan(error: unknown): boolean {
   )
 }
 
-/** How the line begins in which a statement names the types it was made for: see `databases/postgres/methods/methods.ts`. */
+/**
+ * The start of the SQL line with which a statement verifies that its columns still have the expected types. See
+ * `databases/postgres/methods/methods.ts`.
+ */
 export const typesCheck = 'where (true or exists (select from'
-/** What it compares arrays of the types with. */
+/**
+ * The array operator that the type check uses to compare a column's type with the expected type. It fails unless the
+ * types are identical.
+ */
 export const sameType = 'operator(pg_catalog.&&)'
 
-/** How the statement begins that fails when a declared table has changed: see `databases/postgres/catalog/declared-tables.ts`. */
+/**
+ * The start of the statement that fails if the definition of a declared table has changed. See
+ * `databases/postgres/catalog/declared-tables.ts`.
+ */
 export const versionCheck = '/* table versions */ select (case when'
 
 const typesLine = /\nwhere \(true or exists \(select from .*\n(and)?/
 
-/** A column has another type or collation than the statement was made for, and that may be gone. */
+/**
+ * Returns true if a column's type or collation differs from the one that the statement was built for. The expected type
+ * or collation may also have been dropped.
+ */
 function isTypeChange(error: unknown, statement: string | undefined): boolean {
   if (statement?.includes(typesCheck) !== true) return false
   const { code, position } = error as PostgresError
   if (code === '42P21') return position !== undefined
-  // With a position it is the statement that names what is missing, and not a trigger.
+  // If the error has a position, the missing type or collation is named by the statement itself, and not by a trigger.
   return code === '42883' ? errorMessage(error).includes('[] pg_catalog.&& ') : code === '42704' && position !== undefined
 }
 
-/** The `ctid` of the row at which a statement waited when it was ended. */
+/** Returns the `ctid` of the locked row that the statement was waiting for when it was aborted. */
 function lockedRowOf(error: unknown): string | undefined {
   return /^[^\n]*?(\(\d+, ?\d+\))/.exec(textFieldOf(error, 'where'))?.[1]?.replace(' ', '')
 }
 
-/** The table at whose row a statement waited when it was ended: `while locking tuple (0,1) in relation "product"`, in any language. */
+/**
+ * Returns the table of the locked row that the statement was waiting for when it was aborted. Parses an error context
+ * such as `while locking tuple (0,1) in relation "product"`, in any server language.
+ */
 function lockedTableOf(error: unknown): string | undefined {
   if (!/^(55P03|57014|40P01)$/.test(sqlState(error))) return undefined
   const [line = ''] = textFieldOf(error, 'where').split('\n')
-  // Who is not the first in line for a parent is told only of the statement by which the server checks the foreign key.
+  // If the statement was not first in the queue for a parent row's lock, the error context shows only the server's internal query
+  // for the foreign key check.
   const parent = /SELECT 1 FROM (?:ONLY )?"[^"]+"\."([^"]+)" x WHERE .* FOR KEY SHARE OF x/.exec(line)?.[1]
   if (parent !== undefined) return sqlState(error) === '57014' ? undefined : parent
   const [, before = '', table, after = ''] = /^([^"«»]*)["«»]\s?([^"«»]+?)\s?["«»]([^"«»]*)$/.exec(line) ?? []
   return /\(\d+, ?\d+\)/.test(before + after) ? table : undefined
 }
 
-/** Whether the server itself takes no write. A function or a foreign table can raise the same code on one that does. */
+/**
+ * Returns true if a write failed because this server is read-only. A function or a foreign table can raise the same
+ * SQLSTATE on a writable server, so the reporting server function is checked too.
+ */
 export function isRefusedAsReadOnly(error: unknown): boolean {
   return sqlState(error) === '25006' && /^(?:PreventCommand|$)/.test(textFieldOf(error, 'routine'))
 }
 
-/** An error of PostgreSQL `name` in the words of Headrace. Errors that are ours already pass through. */
+/** Converts an error from the PostgreSQL database `name` to a `HeadraceError`. An existing `HeadraceError` is returned unchanged. */
 export function postgresError(name: string, error: unknown, phase: QueryPhase, statement?: string): HeadraceError {
   if (HeadraceError.is(error)) return error
   const constraint = textFieldOf(error, 'constraint')
@@ -167,7 +200,7 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
 
   if (imitatesOutage(error)) return make('sql-failed', `${summary}${at}.`)
   if (isConnectionLost(error) && !hasSpecificCause(code, phase)) {
-    // No second try mends it, though no server has said it: the client gives up while it connects.
+    // A missing password is a permanent error. It has no SQLSTATE, because the client aborts the login itself.
     if (summary.startsWith('SASL: SCRAM-SERVER-FIRST-MESSAGE: client password must be'))
       return make('engine-refused', 'requires a password, but its url has none.')
     if (phase === 'commit')
@@ -179,7 +212,7 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
         'engine-timeout',
         'had no free connection in its pool before the timeout. Raise poolMax or connectTimeoutMs (for a queue or locks: connectionsMax or timeoutMs).',
       )
-    // By `query_timeout` of the url, or of a pool of the user.
+    // `pg` reports this error if `query_timeout` is set in the URL or in the user's pool.
     if (summary === 'Query read timeout') return make('engine-timeout', `did not answer ${phaseLabels[phase]} in time.`)
     return make('engine-unavailable', `cannot be reached for ${phaseLabels[phase]}: ${summary}.`)
   }
@@ -224,7 +257,8 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
     case '53300':
       return make('engine-unavailable', `has too many connections: ${summary}. Raise max_connections, or lower poolMax.`)
     case '53200':
-      // PREPARE also runs deferred triggers, which may use up the locks.
+      // Check which server function reported the error. PREPARE TRANSACTION also runs deferred triggers, which can exhaust the
+      // lock table and cause the same SQLSTATE.
       return phase === 'prepare' && /^(?:MarkAsPreparing)?$/.test(textFieldOf(error, 'routine'))
         ? make(
             'prepare-full',
@@ -263,20 +297,26 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
 }
 
 /**
- * The error of a COMMIT with whose answer the session has ended. A pooler answers
- * with any SQLSTATE when it has lost the server: the transaction may be committed.
+ * Converts the error of a COMMIT after which the session has ended to 'transaction-unknown'. A pooler that has lost its
+ * server connection may respond with any SQLSTATE, so the transaction may have committed. A 'gid-taken' error is
+ * returned unchanged.
  */
 export function lostInCommit(name: string, error: unknown): unknown {
   if (!HeadraceError.is(error) || error.code === 'gid-taken' || error.code === 'transaction-unknown') return error
   return postgresError(name, new Error(errorMessage(error.cause ?? error), { cause: error }), 'commit')
 }
 
-/** Class 23, also of a constraint that is deferred, and class 22 but for a wrong setting and a sequence at its end. */
+/**
+ * Returns the names of the violated constraint, or null if the error is not a violation. Violations are SQLSTATE class
+ * 23, including deferred constraints, and class 22, except for an invalid setting (22023) and an exhausted sequence
+ * (2200H).
+ */
 function violatedNames(error: unknown, phase: QueryPhase): string[] | null {
   const code = sqlState(error)
-  // With COMMIT and PREPARE go statements of Headrace, and the fence divides by zero.
+  // Ignore class 22 during COMMIT and PREPARE. Headrace sends its own statements together with them, and the fence check fails
+  // deliberately by dividing by zero.
   if (code.startsWith('22')) return phase === 'statement' && code !== '22023' && code !== '2200H' ? [] : null
-  // A value that is too large for an index.
+  // A value that is too large for an index also counts as invalid data.
   if (code === '54000') return phase === 'statement' && /^(?:index_form_tuple|_bt_)/.test(textFieldOf(error, 'routine')) ? [] : null
   const [constraint, table, column] = [textFieldOf(error, 'constraint'), textFieldOf(error, 'table'), textFieldOf(error, 'column')]
   if (!code.startsWith('23') || constraint.startsWith('headrace_') || table.startsWith('headrace_')) return null

@@ -1,47 +1,51 @@
 /**
- * A session that listens for notifications, from when somebody first asks for it.
+ * Maintains a PostgreSQL session that listens for notifications. The session is opened by the first call of `ready()`.
  *
- *   none ── ready() ──> opening ──> listening ── lost ──> none, and opening again
+ *   none ── ready() ──> opening ──> listening ── lost ──> none, then opening again
  *
- * What must hold: a session that breaks, falls silent, or whose server turns read-only
- * is replaced, and then `onReconnected` is called: what was notified meanwhile has reached nobody.
- * Its connection never goes back to a pool, for it would go on listening there.
+ * Invariants:
+ * - A session is replaced if it breaks, stops responding, or its server becomes read-only. `onReconnected` is then
+ *   called, because the notifications sent in the meantime were lost.
+ * - The connection never returns to a pool, because it would keep listening there.
  */
 import { backoffMs } from '../../std/async/backoff.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import type { PostgresConnection } from './connection.ts'
 
 export interface ListenerOptions<Session> {
-  /** The session ends with it. */
+  /** The listening session is closed when this lifetime ends. */
   readonly lifetime: Lifetime
-  /** Longest time for one statement, in milliseconds. */
+  /** The timeout of one statement, in milliseconds. */
   readonly timeoutMs: number
   acquire(): Promise<PostgresConnection>
-  /** Makes a new session listen. `ready` gives what it returns. */
+  /** Starts listening on a new session. The result becomes the result of `ready()`. */
   listen(send: (text: string) => Promise<unknown>): Promise<Session>
   onNotification(payload: string): void
-  /** Whether a lost session is replaced before somebody asks for one. Default: always. */
+  /**
+   * Returns true if a lost session should be replaced without waiting for the next call of `ready()`. By default, it is
+   * always replaced.
+   */
   isWanted?(): boolean
   onLost?(): void
-  /** A session listens again. */
+  /** Called when a new session is listening after the previous session was lost. */
   onReconnected(): void
 }
 
 const reconnectBaseMs = 50
 const reconnectMaxMs = 1_000
-/** How often a session is asked whether it lives, in milliseconds. */
+/** The interval between liveness checks of the listening session, in milliseconds. */
 const heartbeatMs = 5_000
 
 export class PostgresListener<Session = void> {
   readonly #options: ListenerOptions<Session>
-  /** Null from the moment in which its session ends. */
+  /** The current session, which may still be opening. It is reset to null as soon as the session ends. */
   #current: Promise<Session> | null = null
 
   constructor(options: ListenerOptions<Session>) {
     this.#options = options
   }
 
-  /** Resolves once a session listens. After a failure the next call tries again. */
+  /** Resolves once a session is listening. If opening the session fails, the next call tries again. */
   ready(): Promise<Session> {
     this.#current ??= this.#open().catch((error: unknown) => {
       this.#current = null
@@ -64,13 +68,14 @@ export class PostgresListener<Session = void> {
     let listening: Session
     try {
       listening = await listen((text) => connection.script(text, 'call', timeoutMs))
-      // The server may have ended it with its last answer.
+      // The server may have closed the connection together with its last response.
       if (connection.lost !== null) throw connection.lost
     } catch (error) {
       end()
       throw error
     }
-    // After a switchover the old primary keeps its sessions, and notifies them of nothing.
+    // After a switchover, the old primary keeps its sessions open but sends them no notifications. So check periodically whether
+    // the server has become read-only.
     session.every(heartbeatMs, 'idle', () => connection.checkReadOnly(timeoutMs).then((isReadOnly) => isReadOnly && end(), end))
     session.onClose(() => {
       this.#current = null
@@ -81,7 +86,7 @@ export class PostgresListener<Session = void> {
     return listening
   }
 
-  /** Whatever the error: who calls `ready` meanwhile hears it. */
+  /** Reconnects with backoff, and retries after any error. The error is reported only to callers of `ready()` during the failed attempt. */
   #scheduleReconnect(attempt: number): void {
     const { lifetime, isWanted, onReconnected } = this.#options
     lifetime.after(backoffMs(attempt, reconnectBaseMs, reconnectMaxMs), 'idle', () =>

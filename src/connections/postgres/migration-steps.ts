@@ -1,7 +1,7 @@
 /**
- * Runs steps in PostgreSQL (`migration-steps.ts`). The script decides on the server which steps are
- * missing, so Headrace and a migration of the user send the same text. The steps, their
- * record and the functions are one statement: all of it, or nothing, also outside of a transaction.
+ * Runs migration steps on PostgreSQL (see `connections/migration-steps.ts`). The script itself decides on the server
+ * which steps are missing, so Headrace and a user's migration send the same SQL. The steps, the version update and the
+ * function definitions form a single statement, so they are atomic even outside a transaction.
  */
 import {
   columnsProbe,
@@ -31,7 +31,7 @@ import {
   duplicateTablesMessage,
 } from './schema.ts'
 
-/** The advisory locks under which steps run. Releases take them, too. */
+/** The ids of the advisory locks under which migration steps run. Earlier releases acquire the same locks. */
 export const stepLocks = {
   locks: '4712061871090715',
   database: '4712061871090716',
@@ -39,14 +39,20 @@ export const stepLocks = {
   others: '4712061871090718',
 } as const
 
-/** What the script raises for tables that it leaves alone. */
+/** The SQLSTATE that the migration script raises when it refuses to change the tables. */
 export const stepsRefusedSqlState = 'HR003'
 
-/** Looks where CREATE TABLE would: a table further down the search path is another one. */
+/**
+ * Looks up a table only in the schema where CREATE TABLE would create it. A table with the same name later in the
+ * search path is a different table.
+ */
 const regclassSql = (table: string): string =>
   table.includes('.') ? `to_regclass(${sqlLiteral(table)})` : `to_regclass(quote_ident(current_schema()) || '.${table}')`
 
-/** The note is the comment of the table: any account may read it. */
+/**
+ * Returns how the version of the tables is stored. By default, it is stored in the comment of the first table, which
+ * any account can read.
+ */
 export function postgresRecord(tables: Tables): VersionRecord {
   if (tables.record !== undefined) return tables.record
   const { name } = versionNoteTable(tables)
@@ -57,23 +63,32 @@ export function postgresRecord(tables: Tables): VersionRecord {
   }
 }
 
-/** A statement that refuses the script: each % of the message is one of the values. */
+/** Returns a RAISE statement that aborts the migration script. Each % in the message is replaced by one of the `values`. */
 export const raise = (message: string, ...values: string[]): string =>
   `raise exception ${[sqlLiteral(message), ...values].join(', ')} using errcode = '${stepsRefusedSqlState}';`
 
-/** Lets a script find or make the schema of its tables (`schema.ts`). Steps that name no schema run in that one. */
+/**
+ * Lets a migration script find or create the schema for its tables (see `schema.ts`). Steps that do not name a schema
+ * run in that schema.
+ */
 export interface SchemaPlacement extends TableGroup {
-  /** Default: where the tables of the first schema of the search path are, or new ones go. */
+  /**
+   * The schema for the tables. The default is the schema that holds the tables for the first schema of the search path,
+   * or the default schema for new tables if there are none yet.
+   */
   readonly schema: string | undefined
-  /** Statements that run before new tables are made in `headrace_schema`, while the search path has others in `headrace_found[1]`. */
+  /**
+   * Statements that run before a second set of tables is created in `headrace_schema`, when the search path already
+   * leads to a set in `headrace_found[1]`.
+   */
   readonly beforeSecond?: string
-  /** Statements that run before the first tables are made for the first schema of the search path. */
+  /** Statements that run before the tables are created, if the first schema of the search path has no such tables yet. */
   readonly beforeFirst?: string
-  /** What the script itself reads and writes: row-level security on that is refused. */
+  /** The privileges that the script itself needs on each table. The script fails if row-level security restricts any of them. */
   readonly privileges?: TablePrivileges
 }
 
-/** Statements that make the schema which the variable `headrace_schema` names, unless it exists. */
+/** PL/pgSQL statements that create the schema named by the variable `headrace_schema`, unless it already exists. */
 export const createSchemaSql = `if to_regnamespace(quote_ident(headrace_schema)) is null then
   if to_regrole(quote_ident(headrace_schema)) is not null then ${raise('The schema % would come first in the search path of the role with the same name, and would receive the new tables of that role. Specify another schema, or create this schema yourself.', 'headrace_schema')} end if;
   begin
@@ -83,7 +98,10 @@ export const createSchemaSql = `if to_regnamespace(quote_ident(headrace_schema))
   end;
 end if;`
 
-/** The search path is another only between the two: a failure takes that back with the transaction. */
+/**
+ * Returns the script parts that select the schema for the tables. The search path is changed only between `enter` and
+ * `leave`. If the script fails, the rollback restores the search path.
+ */
 function placementSql(placement: SchemaPlacement): { readonly declare: string; readonly enter: string; readonly leave: string } {
   const { name, table, column, option, schema, beforeSecond, beforeFirst = '', privileges } = placement
   const isMade = hasTables(placement, 'headrace_schema')
@@ -126,10 +144,13 @@ perform set_config('search_path', headrace_path, true);`,
   }
 }
 
-/** Makes or upgrades the tables, and replaces their functions. Safe to run again, and by several at once. */
+/**
+ * Returns a script that creates or upgrades the tables and replaces their functions. The script is safe to run
+ * repeatedly and concurrently.
+ */
 export function postgresScript(tables: Tables, lock: string = stepLocks.others, placement?: SchemaPlacement): string {
   const { steps, fromFirstRelease, beforeUpgrade, functions = '' } = tables
-  // Nothing to decide and nothing to record: plain statements, which every migration tool takes.
+  // If there is nothing to decide and no version to record, return plain statements, which every migration tool accepts.
   if (steps.length === 1 && tables.record === undefined && functions === '' && placement === undefined) return (steps[0] as Step).sql
   const record = postgresRecord(tables)
   const { declare = '', enter = '', leave = '' } = placement === undefined ? {} : placementSql(placement)

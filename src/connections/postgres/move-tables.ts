@@ -1,6 +1,6 @@
 /**
- * Moves tables of Headrace to another schema (`schema.ts`). They stay the same objects, with
- * their rows, indexes, sequences and rights. Tables that hold anything are never dropped.
+ * Moves Headrace's tables to another PostgreSQL schema (see `schema.ts`). The tables are not copied, so they keep their
+ * rows, indexes, sequences and privileges. Tables that have been used are never dropped.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import {
@@ -17,38 +17,47 @@ import {
 } from './schema.ts'
 import { createSchemaSql } from './migration-steps.ts'
 
-/** Runs statements in the transaction of the move, and gives the rows of the last. */
+/** Runs statements in the transaction that moves the tables, and returns the rows of the last statement. */
 export type Run = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[]>
 
 export interface MovableTables extends TableGroup {
-  /** Of `stepLocks`. */
+  /** The advisory lock to hold during the move. It is one of the values in `stepLocks`. */
   readonly lock: string
-  /** Tables, views, and sequences of no table. Those that are missing are passed over. */
+  /** The tables, views and standalone sequences to move. Relations that do not exist are skipped. */
   readonly relations: readonly string[]
-  /** The tables that are empty until somebody has used any. */
+  /** The tables that show whether this set of tables has been used. They are all empty until the first use. */
   readonly usageTables: readonly string[]
-  /** Functions that go along, as a pattern of LIKE. */
+  /** A LIKE pattern for the names of the functions that move with the tables. */
   readonly functions?: string
-  /** Where a move finds none, new ones are made next: it is refused if there are some that the search path does not lead to. */
+  /**
+   * True if new tables are created after a move that finds no tables. Such a move is refused if the tables exist in a
+   * schema that the search path does not lead to.
+   */
   readonly isExpected?: boolean
-  /** Throws while the tables must stay where they are. Called before they are locked, and after. */
+  /** Throws if the tables are in use and must not be moved. Called both before and after the tables are locked. */
   refuseInUse?(run: Run, schema: string): Promise<void>
-  /** Statements that follow the move, such as a script that writes the schema into functions. */
+  /** Returns statements to run after the move, such as a script that updates the schema name inside functions. */
   after?(schema: string): string
 }
 
 export interface Move {
   readonly to: string
-  /** The schema that an option names. */
+  /** The schema that the user has configured for the tables with an option, if any. */
   readonly named: string | undefined
-  /** In messages, such as "PostgreSQL 'shop'". */
+  /** The name of the database in messages, such as "PostgreSQL 'shop'". */
   readonly database: string
 }
 
-/** Who is everybody on a hosted database: a move is how tables get out of their reach. */
+/**
+ * The roles that hosted databases use for public access. A move does not grant them access to the new schema, which
+ * puts the tables out of their reach.
+ */
 export const publicRoles = "('anon', 'authenticated')"
 
-/** Gives what was done, in sentences: none where there are no tables, or they are there already. Throws 'tables-outdated'. */
+/**
+ * Moves the tables, and returns one sentence for each action taken. The list is empty if there are no tables, or if
+ * they are already in the target schema. Throws 'tables-outdated'.
+ */
 export async function moveTables(run: Run, movable: MovableTables, { to, named, database }: Move): Promise<string[]> {
   const { name, table, column } = movable
   await run(`select pg_advisory_xact_lock(${movable.lock})`)
@@ -91,9 +100,9 @@ export async function moveTables(run: Run, movable: MovableTables, { to, named, 
 interface TableSet {
   readonly schema: string
   readonly isUsed: boolean
-  /** Views come first, which depend on tables. */
+  /** The objects to move. Views come first, because they depend on tables. */
   readonly objects: readonly { readonly kind: 'view' | 'table' | 'sequence' | 'function'; readonly name: string }[]
-  /** Those with rights on the tables, as SQL names them. */
+  /** The roles that have privileges on the tables, quoted as SQL identifiers. */
   readonly accounts: readonly string[]
 }
 

@@ -1,14 +1,12 @@
 /**
- * Several statements with parameters in one message: parsed where that is still
- * needed, bound and executed one after the other, with one Sync at the end. The
- * server stops at the first that fails and answers all of them at once, so a
- * transaction costs as many round trips as its caller waits.
+ * Sends several parameterized statements to PostgreSQL as one pipeline. Each statement is parsed if necessary, then
+ * bound and executed, and a single Sync ends the pipeline. The server stops at the first statement that fails, and
+ * sends all responses together. A transaction therefore needs a round trip only when its caller waits for a result.
  *
  * https://www.postgresql.org/docs/current/protocol-flow.html#PROTOCOL-FLOW-EXT-QUERY
  *
- * The client of `pg` takes one statement per query. Its class Query is told what
- * the server answers, and copes with several results, so a subclass of it sends
- * the message.
+ * The `pg` client accepts only one statement per query. However, its `Query` class receives the server's responses and
+ * can handle several results, so a subclass of `Query` sends the pipeline.
  */
 import type { CustomTypesConfig, PoolClient } from 'pg'
 import type { Row } from '../../databases/contract.ts'
@@ -23,33 +21,33 @@ export interface Result {
 
 export const noResult: Result = { rows: [], rowCount: 0, command: '' }
 
-/** One statement of a message. */
 export interface PipelineStatement {
   readonly text: string
   readonly values: readonly (string | Buffer | null)[]
-  /** Whether it may be kept parsed on the connection: not for texts that hold values. */
+  /** True if the connection may cache this statement as a prepared statement. False if the SQL text contains literal values. */
   readonly cacheable: boolean
-  /** Whether it may return rows. */
+  /** True if the statement may return rows. */
   readonly rows: boolean
   /**
-   * For a statement whose parameters get their types from columns, of which a message has
-   * one at most: the same object for as long as its transaction lets go of no lock.
+   * Identifies the locks that the transaction holds: the object stays the same until the transaction releases a lock.
+   * Set only for a statement whose parameter types are inferred from columns. A pipeline contains at most one such
+   * statement.
    */
   readonly locks?: object | undefined
-  /** It only goes along: an error names the statement before it. */
+  /** True for a helper statement that is appended to a pipeline. Error messages quote the preceding statement instead of the helper. */
   readonly isAuxiliary?: true
-  /** What an error of this statement means, if that differs from the rest of its message. */
+  /** The phase that is used to interpret an error of this statement, if it differs from the phase of the whole pipeline. */
   readonly phase?: QueryPhase
 }
 
-/** By the error of a server that is still connected, the statement of the message that failed. */
+/** Maps a server error to the statement of the pipeline that caused it. Errors from a lost connection are not recorded. */
 export const failedStatements = new WeakMap<object, PipelineStatement>()
 
 export function recordFailedStatement(error: unknown, part: PipelineStatement | undefined): void {
   if (part !== undefined && typeof error === 'object' && error !== null && !isConnectionLost(error)) failedStatements.set(error, part)
 }
 
-/** The part of the connection of `pg` that is used here. */
+/** The subset of the `pg` connection object that this file uses. */
 interface Wire {
   readonly stream: { cork(): void; uncork(): void }
   parse(message: { readonly name: string; readonly text: string }): void
@@ -61,7 +59,10 @@ interface Wire {
   on(event: 'parameterDescription', listener: (message: { readonly dataTypeIDs: readonly number[] }) => void): void
 }
 
-/** By wire, the types of parameters in the answer that is being read. The client of `pg` tells them to no query. */
+/**
+ * For each connection, the parameter types in the response that is currently being read. They are collected here
+ * because the `pg` client does not pass them to the query.
+ */
 const parameterTypes = new WeakMap<object, string | null>()
 
 function requestParameterTypes(wire: Wire, name: string): void {
@@ -72,7 +73,10 @@ function requestParameterTypes(wire: Wire, name: string): void {
   wire.describe({ type: 'S', name })
 }
 
-/** At the very end of an answer: the next one may be read in the same turn. */
+/**
+ * Returns and clears the parameter types that the server reported. Call this as soon as a response ends, because the
+ * next response may be read in the same turn of the event loop.
+ */
 function takeParameterTypes(client: PoolClient): string | null {
   const { connection } = client as unknown as { readonly connection: Wire }
   const types = parameterTypes.get(connection) ?? null
@@ -94,10 +98,13 @@ type PipelineQueryClass = new (
   done: Done,
 ) => { readonly completed: number }
 
-/** By the class Query that they extend: an app may have several versions of `pg`. */
+/** The pipeline query classes, keyed by the `Query` class that they extend. An app may have several versions of `pg` installed. */
 const classes = new WeakMap<QueryClass, PipelineQueryClass>()
 
-/** Null: the client is of another kind, and takes one statement at a time. */
+/**
+ * Returns the pipeline query class for `client`. Returns null if the client lacks the `pg` internals that pipelining
+ * needs, in which case statements must be sent one at a time.
+ */
 export function pipelineQueryClassOf(client: PoolClient): PipelineQueryClass | null {
   const { Query } = client.constructor as { readonly Query?: QueryClass }
   const { connection } = client as unknown as { readonly connection?: Partial<Wire> }
@@ -111,7 +118,7 @@ export function pipelineQueryClassOf(client: PoolClient): PipelineQueryClass | n
 
 function createPipelineQueryClass(Query: QueryClass): PipelineQueryClass {
   return class PipelineQuery extends Query {
-    /** How many statements have succeeded. */
+    /** The number of statements in the pipeline that have succeeded so far. */
     completed = 0
     readonly #parts: readonly PipelineStatement[]
     readonly #uses: readonly StatementUse[]
@@ -144,7 +151,8 @@ function createPipelineQueryClass(Query: QueryClass): PipelineQueryClass {
           if (rows) wire.describe({ type: 'P', name: '' })
           wire.execute(undefined)
         }
-        // Last: with few names, one that this message uses may have to go for another.
+        // Close unused prepared statements last. With a small cache, a statement that this pipeline executes may have been
+        // evicted to make space for another.
         for (const name of this.#unused) wire.close({ type: 'S', name })
         wire.sync()
       } finally {
@@ -155,7 +163,7 @@ function createPipelineQueryClass(Query: QueryClass): PipelineQueryClass {
   }
 }
 
-/** Sends the parts as one message; resolves with a result for each. */
+/** Sends the statements in `parts` as one pipeline, and resolves with one result per statement. */
 export async function sendPipeline(
   client: PoolClient,
   PipelineQuery: PipelineQueryClass,
@@ -174,7 +182,7 @@ export async function sendPipeline(
         reportedTypes = takeParameterTypes(client)
         if (error !== null) recordFailedStatement(error, parts[query.completed])
         const isOutdated = reportedTypes !== null && uses.some(({ expected = reportedTypes }) => expected !== reportedTypes)
-        // The old types may also be why it has failed.
+        // Report outdated parameter types even if the pipeline failed, because those types may have caused the failure.
         if (isOutdated && (error === null || !isConnectionLost(error))) reject(new OutdatedParameters())
         else if (error === null) resolve(results ?? [])
         else reject(error)

@@ -1,15 +1,16 @@
 /**
- * A pool of connections to PostgreSQL: one of our own, or the user's. Each connection
- * is asked about its server when it is new, and known while somebody has it.
+ * A pool of PostgreSQL connections. The underlying `pg` pool is either created by Headrace or supplied by the user.
+ * Each new connection is queried for information about its server, and each connection is tracked while it is acquired.
  *
- * What must hold: nobody waits for a connection without a bound; a connection to a
- * read-only server is soon replaced; after `close()` no socket of a pool of our own is
- * left, also when the server is silent. A pool of the user is never ended.
+ * Invariants:
+ * - Every wait for a connection has a timeout.
+ * - A connection to a read-only server is soon replaced.
+ * - After `close()`, a pool that Headrace created has no open sockets, even if the server is unresponsive.
+ * - A user-supplied pool is never closed.
  *
- * Behind a pooler in transaction mode (PgBouncer) a connection gets any session
- * of the server for each transaction. What is left in a session is then found by
- * others: a setting, or a prepared statement under a name that they use for
- * another one. So nothing is left there when a pooler is found.
+ * Behind a pooler in transaction mode (PgBouncer), each transaction may run in a different server session. Other
+ * clients then inherit any state that is left in the session, such as a setting, or a prepared statement whose name
+ * they use for a different statement. So Headrace leaves no session state behind when it detects a pooler.
  */
 import { EventEmitter } from 'node:events'
 import { Client, type ClientConfig, Pool, type PoolClient, type PoolConfig } from 'pg'
@@ -23,22 +24,28 @@ import { bytesReadBy, type ConnectionOptions, destroySocket, type ClientState, P
 import { readOnlyCheckIntervalMs } from '../read-only-server.ts'
 
 export interface PoolOptions extends ConnectionOptions {
-  /** How long a connection may take to open, or to become free, in milliseconds. */
+  /** The longest wait for a connection to open or to become free, in milliseconds. */
   readonly connectTimeoutMs: number
-  /** Settings of each session, sent once when it is new; not behind a pooler. */
+  /** SQL that configures the session. It runs once on each new connection, except behind a connection pooler. */
   readonly sessionSettings?: string
 }
 
-/** How long a connection of our own may idle, in milliseconds. */
+/** How long a connection may stay idle in a pool that Headrace created, in milliseconds. */
 const idleMsMax = 60_000
-/** A pool of the user that is bounded alike says so first, by this many milliseconds. */
+/**
+ * Extra time that is added to the connect timeout, in milliseconds, so that a user-supplied pool with the same timeout
+ * reports its own error first.
+ */
 const poolGraceMs = 50
 
 const clientStates = new WeakMap<object, ClientState>()
-/** A pool of the user may wrap its client anew each time. */
+/**
+ * Returns an object that identifies the physical connection of `client`. A user-supplied pool may return a new wrapper
+ * around the same client each time.
+ */
 function wireOf(client: EventEmitter & { readonly connection?: object }): object {
   if (client.connection !== undefined) return client.connection
-  // A wrapper that only passes `on` along returns the client behind it.
+  // If a wrapper simply forwards `on` to the real client, the call returns that real client.
   const wrapped: typeof client = client.on('end', ignored)
   return wrapped instanceof EventEmitter ? (wrapped.off('end', ignored).connection ?? wrapped) : client
 }
@@ -48,22 +55,25 @@ const serverInfoQuery = {
   current_setting('max_prepared_transactions')::int as prepared_max, pg_is_in_recovery() as standby,
   ${serverIsReadOnly} as read_only, pg_backend_pid() as process, current_setting('timezone') as zone,
   current_setting('server_encoding') as encoding`,
-  // As text, whatever the app has set for its own queries.
+  // Read all values as text, regardless of the type parsers that the app has configured for its own queries.
   types: { getTypeParser: () => String },
 }
 
 export class ConnectionPool {
-  /** Over when it is closed. */
+  /** The lifetime of the pool, which ends when the pool is closed. */
   readonly lifetime: Lifetime
   readonly options: PoolOptions
-  /** Connections at most; infinite when a pool of the user does not tell. */
+  /** The maximum number of connections. Infinity if a user-supplied pool does not expose its limit. */
   readonly max: number
   readonly #pool: Pool
   readonly #plans = new PlanGeneration()
   readonly #acquired = new Set<PostgresConnection>()
   readonly #released = new Wakeup()
   #suspectSince = Number.NEGATIVE_INFINITY
-  /** Every client of a pool of our own, from before it connects until its socket is closed. Null: the pool is the user's. */
+  /**
+   * All clients of a pool that Headrace created. Each client is tracked from before it connects until its socket is
+   * closed. Null if the user supplied the pool.
+   */
   readonly #clients: ReadonlySet<Client> | null
 
   private constructor(pool: Pool, options: PoolOptions, clients: ReadonlySet<Client> | null) {
@@ -77,7 +87,7 @@ export class ConnectionPool {
     guardPoolErrors(pool)
   }
 
-  /** A pool of our own. It connects when it is asked to. */
+  /** Creates a pool that Headrace owns. Connections are opened on demand. */
   static open(config: PoolConfig, options: PoolOptions): ConnectionPool {
     const clients = new Set<Client>()
     class TrackedClient extends Client {
@@ -92,26 +102,26 @@ export class ConnectionPool {
       Client: TrackedClient,
       connectionTimeoutMillis: options.connectTimeoutMs,
       keepAlive: true,
-      // A process that has nothing else to do may end.
+      // Idle connections must not prevent the process from exiting.
       allowExitOnIdle: true,
       idleTimeoutMillis: idleMsMax,
     })
-    // A connection that breaks while it idles is gone from the pool; the next call opens another.
+    // Ignore errors on idle connections. The pool removes the broken connection, and the next call opens a new one.
     pool.on('error', () => {})
     return new ConnectionPool(pool, options, clients)
   }
 
-  /** Takes its connections from a pool of the user. */
+  /** Creates a `ConnectionPool` that takes its connections from a user-supplied pool. */
   static wrap(pool: Pool, options: PoolOptions): ConnectionPool {
     return new ConnectionPool(pool, options, null)
   }
 
-  /** Whether the pool was made here, so that its sessions are nobody else's. */
+  /** True if Headrace created the pool, so that no other code uses its sessions. */
   get isOwn(): boolean {
     return this.#clients !== null
   }
 
-  /** The caller releases or destroys it. */
+  /** Acquires a connection. The caller must release or destroy the connection. */
   async acquire(): Promise<PostgresConnection> {
     for (;;) {
       this.lifetime.throwIfClosed()
@@ -130,15 +140,18 @@ export class ConnectionPool {
       if (known === undefined) return connection
       if (known.connectedAt > this.#suspectSince && (!known.serverInfo.readOnly || performance.now() < known.trustedUntil))
         return connection
-      // Its address may lead to a new primary by now.
+      // The server was unresponsive or read-only. Reconnect, because its address may point to a new primary after a failover.
       connection.destroy()
     }
   }
 
   /**
-   * For when the server has fallen silent: its address may lead to another one by now, and each connection would
-   * wait for its own deadline. None that there is now is handed out again. Returns what closes those that are
-   * taken now, and then wait for a server that has sent them nothing since.
+   * Ensures that no existing connection is handed out again. Call this when the server has stopped responding: its
+   * address may point to another server after a failover, and each old connection would otherwise wait for its own
+   * timeout.
+   *
+   * Returns a function that closes stalled connections. A connection is stalled if it was acquired at the time of this
+   * call, is waiting for a response, and has received no data since this call.
    */
   markSuspect(): () => void {
     this.#suspectSince = performance.now()
@@ -150,18 +163,22 @@ export class ConnectionPool {
     }
   }
 
-  /** Refuses who waits for a connection, and waits until those that are taken have come back. */
+  /**
+   * Closes the pool. Rejects the callers that are waiting for a connection, and waits until all acquired connections
+   * have been returned.
+   */
   close(): Promise<void> {
     return this.lifetime.close(async () => {
       const ended = this.isOwn ? this.#end() : undefined
       while (this.#acquired.size > 0) await this.#released.wait()
-      // The pool has only said goodbye. It would wait for those that connect, and a silent server closes none.
+      // Destroy the sockets, because `pool.end()` only requests a graceful close. It would wait for clients that are still
+      // connecting, and an unresponsive server never closes a socket.
       for (const client of this.#clients ?? []) destroySocket(client)
       if (ended !== undefined) await withTimeout(ended, this.options.connectTimeoutMs)
     })
   }
 
-  /** As `close`, but destroys the connections that are taken. */
+  /** Like `close`, but destroys the acquired connections instead of waiting for them to be returned. */
   destroy(): Promise<void> {
     for (const connection of this.#acquired) connection.destroy()
     return this.close()
@@ -173,13 +190,16 @@ export class ConnectionPool {
   }
 
   #end(): Promise<void> {
-    // A pool that ends forgets who waits for it, and leaves their timers running.
+    // Reject the pending connection requests here. `pool.end()` would never settle them, and would leave their timers running.
     const { _pendingQueue: waiting = [] } = this.#pool as { _pendingQueue?: { callback(error: unknown): void }[] }
     for (const waiter of waiting.splice(0)) waiter.callback(this.lifetime.signal.reason)
     return this.#pool.end().catch(() => {})
   }
 
-  /** A pool of our own bounds the wait itself; one of the user may wait for ever. */
+  /**
+   * Checks out a client within the connect timeout. A pool that Headrace created enforces the timeout itself, but a
+   * user-supplied pool might wait forever.
+   */
   #checkOut(): Promise<PoolClient> {
     const client = this.lifetime.untilClosed(this.#pool.connect(), releaseClient)
     return this.isOwn ? client : withTimeout(client, this.options.connectTimeoutMs + poolGraceMs, throwPoolTimeout, releaseClient)
@@ -190,7 +210,8 @@ export class ConnectionPool {
     const readState = async (): Promise<ClientState> => {
       const { rows } = await client.query(serverInfoQuery)
       const { version, prepared_max, standby, read_only, process, zone = 'UTC', encoding = 'UTF8' } = rows[0] as Record<string, unknown>
-      // A pooler answers the start of a connection itself, with a number of its own.
+      // A connection pooler handles the startup handshake itself, so the process id that it reports differs from the id of the
+      // server process.
       const { processID = Number(process) } = client as { readonly processID?: number }
       const pooled = processID !== Number(process)
       if (sessionSettings !== undefined && !pooled) await client.query(sessionSettings)
@@ -230,7 +251,10 @@ export class ConnectionPool {
   }
 }
 
-/** Some kinds of client read values by their own rules, whatever a query says. */
+/**
+ * Accepts both the text form and the parsed form of a boolean. Some clients ignore the type parsers of a query, and
+ * parse values by their own rules.
+ */
 const isTrue = (value: unknown): boolean => value === 't' || value === true
 
 const releaseClient = (unwanted: PoolClient): void => unwanted.release()
@@ -243,15 +267,18 @@ const guardedClients = new WeakSet<object>()
 const ignored = (): void => {}
 
 /**
- * Listens for errors of every client that a pool hands out. The pool stops
- * listening then, and the server may have ended the session in the same turn: an
- * error that nobody hears ends the process.
+ * Adds an error listener to every client that the pool hands out. The pool removes its own listener at that moment, and
+ * the server may have terminated the session in the same turn of the event loop. An error event without a listener
+ * would crash the process.
  */
 export function guardPoolErrors(pool: object): void {
   if (pool instanceof EventEmitter && !pool.listeners('acquire').includes(guardClientErrors)) pool.on('acquire', guardClientErrors)
 }
 
-/** For a client of what only looks like a pool: as soon as it is there. */
+/**
+ * Adds an error listener to a client. If the client comes from a pool-like object that emits no 'acquire' events, call
+ * this as soon as the client is received.
+ */
 export function guardClientErrors(client: EventEmitter): void {
   if (guardedClients.has(client)) return
   guardedClients.add(client)

@@ -1,34 +1,35 @@
 /**
- * Statements that a connection keeps parsed and planned, by their text.
+ * A per-connection cache of prepared statements, keyed by SQL text.
  *
- * What must hold:
- * - the server keeps at most so many for a connection as the option says, and a
- *   few that are about to be closed;
- * - a name is used without its text only when the server has confirmed it: what
- *   was sent in a message that failed may be there or not, so it is closed and
- *   parsed again (closing what is not there is no error);
- * - a plan does not outlive the table that it was made for: after a change of a
- *   table that the server reports (SQLSTATE 0A000), all plans of all connections
- *   are made anew; and every plan after a while, since what was right for an
- *   empty table is not for a full one;
- * - no value passes through a type that its column no longer has. A statement keeps
- *   the types that the server once inferred for its parameters, and the server does
- *   not say when they are outdated. So the first use in a transaction has the text
- *   parsed again, but not planned, and fails when that gives other types. From
- *   then on the locks of the transaction keep the columns as they are.
+ * Invariants:
+ * - The server holds at most the configured number of statements per connection, plus a few that are about to be
+ *   closed.
+ * - A statement is executed by name alone only after the server has confirmed it. A statement that was sent in a failed
+ *   pipeline may or may not exist on the server, so it is closed and parsed again. Closing a statement that does not
+ *   exist is not an error.
+ * - A plan does not outlive the table that it was built for. When the server reports that a table has changed (SQLSTATE
+ *   0A000), all plans of all connections are rebuilt. Every plan also expires after a while, because a good plan for an
+ *   empty table is a bad plan for a full table.
+ * - No value is converted to a type that its column no longer has. A prepared statement keeps the parameter types that
+ *   the server first inferred, and the server does not report when they become outdated. So the first use in each
+ *   transaction parses the text again, without planning it, and fails if the types differ. For the rest of the
+ *   transaction, its locks prevent changes to the columns.
  */
 import { randomBytes } from 'node:crypto'
 
-/** Two copies of Headrace in one process may share a pool of the user, and know nothing of each other's statements. */
+/**
+ * The prefix of prepared statement names. It is random because two copies of Headrace in one process may share a
+ * user-supplied pool without knowing each other's statements.
+ */
 const namePrefix = `headrace_${randomBytes(3).toString('hex')}_`
 
-/** How long a plan is used, in milliseconds. */
+/** How long a prepared statement's query plan is used before the statement is prepared again, in milliseconds. */
 const planAgeMaxMs = 30_000
 
-/** Statements that a connection keeps, unless an option says otherwise. */
+/** The default for the maximum number of prepared statements per connection. */
 export const preparedStatementsMax = 100
 
-/** What all connections of a pool share. */
+/** A counter that all connections of a pool share. Incrementing it invalidates the cached query plans of every connection. */
 export class PlanGeneration {
   #generation = 0
 
@@ -36,7 +37,7 @@ export class PlanGeneration {
     return this.#generation
   }
 
-  /** A table has changed: no plan is used again. */
+  /** Invalidates all cached query plans. Call this when a table has changed. */
   invalidate(): void {
     this.#generation += 1
   }
@@ -44,24 +45,24 @@ export class PlanGeneration {
 
 interface CachedStatement {
   readonly name: string
-  /** 'sent': not answered yet. 'doubtful': it may be there or not. */
+  /** 'sent' means that the server has not responded yet. 'doubtful' means that the statement may or may not exist on the server. */
   state: 'sent' | 'ready' | 'doubtful'
   generation: number
   expiresAt: number
-  /** Of its parameters, where the server has told them. */
+  /** The types of the statement's parameters, or null if the server has not reported them. */
   types: string | null
-  /** The locks under which it was parsed last. */
+  /** The `locks` object of the transaction in which the statement was last parsed. */
   parsedUnder: object | undefined
 }
 
-/** How a statement goes into a message. */
+/** Describes how to send a statement in a pipeline. */
 export interface StatementUse {
-  /** Empty: not kept. */
+  /** The name of the prepared statement. Empty if the statement is not cached. */
   readonly name: string
   readonly parse: boolean
-  /** Told to `confirm` or `markUnconfirmed` when the message is answered; null: nothing is. */
+  /** The cache entry that `confirm` or `markUnconfirmed` updates when the pipeline finishes. Null if no entry needs an update. */
   readonly cached: CachedStatement | null
-  /** It is parsed again beside, and its parameters must get these types. */
+  /** The cached parameter types. If set, the text is also parsed as an unnamed statement, and the server must infer these same types. */
   readonly expected?: string
 }
 
@@ -69,9 +70,9 @@ const uncached: StatementUse = { name: '', parse: true, cached: null }
 
 export class PreparedStatements {
   readonly #plans: PlanGeneration
-  /** The one that was used last comes last. */
+  /** The cached statements by SQL text, ordered from least to most recently used. */
   readonly #byText = new Map<string, CachedStatement>()
-  /** Names that the server may have and nobody uses. */
+  /** The names of statements that are no longer used, but may still exist on the server. */
   #unused: string[] = []
   #nextNumber = 0
 
@@ -79,13 +80,17 @@ export class PreparedStatements {
     this.#plans = plans
   }
 
-  /** `statementsMax` is the caller's: those who share a pool of the user share its connections. 0: it is not kept. `locks`: see `Part`. */
+  /**
+   * Looks up a statement in the cache, and returns how to send it. Each caller passes its own `statementsMax`, because
+   * components that share a user-supplied pool also share its connections. A limit of 0 disables caching. For `locks`,
+   * see `PipelineStatement`.
+   */
   use(text: string, statementsMax: number, locks?: object): StatementUse {
     if (statementsMax === 0) return uncached
     const { generation } = this.#plans
     const now = performance.now()
     const known = this.#byText.get(text)
-    // Its first use is on the way, and may fail.
+    // The pipeline that prepares this statement is still in flight and may fail, so do not rely on the statement's name yet.
     if (known?.state === 'sent') return uncached
     if (known?.state === 'ready' && known.generation === generation && now < known.expiresAt) {
       this.#byText.delete(text)
@@ -111,7 +116,10 @@ export class PreparedStatements {
     return { name: cached.name, parse: true, cached }
   }
 
-  /** Names to close at the end of the next message; told to `markClosed` when that message came through. */
+  /**
+   * The names of the prepared statements to close at the end of the next pipeline. Pass them to `markClosed` after that
+   * pipeline has succeeded.
+   */
   get unused(): readonly string[] {
     return this.#unused
   }
@@ -120,7 +128,10 @@ export class PreparedStatements {
     if (names.length > 0) this.#unused = this.#unused.filter((name) => !names.includes(name))
   }
 
-  /** `types`: what the server has told of the parameters of the one that was described. */
+  /**
+   * Marks the statements that a successful pipeline has prepared as ready. `types` holds the parameter types that the
+   * server reported for the one statement that was described.
+   */
   confirm(uses: readonly StatementUse[], types: string | null): void {
     for (const { cached } of uses) {
       if (cached === null) continue
@@ -133,12 +144,18 @@ export class PreparedStatements {
     for (const { cached } of uses) if (cached !== null) cached.state = 'doubtful'
   }
 
-  /** A table has changed. In a pool of the user, the plans are those of whoever used the connection first. */
+  /**
+   * Invalidates all cached query plans after a table has changed. In a user-supplied pool, this affects the
+   * `PlanGeneration` of the component that used this connection first.
+   */
   invalidatePlans(): void {
     this.#plans.invalidate()
   }
 
-  /** The server has forgotten some of them: somebody else has closed them on this connection. */
+  /**
+   * Forces all cached statements to be prepared again. Call this when the server no longer has some of them, because
+   * other code has closed them on this connection.
+   */
   markAllUnconfirmed(): void {
     for (const cached of this.#byText.values()) if (cached.state === 'ready') cached.state = 'doubtful'
   }

@@ -1,10 +1,14 @@
 /**
- * Row-level security on the tables that users make for inbox, outbox, fence, barrier and saga log. These are
- * found by the search path, and may have policies of the user's, as for tenants: only what cannot work is refused.
+ * Checks row-level security on the tables that users create for the inbox, outbox, fence, barrier and saga log. These
+ * tables are found through the search path, and may have the user's own policies, for example to separate tenants. So
+ * Headrace refuses only configurations that cannot work.
  */
 import { fieldOf } from '../../std/errors/thrown.ts'
 
-/** One row with `hidden`, for `refuseRowSecurity`: those of the tables in which no policy shows this account any row. */
+/**
+ * Returns a query for the tables in which no policy lets the current account see any row. The query returns one row,
+ * whose `hidden` column is the input for `refuseRowSecurity`.
+ */
 export const inaccessibleTablesSql = (tables: readonly string[]): string =>
   `select string_agg(c.oid::regclass::text, ', ' order by c.relname) as hidden from pg_class c
 where c.oid in (${tables.map((table) => `to_regclass('${table}')`).join(', ')}) and row_security_active(c.oid) and not exists (
@@ -13,7 +17,10 @@ where c.oid in (${tables.map((table) => `to_regclass('${table}')`).join(', ')}) 
 
 const componentTables = /\b(?:headrace_(?:queue_\w+|lock\w*|fence)|message_(?:in|out)box(?:_owner)?|saga_(?:run|record|owner|barrier))\b/
 
-/** The table of a part in which a policy has refused a row, from an error of the server in any language; null for other errors. */
+/**
+ * If the error says that a row-level security policy rejected a row in the table of a Headrace component, returns the
+ * name of that table. Returns null for other errors. Works with server messages in any language.
+ */
 export function tableRefusedByPolicy(error: unknown): string | null {
   if (fieldOf(error, 'code') !== '42501' || fieldOf(error, 'routine') !== 'ExecWithCheckOptions') return null
   return componentTables.exec(String(fieldOf(error, 'message')))?.[0] ?? null

@@ -1,33 +1,38 @@
 /**
- * The schema in which tables of Headrace are. Statements name it, so no `search_path` is changed.
+ * Determines the schema that contains Headrace's tables. Statements name the schema explicitly, so `search_path` is
+ * never changed.
  *
- * Tables that no option places belong to a schema of the search path: they are in it, or a note
- * on their leading table names it. So apps with a search path each never meet, and a url alone
- * finds tables that were moved. New ones go to `headrace`; for another first schema of the path
- * than `public`, such as `shop`, to `headrace_shop`.
+ * Unless an option sets their schema, the tables belong to a schema of the search path, called the base schema. Either
+ * the tables are in the base schema, or they have a location note that names it. A location note is a comment on the
+ * leading table, which is the table that represents its group. So apps with different search paths never share tables,
+ * and a URL is enough to find tables that were moved. New tables go to the schema `headrace`. If the search path starts
+ * with a schema other than `public`, such as `shop`, they go to `headrace_shop`.
  *
- * Whoever may create a table can write a note on it. So a note counts only where its writer could
- * as well have put the table into the search path. Other notes are never followed, and stop nobody
- * who has tables or names their schema.
+ * Any role that can create a table can write a location note on it. So a note is trusted only if its writer could also
+ * have created the table in the search path. Untrusted notes are never followed, and do not block an app that already
+ * has tables or that names its schema.
  *
- * Only catalogs are read here, which every account may.
+ * This file reads only the system catalogs, which every account is allowed to read.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { sqlLiteral } from '../migration-steps.ts'
 
-/** Tables that stay together. */
+/** A group of tables that are always in the same schema. */
 export interface TableGroup {
-  /** In messages, such as 'the tables of the queue'. */
+  /** The name of the group in error messages, such as 'the tables of the queue'. */
   readonly name: string
-  /** Where this table is, all are. */
+  /** The leading table of the group. All other tables of the group are in the same schema as this table. */
   readonly table: string
-  /** Its first column, whose comment is the note. */
+  /** The first column of the leading table. The comment on this column records which schema of the search path the tables belong to. */
   readonly column: string
-  /** The option that names the schema, in messages. */
+  /** The name of the option that sets the schema, for error messages. */
   readonly option: string
 }
 
-/** Throws 'option-invalid'. `what`: such as "The option 'headraceSchema' of PostgreSQL 'shop'". */
+/**
+ * Throws 'option-invalid' unless `name` is a valid schema name. `what` starts the error message, for example "The
+ * option 'headraceSchema' of PostgreSQL 'shop'".
+ */
 export function checkSchemaName(what: string, name: unknown): asserts name is string {
   if (typeof name === 'string' && /^(?!pg_)[A-Za-z_]\w{0,62}$/.test(name)) return
   throw new HeadraceError(
@@ -40,7 +45,7 @@ export const quoteIdentifier = (name: string): string => `"${name.replaceAll('"'
 
 export const inSchema = (schema: string, table: string): string => `${quoteIdentifier(schema)}.${table}`
 
-/** A name that was found, as a text in SQL, whatever `standard_conforming_strings` is. */
+/** Quotes a name as a SQL string literal that is correct for any setting of `standard_conforming_strings`. */
 export const nameLiteral = (name: string): string =>
   name.includes('\\') ? `E${sqlLiteral(name.replaceAll('\\', '\\\\'))}` : sqlLiteral(name)
 
@@ -49,43 +54,62 @@ export const notePrefix = 'headrace: for the search path '
 const leadingTableSql = ({ table }: TableGroup): string =>
   `pg_class c join pg_namespace n on n.oid = c.relnamespace where c.relname = '${table}' and c.relpersistence <> 't'`
 
-/** A condition. Here and below, `schema` and `base` are expressions in SQL. */
+/**
+ * Returns a SQL condition that is true if `schema` contains the group's tables. In this function and the following
+ * ones, `schema` and `base` are SQL expressions.
+ */
 export const hasTables = (group: TableGroup, schema: string): string =>
   `exists (select from ${leadingTableSql(group)} and n.nspname = ${schema})`
 
 const isNoted = (base: string): string => `col_description(c.oid, 1) = '${notePrefix}' || ${base}`
 
-/** The owner is this account, or may create in `base`, or may create schemas; or the schema has the name that is the default for `base`. */
+/**
+ * Returns a SQL condition that is true if a table's location note can be trusted. That is the case if the table's owner
+ * is the current account, may create objects in `base`, or may create schemas. It is also the case if the table is in
+ * the default Headrace schema for `base`.
+ */
 const isTrusted = (base: string): string => `(pg_get_userbyid(c.relowner) = current_user
   or coalesce(has_schema_privilege(c.relowner, to_regnamespace(quote_ident(${base}))::oid, 'create'), false)
   or has_database_privilege(c.relowner, current_database(), 'create')
   or n.nspname::text in ('headrace_' || ${base}, 'headrace_' || md5(${base})) or (n.nspname = 'headrace' and ${base} = 'public'))`
 
-/** An array: the schemas whose tables belong to the schema `base` of a search path. More than one is a fault. */
+/**
+ * Returns a SQL array of the schemas whose tables belong to `base`, a schema of the search path. More than one element
+ * means that the tables exist twice, which is an error.
+ */
 export const schemasFor = (group: TableGroup, base: string): string =>
   `array(select n.nspname::text from ${leadingTableSql(group)}
   and (n.nspname = ${base} or (${isNoted(base)} and ${isTrusted(base)})) order by 1)`
 
-/** A text or null: the schemas with a note for `base`, whether it counts or not. Where none counts, they may be ours after a REVOKE. */
+/**
+ * Returns a SQL expression that lists all schemas with a location note for `base`, trusted or not, as text or null. If
+ * no note is trusted, the tables may still be this app's, because a REVOKE may have removed their owner's privileges.
+ */
 export const notedFor = (group: TableGroup, base: string): string =>
   `(select string_agg(n.nspname::text, ' and ' order by n.nspname) from ${leadingTableSql(group)} and ${isNoted(base)})`
 
 export const untrustedOwnerMessage = ({ name }: TableGroup, schemas: string): string =>
   `${name} in ${schemas}, but their owner may create neither schemas nor tables in the search path, so the tables may belong to someone else. If the tables are yours, set the option 'headraceSchema' to their schema. Otherwise drop them.`
 
-/** A text or null: all schemas that have such tables. */
+/** Returns a SQL expression that lists all schemas that contain the group's tables, as text. Its value is null if there are none. */
 export const allSchemas = (group: TableGroup): string =>
   `(select string_agg(n.nspname::text, ' and ' order by n.nspname) from ${leadingTableSql(group)})`
 
-/** A schema with the name of a role would come first in the search path of that role, and get its new tables. */
+/**
+ * A SQL expression for the default schema of new tables. It avoids `headrace` if a role has that name, because the
+ * schema would come first in that role's search path and receive all of the role's new tables.
+ */
 export const defaultSchema = `(case when current_schema() = 'headrace' or (current_schema() = 'public' and to_regrole('headrace') is null) then 'headrace'
   when current_schema() ~ '^[a-z0-9_]{1,54}$' then 'headrace_' || current_schema() else 'headrace_' || md5(current_schema()) end)`
 
-/** Where new tables go that no option places: into the search path, if the account may not make or use the default. */
+/**
+ * A SQL expression for the schema of new tables if no option sets one. It is the default schema, or the first schema of
+ * the search path if the account may not create or use the default schema.
+ */
 export const schemaForNew = `(select case when coalesce(has_schema_privilege(to_regnamespace(wanted)::oid, 'create'), has_database_privilege(current_database(), 'create'))
   then wanted else current_schema()::text end from (select ${defaultSchema} as wanted) as chosen)`
 
-/** One row, for `locationOf`. */
+/** Returns a query that locates the group's tables. Pass its single result row to `locationOf`. */
 export const locationSql = (group: TableGroup, named: string | undefined): string =>
   `select ${named === undefined ? 'false' : hasTables(group, nameLiteral(named))} as is_named, ${schemaForNew} as for_new,
   found.base, to_json(found.schemas)::text as schemas, found.noted
@@ -95,15 +119,22 @@ from (select) as one left join (
   where schemas <> '{}' or noted is not null order by place limit 1) as found on true`
 
 export interface TableLocation {
-  /** Where the tables are, or are to be. */
+  /** The schema that contains the tables, or in which they will be created. */
   readonly schema: string
   readonly isMade: boolean
-  /** The schemas of the tables that the search path leads to, and the schema of the path that they belong to. */
+  /**
+   * `byPath` lists the schemas of the tables that are found through the search path. `base` is the schema of the search
+   * path that those tables belong to.
+   */
   readonly byPath: readonly string[]
   readonly base: string | null
 }
 
-/** Throws 'tables-outdated' where the search path leads to two sets of tables, or only to a note that does not count. `database`: such as "PostgreSQL 'shop'". */
+/**
+ * Returns the location of the tables, given the result row of `locationSql`. Throws 'tables-outdated' if the search
+ * path leads to two sets of tables, or only to an untrusted location note. `database` names the database in error
+ * messages, for example "PostgreSQL 'shop'".
+ */
 export function locationOf(
   group: TableGroup,
   named: string | undefined,
@@ -123,19 +154,20 @@ export function locationOf(
 export const duplicateTablesMessage = ({ name, option }: TableGroup, schemas: string): string =>
   `${name} twice, in the schemas ${schemas}. An older Headrace may have recreated the tables after a move. Run headrace migrate --schema with the schema that holds your data. That command drops the other copies if they were never used. Alternatively, set the option '${option}' to that schema.`
 
-/** The letter of each right in `pg_policy`. TRUNCATE heeds no policy. */
+/** Maps each privilege to its command letter in `pg_policy`. TRUNCATE is omitted because policies do not apply to it. */
 const policyCommands: Readonly<Record<string, string>> = { select: 'r', insert: 'a', update: 'w', delete: 'd' }
 
 /**
- * An expression: the tables of which row-level security may hide or refuse rows to this account,
- * with commas between them; null if there are none. Only a policy that is plainly `true`, or names the account, lets it through.
+ * Returns a SQL expression that lists the tables in which row-level security may hide or reject rows for the current
+ * account. Its value is a comma-separated list, or null if there are no such tables. A policy counts as harmless only
+ * if it is literally `true`, or only checks for the name of the account.
  */
 export const rowSecuritySql = (schema: string, privileges: TablePrivileges): string => hiddenTablesSql(nameLiteral(schema), privileges)
 
-/** What the account needs on each table. */
+/** The privileges that the database account needs, by table name. */
 export type TablePrivileges = Readonly<Record<string, readonly string[]>>
 
-/** As `rowSecuritySql`, for a schema that an expression gives. */
+/** Like `rowSecuritySql`, but `schema` is a SQL expression instead of a name. */
 export function hiddenTablesSql(schema: string, privileges: TablePrivileges): string {
   const needed = Object.entries(privileges).flatMap(([table, all]) =>
     all.flatMap((privilege) => (privilege in policyCommands ? [`('${table}', '${policyCommands[privilege]}')`] : [])),
@@ -153,7 +185,10 @@ export function hiddenTablesSql(schema: string, privileges: TablePrivileges): st
       or exists (${policies} and not p.polpermissive and not (${isOpen}))))`
 }
 
-/** `tables`: what `rowSecuritySql` gave. The problem follows the name of the database. */
+/**
+ * Describes the problem and the remedy for tables with row-level security. `tables` is the result of `rowSecuritySql`.
+ * The caller must put the name of the database in front of `problem`.
+ */
 export function rowSecurityMessages(tables: string): { readonly problem: string; readonly remedy: string } {
   const statements = tables.split(', ').map((table) => `ALTER TABLE ${table} DISABLE ROW LEVEL SECURITY;`)
   return {
@@ -162,7 +197,10 @@ export function rowSecurityMessages(tables: string): { readonly problem: string;
   }
 }
 
-/** Throws 'engine-refused' unless `tables`, which `rowSecuritySql` gave, is null. */
+/**
+ * Throws 'engine-refused' if row-level security may hide rows. `tables` is the result of `rowSecuritySql`, which is
+ * null if no table is affected.
+ */
 export function refuseRowSecurity(database: string, tables: unknown): void {
   if (typeof tables !== 'string') return
   const { problem, remedy } = rowSecurityMessages(tables)

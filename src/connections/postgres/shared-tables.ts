@@ -1,14 +1,16 @@
 /**
- * The schema of tables that all programs on a database share, whatever their search paths: those of
- * the queue and of locks. They belong to `public`, and are found from there as `schema.ts` tells.
+ * Determines the schema of the queue and lock tables. All programs on a database share these tables, regardless of
+ * their search paths. The tables belong to `public`, and are located from there as described in `schema.ts`.
  *
- * What must hold: there is one set. A second one means lost messages, or two holders of a lock.
- * - Releases know `public` alone, and make there what they miss. So new tables go there as well, unless an
- *   option names a schema, or `headrace migrate` has made one, which releases cannot use anyway.
- * - While the tables are elsewhere, a domain has the name of their leading table in `public`. CREATE TABLE
- *   fails on it, in every release and script. Migration tools pass domains over.
+ * There must be exactly one set of these tables. A second set would cause lost messages, or two holders of the same
+ * lock.
+ * - Earlier releases look only in `public`, and create missing tables there. So new tables also go to `public`, unless
+ *   an option names a schema or `headrace migrate` has created one. Earlier releases cannot use that schema anyway.
+ * - While the tables are in another schema, a domain in `public` reserves the name of their leading table. This makes
+ *   CREATE TABLE fail in every release and script. Migration tools ignore domains.
  *
- * The option `schema` is for a further set, apart from that one: it is neither found nor guarded.
+ * The option `schema` selects an additional, independent set of tables. That set is neither located automatically nor
+ * protected against duplicates.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { sqlLiteral } from '../migration-steps.ts'
@@ -28,25 +30,33 @@ import {
 import { createSchemaSql, stepsRefusedSqlState } from './migration-steps.ts'
 
 export interface SharedTables extends MovableTables {
-  /** How the `application_name` of their users begins. */
+  /** The prefix of the `application_name` of the sessions that use these tables. */
   readonly sessions: string
-  /** The exported function that gives their script, in messages. */
+  /** The name of the exported function that returns the SQL script for these tables. Used in error messages. */
   readonly scriptName: string
-  /** Makes or upgrades them, and writes the schema into their functions. */
+  /** Returns SQL that creates or upgrades the tables, and writes the schema name into their SQL functions. */
   after(schema: string): string
 }
 
 export interface SchemaOptions {
   /**
-   * The schema for the tables and functions, which is made if it is missing. Default: where they are. New ones go to the
-   * schema that `headrace migrate` has made, if the account may create there, and else to `public`.
+   * The schema for the tables and functions. The schema is created if it does not exist.
+   *
+   * Default: the schema that already contains the tables. New tables go to the schema that `headrace migrate` created,
+   * if the account may create objects there, and otherwise to `public`.
    */
   readonly headraceSchema?: string | undefined
-  /** In place of `headraceSchema`, for a further set of tables that only programs with this option use: a schema that exists. */
+  /**
+   * The schema for an additional, separate set of tables, which only programs with this option use. The schema must
+   * already exist. Cannot be combined with `headraceSchema`.
+   */
   readonly schema?: string | undefined
 }
 
-/** Throws 'option-invalid'. `owner`: such as 'postgresQueue'. */
+/**
+ * Throws 'option-invalid' if the schema options are not valid. `owner` names the function that received the options,
+ * such as 'postgresQueue'.
+ */
 export function checkSchemaOptions(owner: string, { headraceSchema, schema }: SchemaOptions): void {
   if (headraceSchema !== undefined && schema !== undefined)
     throw new HeadraceError('option-invalid', `Give ${owner} headraceSchema or schema, not both.`)
@@ -58,7 +68,7 @@ export function checkSchemaOptions(owner: string, { headraceSchema, schema }: Sc
 const base = "'public'"
 const migrated = { name: 'the tables of Headrace', table: 'headrace_meta', column: 'name', option: 'headraceSchema' }
 
-/** One row, for `sharedLocationOf`. */
+/** Returns a query that locates the shared tables. Pass its single result row to `sharedLocationOf`. */
 export function sharedLocationSql(tables: SharedTables, { headraceSchema, schema = headraceSchema }: SchemaOptions): string {
   const migratedSchema = `(select place from unnest(${schemasFor(migrated, base)}) as place
   where ${hasTables(tables, 'place')} or has_schema_privilege(place, 'create') limit 1)`
@@ -68,12 +78,15 @@ from (select ${schema === undefined ? `coalesce(${migratedSchema}, ${base})` : n
 }
 
 export interface SharedLocation {
-  /** Where the tables are, or are to be. A plain name. */
+  /** The schema that contains the tables, or in which they will be created. The name has only letters, digits and underscores. */
   readonly schema: string
   readonly isMade: boolean
 }
 
-/** Throws 'tables-outdated' where there are two sets, or would be. */
+/**
+ * Returns the location of the shared tables, given the result row of `sharedLocationSql`. Throws 'tables-outdated' if
+ * two sets of tables exist, or if a second set would be created.
+ */
 export function sharedLocationOf(
   tables: SharedTables,
   options: SchemaOptions,
@@ -103,7 +116,10 @@ export function sharedLocationOf(
   return location
 }
 
-/** One row with `hidden`, for `refuseRowSecurity`. */
+/**
+ * Returns a query for the tables that row-level security restricts. The query returns one row, whose `hidden` column is
+ * the input for `refuseRowSecurity`.
+ */
 export function hiddenSql({ relations }: SharedTables, schema: string): string {
   const privileges = Object.fromEntries(relations.map((table) => [table, ['select', 'insert', 'update', 'delete']]))
   return `select ${rowSecuritySql(schema, privileges)} as hidden`
@@ -115,7 +131,11 @@ const raise = (message: string, ...values: string[]): string =>
 const hasDomain = ({ table }: SharedTables): string =>
   `exists (select from pg_type where typnamespace = to_regnamespace(${base}) and typname = '${table}' and typtype = 'd')`
 
-/** A statement. An account that may create nothing in `public` makes no second set there either. */
+/**
+ * Returns a statement that creates a domain in `public` to reserve the table name while the tables are in another
+ * schema. It does nothing if the account may not create objects in `public`, because that account cannot create a
+ * second set of tables there either.
+ */
 const reserveNameSql = (tables: SharedTables): string => `do $name$ begin
 if ${schemasFor(tables, base)} <> '{}' and not ${hasTables(tables, base)} and not ${hasDomain(tables)}
   and has_schema_privilege(to_regnamespace(${base})::oid, 'create') then
@@ -123,7 +143,10 @@ if ${schemasFor(tables, base)} <> '{}' and not ${hasTables(tables, base)} and no
   comment on domain public.${tables.table} is 'Headrace has ${tables.name} in another schema. This keeps older programs from making them again.';
 end if; end $name$;`
 
-/** The script for a migration of the user: in `public`, it says why it makes no second set. One statement, as `script` is. */
+/**
+ * Wraps the script that users put into their own migrations. For the schema `public`, the wrapped script fails with an
+ * explanation instead of creating a second set of tables. Like `script`, the result is a single statement.
+ */
 export function guardedScript(tables: SharedTables, schema: string, script: string): string {
   if (schema !== 'public') return script
   const { name, table, scriptName } = tables
@@ -138,7 +161,7 @@ ${script}end $guarded$;
 `
 }
 
-/** Statements for one transaction, which make or upgrade the tables in their place. */
+/** Returns the statements that create or upgrade the tables in their schema. Run them in one transaction. */
 export function setUpSql(tables: SharedTables, options: SchemaOptions, { schema, isMade }: SharedLocation): string {
   if (isMade || schema === 'public' || options.schema !== undefined) return tables.after(schema)
   return `do $place$ declare headrace_schema text := ${nameLiteral(schema)}; begin
@@ -151,7 +174,11 @@ comment on column ${inSchema(schema, tables.table)}.${tables.column} is '${noteP
 ${reserveNameSql(tables)}`
 }
 
-/** As `moveTables`, in its transaction, after the tables of Headrace: they go with those that belong to `public`, and with no other app's. Throws 'engine-refused' while programs are connected that use the tables. */
+/**
+ * Like `moveTables`, but for the queue or lock tables. Call it in the same transaction, after Headrace's own tables
+ * have been moved. The shared tables follow only the Headrace tables that belong to `public`, never those of another
+ * app. Throws 'engine-refused' while programs that use the shared tables are connected.
+ */
 export async function moveSharedTables(run: Run, tables: SharedTables, to: string, database: string): Promise<string[]> {
   const refuseInUse = async (): Promise<void> => {
     const rows = await run(

@@ -1,19 +1,16 @@
 /**
- * A connection to Redis (or Valkey) as the drivers of this folder use it.
+ * The connection to Redis (or Valkey) that Headrace's Redis drivers use.
  *
- * What must hold:
- * - No call waits without a bound: it ends after `timeoutMs` with
- *   'engine-timeout', whether the server is stopped, slow or gone. What the
- *   server does with a call that timed out is not known.
- * - Errors are ours, with a stable code, so that a breaker can count them:
- *   'engine-unavailable' and 'engine-timeout' pass by themselves,
- *   'engine-refused' and 'engine-failed' do not.
- * - A failover behind one address is followed: a connection whose server has
- *   become a replica, or stays silent, is opened anew. In a silence, a client
- *   of the user is left to its own settings: it may wait in a blocking call.
- * - The password is never printed: the client's own errors carry the arguments
- *   of the failed call (AUTH included), so none of them leaves this file, not
- *   even as a cause.
+ * Invariants:
+ * - Every call has a timeout. A call fails with 'engine-timeout' after `timeoutMs`, whether the server is paused, slow
+ *   or down. The server may or may not execute a call that timed out.
+ * - All errors are Headrace errors with a stable code, so that a circuit breaker can count them. 'engine-unavailable'
+ *   and 'engine-timeout' are transient. 'engine-refused' and 'engine-failed' are permanent.
+ * - The connection follows a failover behind a single address: it reconnects if its server has become a replica or
+ *   stays unresponsive. A user-supplied client is not reconnected for being unresponsive, because it may be waiting in
+ *   a blocking call. Its own settings apply instead.
+ * - The password is never printed. The client's errors contain the arguments of the failed call, including AUTH. So
+ *   they never leave this file, not even as the `cause` of another error.
  */
 import { createHash } from 'node:crypto'
 import { inspect } from 'node:util'
@@ -32,22 +29,22 @@ import { tlsFailure } from '../tls.ts'
 export type RedisClient = Redis | Cluster
 
 export interface RedisConnectionOptions {
-  /** `redis://user:password@host:port/database`, or `rediss://` for TLS. Default: redis://127.0.0.1:6379 */
+  /** The URL of the server: `redis://user:password@host:port/database`, or `rediss://` for TLS. Default: redis://127.0.0.1:6379 */
   readonly url?: string | undefined
-  /** A client of your own instead (ioredis `Redis` or `Cluster`); it is not closed here. */
+  /** Your own ioredis client (`Redis` or `Cluster`), to use instead of `url`. Headrace does not close this client. */
   readonly client?: RedisClient | undefined
-  /** Longest time for one call, in milliseconds. Default: 1000. */
+  /** The timeout for one call, in milliseconds. Default: 1000. */
   readonly timeoutMs?: number | undefined
-  /** Longest time to connect, in milliseconds. Default: 2000. */
+  /** The timeout for opening a connection, in milliseconds. Default: 2000. */
   readonly connectTimeoutMs?: number | undefined
-  /** Seen in CLIENT LIST. Default: 'headrace'. */
+  /** The name of the connection, as shown by CLIENT LIST. Default: 'headrace'. */
   readonly connectionName?: string | undefined
 }
 
-/** The names of these options, for the engines that take them beside their own. */
+/** The names of the Redis connection options, for engines that accept them in addition to their own options. */
 export const redisConnectionOptions = ['url', 'client', 'timeoutMs', 'connectTimeoutMs', 'connectionName']
 
-/** A script and its digest, under which a server keeps it. */
+/** A Lua script, and the SHA-1 digest under which the server caches it. */
 export interface RedisScript {
   readonly text: string
   readonly sha: string
@@ -66,7 +63,7 @@ const ignore = (): void => {}
 interface PendingCall {
   readonly operation: string
   readonly deadline: number
-  /** False for what was asked of another client than the main one. */
+  /** True if the call uses the main client. False if it uses a subscriber, or the client of a single cluster node. */
   readonly isMain: boolean
   readonly reject: (error: HeadraceError) => void
 }
@@ -74,28 +71,31 @@ interface PendingCall {
 export class RedisConnection {
   readonly client: RedisClient
   readonly cluster: boolean
-  /** Where it goes, for messages: host, port and database, without credentials. */
+  /** The address of the server for error messages: host, port and database, without credentials. */
   readonly address: string
-  /** What the client puts before every key, though not before channels. */
+  /** The prefix that the client adds to every key. The client does not add it to channel names. */
   readonly keyPrefix: string
   readonly database: number
   readonly timeoutMs: number
-  /** Whatever runs on this connection ends with it. */
+  /** The lifetime of the connection. All work that runs on the connection stops when this lifetime ends. */
   readonly lifetime = new Lifetime(() => this.#closedError())
   readonly #owned: boolean
   readonly #connectTimeoutMs: number
   readonly #evalsha: Unpipelined
   readonly #eval: Unpipelined
   readonly #subscribers = new Set<RedisClient>()
-  /** Calls without an answer. All have the same bound, so they run out in the order of their start: one timer, for the oldest. */
+  /**
+   * The calls that are waiting for a response. All calls have the same timeout, so they expire in the order in which
+   * they started. A single timer for the oldest call is therefore enough.
+   */
   readonly #pending = new Set<PendingCall>()
   #cancelTimeout: (() => void) | null = null
   #lastError: Error | null = null
   #isCorked = false
-  /** Of the present connection of the client. */
+  /** True if the client's current connection has reached the 'ready' state. */
   #wasReady: boolean
   #replicaReconnectAt = Number.NEGATIVE_INFINITY
-  /** What the socket had read when a call first ran out of time. */
+  /** The number of bytes that the socket had read when a call first timed out. Used to detect a stalled connection. */
   #stall: { readonly stream: object; readonly bytesRead: number; readonly since: number } | null = null
 
   constructor(options: RedisConnectionOptions = {}) {
@@ -115,7 +115,7 @@ export class RedisConnection {
         lazyConnect: true,
         connectTimeout: connectTimeoutMs,
         connectionName,
-        // A lost connection answers the calls in flight at once; the caller decides what to repeat.
+        // Fail the calls in flight immediately when the connection is lost. The caller decides which calls to retry.
         maxRetriesPerRequest: 0,
         retryStrategy,
       })
@@ -134,14 +134,14 @@ export class RedisConnection {
     this.#wasReady = this.client.status === 'ready'
   }
 
-  /** Runs a call on the client within the bound. `operation` names it in messages: 'taking a lock'. */
+  /** Runs a call on the client, with the timeout. `operation` describes the call in error messages, for example 'taking a lock'. */
   call<T>(operation: string, run: (client: RedisClient) => Promise<T>): Promise<T> {
     if (this.lifetime.isClosed) return Promise.reject(this.#closedError())
     this.#corkUntilNextTick()
     return this.#trackCall(operation, run(this.client), true)
   }
 
-  /** Bounds and translates what was asked of a subscriber, or of one of the `masters`. */
+  /** Applies the timeout and the error translation to a call that was made on a subscriber, or on a client from `masters`. */
   withTimeout<T>(operation: string, work: Promise<T>): Promise<T> {
     return this.lifetime.isClosed ? this.lifetime.untilClosed(work) : this.#trackCall(operation, work, false)
   }
@@ -160,9 +160,9 @@ export class RedisConnection {
   }
 
   /**
-   * Runs a script on one key: by its digest, and with its text only when the
-   * server does not know it (yet, or any more). Strings in the answer come `as` text or bytes.
-   * A client with `stringNumbers` gives numbers as text.
+   * Runs a script on one key. Sends the script's digest first, and sends its text only if the server does not have the
+   * script cached. `as` selects whether strings in the reply are returned as text or as bytes. A client with
+   * `stringNumbers` returns numbers as text.
    */
   script(
     operation: string,
@@ -180,7 +180,7 @@ export class RedisConnection {
         resolve(value)
       }
       this.#evalsha[as](script.sha, 1, key, ...args).then(onReply, (error: unknown) => {
-        // A call that nobody waits for is not sent again: it would come after the calls that were made to undo it.
+        // Do not resend a script whose caller has stopped waiting. The script would arrive after the calls that were sent to undo it.
         if (!errorMessage(error).startsWith('NOSCRIPT') || !this.#pending.has(pending)) return this.#fail(pending, error)
         this.#eval[as](script.text, 1, key, ...args).then(onReply, (reason: unknown) => this.#fail(pending, reason))
       })
@@ -188,17 +188,17 @@ export class RedisConnection {
   }
 
   /**
-   * Calls that are made in one turn of the event loop go to the server in one
-   * write: a system call for each of them would cost more than all else.
+   * Combines the calls from one turn of the event loop into a single socket write. One system call per Redis call would
+   * cost more than all the other work.
    */
   #corkUntilNextTick(): void {
-    // A call that is alone has nobody to wait for.
+    // If no other call is pending, send this call immediately instead of buffering it.
     if (this.#isCorked || this.#pending.size === 0 || this.cluster) return
     const { stream } = this.client as Redis
     if (stream === undefined || stream.destroyed) return
     this.#isCorked = true
     stream.cork()
-    // Runs once the promises that are ready now have been continued.
+    // This callback runs after the promise callbacks that are currently queued, so their calls join the same write.
     process.nextTick(() => {
       this.#isCorked = false
       stream.uncork()
@@ -206,9 +206,9 @@ export class RedisConnection {
   }
 
   /**
-   * A connection of its own for subscriptions, which closes with this one. Whoever
-   * has it subscribes again at each 'ready': the client would do so by itself, but
-   * nobody would hear when that fails, which ends the process.
+   * Opens a separate client for subscriptions, which is closed together with this connection. The caller must subscribe
+   * again on every 'ready' event. The client's automatic resubscription is not used, because its failure would be an
+   * unhandled error that crashes the process.
    */
   subscriber(): RedisClient {
     this.lifetime.throwIfClosed()
@@ -218,7 +218,7 @@ export class RedisConnection {
           enableOfflineQueue: true,
           enableAutoPipelining: false,
           shardedSubscribers: true,
-          // With numbers as text, ioredis misreads the ranges of slots, and throws where nobody can catch it.
+          // With `stringNumbers`, ioredis misreads the slot ranges of the cluster, and throws an error that cannot be caught.
           redisOptions: { ...((this.client as Cluster).options.redisOptions as object), stringNumbers: false },
         })
       : (this.client as Redis<'legacy'>).duplicate<Partial<RedisOptions>>({
@@ -234,12 +234,12 @@ export class RedisConnection {
     return client
   }
 
-  /** A client for each server that takes writes. Those of a cluster are known once it is ready. */
+  /** Returns a client for each server that accepts writes. The masters of a cluster are known only after the cluster client is ready. */
   masters(): Redis[] {
     return this.cluster ? (this.client as Cluster).nodes('master') : [this.client as Redis]
   }
 
-  /** Our own error for what the client said, without anything secret in it. */
+  /** Converts an error of the Redis client to a `HeadraceError` that contains no secrets. */
   translateError(operation: string, error: unknown): HeadraceError {
     const message = errorMessage(error)
     const where = `Redis at ${this.address}`
@@ -253,7 +253,7 @@ export class RedisConnection {
     return new HeadraceError('engine-unavailable', `${where} cannot be reached while ${operation}: ${reason}`)
   }
 
-  /** Closes the subscribers, and the client when it was made here. Calls in flight are answered 'engine-unavailable'. */
+  /** Closes the subscribers, and also the client unless the user supplied it. Calls in flight are rejected with 'engine-unavailable'. */
   close(): Promise<void> {
     return this.lifetime.close(() => {
       this.#cancelTimeout?.()
@@ -268,7 +268,7 @@ export class RedisConnection {
     })
   }
 
-  /** A logged connection shows its address, never the options of its client. */
+  /** Shows only the address when the connection is logged, never the options of its client. */
   [inspect.custom](): string {
     return `RedisConnection(${this.address})`
   }
@@ -284,7 +284,10 @@ export class RedisConnection {
     )
   }
 
-  /** Flushed calls are told about the retry limit; what broke the connection says more. */
+  /**
+   * Returns the reason for a failed call. When the connection breaks, ioredis rejects queued calls with a generic
+   * message about its retry limit. The last connection error is more useful in that case.
+   */
   #reason(message: string): string {
     return firstLine(
       this.#lastError !== null && /max retries per request|Connection is closed/.test(message) ? errorMessage(this.#lastError) : message,
@@ -297,7 +300,7 @@ export class RedisConnection {
 
   #onReady = (): void => {
     this.#wasReady = true
-    // A certificate that was refused once is not why a later connection is lost.
+    // Clear the last error, so that an old error, such as a rejected certificate, is not reported as the cause of a later disconnect.
     this.#lastError = null
   }
 
@@ -309,12 +312,15 @@ export class RedisConnection {
   }
 
   #fail(pending: PendingCall, error: unknown): void {
-    // A call that ran out of time has had its answer.
+    // A call that is no longer pending has already been rejected by its timeout.
     if (this.#pending.delete(pending)) pending.reject(this.translateError(pending.operation, error))
     if (isReadOnly(errorMessage(error))) this.#reconnectFromReplica()
   }
 
-  /** The address may lead to the new primary by now. The client of a cluster follows its masters by itself. */
+  /**
+   * Reconnects after the server has turned out to be a replica, because the address may point to the new primary by
+   * now. A cluster client needs no help, because it tracks its masters itself.
+   */
   #reconnectFromReplica(): void {
     const now = performance.now()
     if (this.cluster || this.lifetime.isClosed || this.client.status !== 'ready' || now - this.#replicaReconnectAt < reconnectMaxMs) return
@@ -323,14 +329,21 @@ export class RedisConnection {
     if (connectsAgain) this.client.disconnect(true)
   }
 
-  /** Subscribers go where the next connection leads: a primary counts only its own listeners, though its replicas pass messages on. */
+  /**
+   * Reconnects the subscribers when the main connection closes, so that they reach the same server as the next main
+   * connection. Replicas do forward published messages, but a primary counts only the subscribers that are connected to
+   * it directly.
+   */
   #reconnectSubscribers = (): void => {
     if (!this.#wasReady || this.cluster) return
     this.#wasReady = false
     for (const subscriber of this.#subscribers) if (subscriber.status === 'ready') subscriber.disconnect(true)
   }
 
-  /** A server that is gone without a word would be asked until TCP gives up, and the client would keep every call until then. */
+  /**
+   * Destroys the socket if calls time out and no data has arrived for `connectTimeoutMs`. If the server disappeared
+   * without closing the connection, the client would otherwise keep sending and hold every call until TCP times out.
+   */
   #reconnectIfStalled(): void {
     const { stream, status } = this.client as Redis
     if (!this.#owned || (status !== 'ready' && status !== 'connect')) return

@@ -1,8 +1,11 @@
-/** What the errors of a Redis server mean, without anything secret in them. */
+/** Translates the error replies of a Redis server into Headrace errors that contain no secrets. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage, fieldOf } from '../../std/errors/thrown.ts'
 
-/** Our own error for what the server has answered; null when it is no answer of a server. `server` names the server. */
+/**
+ * Returns the `HeadraceError` for an error reply of the server, or null if `error` is not such a reply. `server` names
+ * the server in the message.
+ */
 export function redisRefusal(server: string, operation: string, error: unknown): HeadraceError | null {
   const message = errorMessage(error)
   if (/^(WRONGPASS|NOAUTH|ERR invalid password|ERR AUTH|ERR Client sent AUTH)/.test(message)) {
@@ -44,10 +47,13 @@ export function redisRefusal(server: string, operation: string, error: unknown):
   return null
 }
 
-/** Only a replica says these. Redis 6 puts the place in a script before the error. */
+/**
+ * Returns true for the error messages that only a replica sends. The match is not limited to the start of the message,
+ * because Redis 6 puts the location in a script before the error.
+ */
 export const isReadOnly = (message: string): boolean => /(^|-)(READONLY|MASTERDOWN) /.test(message)
 
-/** The first line of what a server said, bounded. */
+/** Returns the first line of a server message, truncated to 200 characters. */
 export function firstLine(message: string): string {
   const line = (message.split('\n')[0] ?? '').trim().slice(0, 200)
   return /[.!?]$/.test(line) ? line : `${line}.`

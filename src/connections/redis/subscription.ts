@@ -1,24 +1,28 @@
 /**
- * Listens to channels of Redis until its connection is closed.
+ * Subscribes to Redis channels until the `RedisConnection` is closed.
  *
- *     deaf ── the server confirms, however late ──> listening
- *       ^                                              │
- *       └──── the connection is lost, or silent ───────┘
+ *   not listening ── the server confirms, however late ──> listening
+ *         ^                                                    │
+ *         └────── the connection is lost or unresponsive ──────┘
  *
- * What must hold: it does not stay deaf while the server would let it listen, and
- * each change of the state is told once.
+ * Invariants:
+ * - The subscription always returns to the listening state if the server allows it.
+ * - Each state change is reported exactly once.
  */
 import type { Redis } from 'ioredis'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { RedisClient, RedisConnection } from './connection.ts'
 
-/** How often a subscription is asked whether it lives, in milliseconds: a connection can be gone without a word. */
+/** The interval between pings on a subscriber connection, in milliseconds. A connection can break without any error or close event. */
 const heartbeatMs = 5_000
 
 export interface SubscriptionEvents {
   message(channel: string, text: string): void
-  /** For the first time, or again: what was published before is missed. */
+  /**
+   * Called when the subscription becomes active, both initially and after a reconnect. Messages that were published
+   * while it was inactive are missed.
+   */
   onListening?(): void
   onLost?(): void
 }
@@ -29,11 +33,11 @@ export class RedisSubscription {
   readonly #channels: readonly string[]
   readonly #events: SubscriptionEvents
   readonly #client: RedisClient
-  /** The request on the present connection, unless it has failed. */
+  /** The SUBSCRIBE request on the current connection. Null if none has been sent, or if the request failed. */
   #subscribing: Promise<void> | null = null
   #isListening = false
 
-  /** `operation` names it in messages: 'listening for locks'. Throws when the connection is closed. */
+  /** `operation` describes the subscription in error messages, for example 'listening for locks'. Throws if the connection is closed. */
   constructor(connection: RedisConnection, operation: string, channels: readonly string[], events: SubscriptionEvents) {
     this.#connection = connection
     this.#operation = operation
@@ -50,12 +54,15 @@ export class RedisSubscription {
     return this.#isListening
   }
 
-  /** Resolves when it listens. Rejects with what keeps it from that now; it goes on trying. */
+  /**
+   * Resolves when the subscription is active. Rejects with the error that currently prevents this, but the subscription
+   * keeps retrying in the background.
+   */
   ready(): Promise<void> {
     return this.#connection.withTimeout(this.#operation, this.#subscribe())
   }
 
-  /** Gives up the connection for a new one. */
+  /** Drops the subscriber's current connection, so that the client opens a new one. */
   reconnect(): void {
     if (this.#connection.lifetime.isClosed) return
     this.#markLost()
@@ -80,7 +87,7 @@ export class RedisSubscription {
     return subscribing
   }
 
-  /** After a failure the next connection or heartbeat tries again. */
+  /** Subscribes in the background. If that fails, the next reconnect or heartbeat retries. */
   #tryToListen(): void {
     detach(this.#subscribe().catch(() => {}))
   }
@@ -95,7 +102,7 @@ export class RedisSubscription {
   async #sendHeartbeat(): Promise<void> {
     const { status } = this.#client
     if (status === 'ready') this.#tryToListen()
-    // The client bounds the making of a connection, but not the greeting that follows ('connect').
+    // Also ping in the status 'connect'. The client has a timeout for opening the socket, but not for the handshake that follows.
     if (this.#connection.cluster || (status !== 'ready' && status !== 'connect')) return
     const { stream } = this.#client as Redis
     await this.#connection.withTimeout('a heartbeat', this.#client.ping()).catch((error: unknown) => {

@@ -1,15 +1,15 @@
 /**
- * Commands that are sent at once, also by a client with `enableAutoPipelining`. Its
- * pipelines lose the name of a `callBuffer`, and in a cluster ioredis 5 sorts scripts
- * into them by their digest instead of their key.
+ * Sends Redis commands immediately, even on a client with `enableAutoPipelining`. Automatic pipelines have two
+ * problems: they lose the command name of a `callBuffer`, and in a cluster, ioredis 5 assigns a script to a pipeline by
+ * its digest instead of its key.
  *
- * Every write goes this way: one in a pipeline would be overtaken by later ones.
+ * Every write must be sent this way. A write that waited in a pipeline would be overtaken by later writes.
  */
 import type { Cluster, Redis } from 'ioredis'
 
 type Send = (...args: readonly (string | number | Buffer)[]) => Promise<unknown>
 
-/** Strings in the answer come as `text` or as `bytes`. */
+/** The two variants of a command. `text` returns the strings of the reply as text, and `bytes` returns them as buffers. */
 export type Unpipelined = Readonly<Record<'text' | 'bytes', Send>>
 
 export function unpipelined(client: Redis | Cluster, command: string): Unpipelined {

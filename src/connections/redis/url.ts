@@ -1,4 +1,4 @@
-/** The url of a Redis server, as options of `ioredis`. */
+/** Converts the URL of a Redis server to options for `ioredis`. */
 import type { RedisOptions } from 'ioredis'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { serverName, tlsOptions } from '../tls.ts'
@@ -13,7 +13,7 @@ const dialect = {
   profiles: ['RedisCloudFixed', 'RedisCloudFlexible'],
 }
 
-/** `address` is for messages: it has no secret. */
+/** Parses a Redis URL. The returned `address` contains no credentials, so it is safe to use in error messages. */
 export function parseUrl(input: string): { readonly url: string; readonly address: string; readonly options: Pick<RedisOptions, 'tls'> } {
   let parsed: URL
   try {

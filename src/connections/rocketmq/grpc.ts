@@ -1,8 +1,9 @@
 /**
- * One connection that carries calls of gRPC: one message there, any number back.
+ * A connection for gRPC calls. Each call sends one request message, and receives any number of response messages.
  *
- * The client's own channel takes no authority and no certificate, refuses an answer with a
- * message of 4 MiB, which a broker takes, and cannot end a call that is under way.
+ * The channel of the RocketMQ client library is not used, for three reasons. It accepts neither a certificate authority
+ * nor a client certificate. It rejects a response that contains a 4 MiB message, although brokers accept such messages.
+ * And it cannot cancel a call in flight.
  */
 import { type ClientHttp2Session, connect as connectHttp2, type IncomingHttpHeaders, type OutgoingHttpHeaders } from 'node:http2'
 import { connect as connectTcp, type Socket } from 'node:net'
@@ -11,34 +12,37 @@ import { FrameDecoder, frame, grpcHeaders, grpcStatus, readStatus } from '../grp
 import { serverName, type Tls, tlsOptions } from '../tls.ts'
 import { type Address, formatAddress } from '../../std/net/address.ts'
 
-/** Of one answer: 32 messages of 4 MiB, and room to spare. */
+/** The maximum size of one response. It allows for 32 messages of 4 MiB each, plus a margin. */
 const responseBytesMax = 160 * 1024 ** 2
 
 export class GrpcConnection {
   readonly #socket: Socket
   readonly #session: ClientHttp2Session
 
-  /** `onClose` is called once, when it carries no call any more. */
+  /** `onClose` is called once, when the socket has closed and no more calls can be in flight. */
   constructor(address: Address, tls: Tls | undefined, onClose: () => void) {
     const socket =
       tls === undefined
         ? connectTcp(address)
         : connectTls(tlsOptions('RocketMQ', tls, { ...address, ...serverName(address.host), ALPNProtocols: ['h2'] }))
     this.#socket = socket
-    // Calls hear of errors by themselves.
+    // Socket errors can be ignored here, because each call receives the error on its own stream.
     socket.on('error', () => undefined).once('close', onClose)
     const origin = `${tls === undefined ? 'http' : 'https'}://${formatAddress(address)}`
     this.#session = connectHttp2(origin, { createConnection: () => socket }).on('error', () => undefined)
   }
 
-  /** False once the server has said that it takes no further call, as it does when it stops. */
+  /** False once the server has announced that it accepts no more calls, for example during its shutdown. */
   get isOpen(): boolean {
     return !this.#session.closed && !this.#session.destroyed
   }
 
   /**
-   * Has no time limit of its own: `destroy` ends it. An error of the server has `grpcStatus`.
-   * A call that `isDuplex` stays open until its first answer: the server would end it without one.
+   * Makes one gRPC call. The call has no timeout, so use `destroy` to cancel it. An error from the server has a
+   * `grpcStatus` property.
+   *
+   * If `isDuplex` is true, the request stream stays open until the first response arrives. Otherwise the server would
+   * end the call without responding.
    */
   call(path: string, headers: OutgoingHttpHeaders, message: Uint8Array, isDuplex: boolean): Promise<Buffer[]> {
     return new Promise((resolve, reject) => {
@@ -68,7 +72,7 @@ export class GrpcConnection {
 
   destroy(): void {
     this.#session.destroy()
-    // The session would wait until a silent server has read what was written.
+    // Destroy the socket too. The HTTP/2 session alone would wait until an unresponsive server has read all data that was written.
     this.#socket.destroy()
   }
 }

@@ -1,8 +1,10 @@
 /**
- * The one way to RocketMQ: calls of its proxy, each within a time limit, with the messages of the client library.
- * Its producer and consumer are not used: after a lost connection their timers outlive `shutdown()`.
+ * All access to RocketMQ goes through this file. It calls the RocketMQ proxy with a timeout, using the message types of
+ * the client library. The library's producer and consumer are not used, because after a lost connection their timers
+ * keep running even after `shutdown()`.
  *
- * Each reader and each writer has a *session*: a name, and connections of its own, which end with it.
+ * Each reader and each writer has its own *session*. A session consists of a client name and a set of connections,
+ * which are closed together with the session.
  */
 import { randomUUID } from 'node:crypto'
 import { isIP } from 'node:net'
@@ -29,14 +31,14 @@ export interface Call<Response> {
   readonly method: string
   readonly request: { serializeBinary(): Uint8Array }
   readonly responseType: { deserializeBinary(bytes: Uint8Array): Response }
-  /** For how long the proxy may hold it, in milliseconds. */
+  /** How long the proxy may delay its response (long polling), in milliseconds. This time is added to the timeout. */
   readonly holdMs?: number
 }
 
-/** The queues that one broker has of a topic. */
+/** The queues of a topic that are on one broker. */
 export interface Route {
   readonly broker: string
-  /** Any of these reaches the broker. */
+  /** The addresses of the proxies through which the broker can be reached. Any of them can be used. */
   readonly proxies: readonly Address[]
   readonly queues: readonly [definition.MessageQueue, ...definition.MessageQueue[]]
 }
@@ -46,9 +48,9 @@ export class Session {
   readonly #url: RocketmqUrl
   readonly #timeoutMs: number
   readonly #name = clientName()
-  /** By address: the one that takes new calls. */
+  /** The connection to use for new calls, by proxy address. */
   readonly #connections = new Map<string, GrpcConnection>()
-  /** By address. Of several proxies, the one that has failed longest ago is called. */
+  /** The time of the last failure, by proxy address. A call goes to the proxy whose last failure is the oldest. */
   readonly #failedAt = new Map<string, number>()
 
   constructor(url: RocketmqUrl, timeoutMs: number) {
@@ -56,7 +58,7 @@ export class Session {
     this.#timeoutMs = timeoutMs
   }
 
-  /** The caller looks at the status in the answers. */
+  /** Makes a call to one of the proxies. The caller must check the status in each response. */
   async call<Response>(proxies: readonly Address[], { method, request, responseType, holdMs = 0 }: Call<Response>): Promise<Response[]> {
     this.lifetime.throwIfClosed()
     const failedAt = (each: Address): number => this.#failedAt.get(formatAddress(each)) ?? 0
@@ -78,7 +80,10 @@ export class Session {
     }
   }
 
-  /** Throws 'engine-refused' for a topic that keeps no order. Asks one proxy after the other until one answers. */
+  /**
+   * Returns the queues of a topic, grouped by broker. Queries the proxies in turn until one responds. Throws
+   * 'engine-refused' if the topic does not preserve message order.
+   */
   async routes(topic: string, use: 'read' | 'write'): Promise<Route[]> {
     const { proxies } = this.#url
     const request = new service.QueryRouteRequest().setTopic(client.createResource(topic)).setEndpoints(endpointsOf(proxies))
@@ -100,7 +105,8 @@ export class Session {
         'engine-refused',
         `The RocketMQ topic '${topic}' does not preserve order. Create it with -a +message.type=FIFO.`,
       )
-    // A proxy inside a broker reaches only that broker. Where all have the same proxies, the url knows better how to reach them.
+    // A proxy that is embedded in a broker reaches only that broker, so use the advertised proxies if they differ between
+    // brokers. If all brokers advertise the same proxies, the addresses in the URL are more reliable.
     const differ = new Set(all.map((queue) => proxiesOf(queue).map(formatAddress).join())).size > 1
     return [...groupBy(queues, (queue) => queue.getBroker()?.getName() ?? '')]
       .map(([broker, own]) => ({ broker, proxies: differ ? proxiesOf(own[0]) : proxies, queues: own }))
@@ -125,7 +131,7 @@ export class Session {
       'x-mq-client-id': this.#name,
       'x-mq-request-id': randomUUID(),
       'x-mq-date-time': now,
-      // As the client says: older proxies refuse the name of Node.js.
+      // Send the same language as the official client does. Older proxies reject the value for Node.js.
       'x-mq-language': 'HTTP',
       ...(login && {
         authorization: `MQv2-HMAC-SHA1 Credential=${login.accessKey}, SignedHeaders=x-mq-date-time, Signature=${client.sign(login.secret, now)}`,
@@ -135,7 +141,7 @@ export class Session {
 
   #failure(where: string, error: unknown): HeadraceError {
     if (HeadraceError.is(error)) return error
-    // A name with several addresses fails with a list.
+    // If a host name resolves to several addresses, the connection fails with a list of errors. Report the first error.
     const cause = fieldOf(error, 'cause') ?? error
     const message = errorMessage(fieldOf(fieldOf(cause, 'errors'), '0') ?? cause, 300).replace(/[.\s]+$/, '')
     const grpc = fieldOf(error, 'grpcStatus')
@@ -151,21 +157,21 @@ export class Session {
   }
 }
 
-/** Throws unless the status says that all is well. `operation` is the call as errors tell of it: "read the topic 'orders'". */
+/** Throws unless the status is OK. `operation` describes the call in error messages, for example "read the topic 'orders'". */
 export function checkStatus(status: definition.Status | undefined, operation: string): void {
   const code = status?.getCode() ?? Code.CODE_UNSPECIFIED
   if (code === Code.OK) return
   const name = Object.entries(Code).find(([, value]) => value === code)?.[0] ?? `code ${code}`
   const options = { details: { rocketmq: name } }
   const failed = `RocketMQ could not ${operation} (${name})`
-  // Its own words have the access key.
+  // Leave out the server's error message, because it contains the access key.
   if (code === Code.UNAUTHORIZED)
     throw new HeadraceError(
       'engine-refused',
       `${failed}. Correct the access key and secret in the url, or the permissions of that key.`,
       options,
     )
-  // It says the same of a topic whose brokers are away, so this may pass.
+  // RocketMQ also returns TOPIC_NOT_FOUND when the topic's brokers are unavailable, so this error may be transient.
   if (code === Code.TOPIC_NOT_FOUND)
     throw new HeadraceError(
       'engine-unavailable',

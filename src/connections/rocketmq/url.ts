@@ -1,4 +1,4 @@
-/** The url of RocketMQ's proxies: `rocketmq://key:secret@host:8081,other:8081?sslmode=verify-full`. */
+/** Parses the URL that lists the RocketMQ proxies, such as `rocketmq://key:secret@host:8081,other:8081?sslmode=verify-full`. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { type Address, parseAddress } from '../../std/net/address.ts'
 import type { Tls } from '../tls.ts'
@@ -8,7 +8,7 @@ export interface RocketmqUrl {
   readonly proxies: readonly Address[]
   readonly login: { readonly accessKey: string; readonly secret: string } | undefined
   readonly tls: Tls | undefined
-  /** Those of `extraParameters` that it has. */
+  /** The values of the `extraParameters` that are present in the URL. */
   readonly parameters: ReadonlyMap<string, string>
 }
 
@@ -16,7 +16,10 @@ const defaultPort = 8081
 
 const invalid = (reason: string): HeadraceError => new HeadraceError('option-invalid', `The url of RocketMQ ${reason}.`)
 
-/** `extraParameters` are the parameters that the caller reads. Throws 'option-invalid' and 'option-unknown', never with a part of the url. */
+/**
+ * Parses a RocketMQ URL. `extraParameters` names the query parameters that the caller reads. Throws 'option-invalid' or
+ * 'option-unknown', with a message that never quotes the URL.
+ */
 export function rocketmqUrl(input: unknown, extraParameters: readonly string[]): RocketmqUrl {
   if (typeof input !== 'string' || !/^\s*rocketmq:\/\//i.test(input)) throw invalid('must have the form rocketmq://host:8081,other:8081')
   if (hasUnescapedPassword(input)) throw invalid('has ? or # before its @: in a secret, write %3F and %23')
@@ -35,7 +38,7 @@ function loginOf(text: string | undefined): RocketmqUrl['login'] {
   if (text === undefined) return undefined
   const [accessKey, secret] = (/^([^:]+):(.+)$/s.exec(text) ?? []).slice(1).map(unescaped)
   if (accessKey === undefined || secret === undefined) throw invalid('needs both an access key and its secret: rocketmq://key:secret@host')
-  // It stands in a header, between commas.
+  // The access key is sent in an HTTP header whose fields are separated by commas.
   if (/[^!-~]|,/.test(accessKey)) throw invalid('has an access key with a comma, a space or a character outside of ASCII')
   return { accessKey, secret }
 }

@@ -1,7 +1,8 @@
 /**
- * A SQLite file has one writer at a time, among all processes. The driver is
- * synchronous, so a long `busy_timeout` would stop the event loop: connections
- * wait for a few milliseconds themselves, and the rest is waited for here.
+ * Retries an operation while another process holds the write lock of a SQLite file. A file allows only one writer at a
+ * time across all processes. The driver is synchronous, so a long `busy_timeout` would block the event loop.
+ * Connections therefore wait only a few milliseconds themselves, and this file does the rest of the waiting
+ * asynchronously.
  */
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -11,10 +12,12 @@ const retryBaseMs = 1
 const retryMaxMs = 20
 
 /**
- * Runs `action`, and again while another process writes to the file, until
- * `deadline` on `performance.now()`. `action` must leave no transaction open when it
- * throws. Throws 'sql-busy' past the deadline, and other errors of `action` at once.
- * An aborted signal ends the pause: `action` then says what it means.
+ * Runs `action`, and retries it while another process is writing to the file, until `deadline` (a `performance.now()`
+ * time). `action` must not leave a transaction open when it throws. Throws 'sql-busy' after the deadline, and rethrows
+ * any other error immediately.
+ *
+ * An aborted signal only cuts short the pause between attempts. `action` must check for the abort itself and throw the
+ * appropriate error.
  */
 export async function retryWhileBusy<T>(name: string, deadline: number, action: () => T, signal?: AbortSignal): Promise<T> {
   for (let attempt = 0; ; attempt++) {

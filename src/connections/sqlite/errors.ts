@@ -1,4 +1,4 @@
-/** SQLite's result codes, as errors of the table. https://www.sqlite.org/rescode.html */
+/** Translates SQLite result codes into Headrace errors. See https://www.sqlite.org/rescode.html */
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
@@ -14,7 +14,7 @@ const primary = { busy: 5, locked: 6, readonly: 8, ioerr: 10, corrupt: 11, full:
 /** The message of both SQLITE_CORRUPT and SQLITE_CORRUPT_VTAB. */
 export const malformedMessage = 'database disk image is malformed'
 
-/** What SQLite says for each code (sqlite3_errstr): the driver gives no code with the errors of `all` and `iterate`. */
+/** Maps SQLite's error messages (sqlite3_errstr) to result codes. The driver provides no code for errors from `all` and `iterate`. */
 const messages: Readonly<Record<string, number>> = {
   'database is locked': primary.busy,
   'database table is locked': primary.locked,
@@ -27,7 +27,10 @@ const messages: Readonly<Record<string, number>> = {
   'file is not a database': primary.notadb,
 }
 
-/** SQLITE_CORRUPT_VTAB. The file is intact: ordinary statements can make the index of a virtual table differ from its content. */
+/**
+ * SQLITE_CORRUPT_VTAB. This code does not mean that the file is damaged: ordinary statements can leave the index of a
+ * virtual table inconsistent with its content.
+ */
 export const corruptVirtualTable = 267
 const virtualTableRemedy =
   ". The index of a virtual table does not match its content. Rebuild the index, as with the 'rebuild' command of FTS5."
@@ -53,7 +56,7 @@ function codeOf(primaryCode: number): ErrorCode {
   }
 }
 
-/** An error of SQLite about the file `name`, in the words of Headrace. Errors that are ours already pass through. */
+/** Converts a SQLite error about the file `name` to a `HeadraceError`. An error that is already a `HeadraceError` is returned unchanged. */
 export function sqliteError(name: string, error: unknown, statement?: string): HeadraceError {
   if (HeadraceError.is(error)) return error
   const { errcode, sqliteExtendedCode } = error as SqliteError
@@ -66,11 +69,14 @@ export function sqliteError(name: string, error: unknown, statement?: string): H
   return new HeadraceError(code, `SQLite '${name}': ${message}${what}${remedy}`, { details, cause: error })
 }
 
-/** SQLITE_CONSTRAINT_TRIGGER: the message is that of `raise`. */
+/** SQLITE_CONSTRAINT_TRIGGER. The error message is the text that the trigger passed to `raise`. */
 const triggerConstraintCode = 1_811
 const invalidValuePattern = /^(?:datatype mismatch|string or blob too big|integer overflow|malformed JSON|cannot store \w+ value in )/
 
-/** By the message, which is all that some errors have. */
+/**
+ * Returns the names of the violated constraint, or null if the error is not a violation in a user's table. The names
+ * are parsed from the message, because some errors have no other information.
+ */
 function violatedNames(extended: number, message: string): string[] | null {
   if (extended === triggerConstraintCode) return [message]
   const [, kind, what = ''] = /^(UNIQUE|NOT NULL|CHECK|FOREIGN KEY) constraint failed(?:: (.*))?$/s.exec(message) ?? []
@@ -83,14 +89,18 @@ function violatedNames(extended: number, message: string): string[] | null {
   if (table.startsWith('headrace_')) return null
   const columns = what.split(', ').map((column) => column.slice(table.length + 1))
   if (kind === 'NOT NULL') return notNullNames(table, columns.join())
-  // SQLite tells the columns of a key, never its name. The second is the name that PostgreSQL and Prisma would give it.
+  // SQLite reports the columns of a violated key, but never its name. So also return the name that PostgreSQL and Prisma would
+  // give the key.
   return [what, primaryKeys.includes(extended) ? `${table}_pkey` : `${table}_${columns.join('_')}_key`]
 }
 
-/** SQLITE_CONSTRAINT_PRIMARYKEY and SQLITE_CONSTRAINT_ROWID. */
+/** The extended result codes SQLITE_CONSTRAINT_PRIMARYKEY and SQLITE_CONSTRAINT_ROWID. */
 const primaryKeys = [1_555, 2_579]
 
-/** SQLITE_IOERR_FSYNC, SQLITE_IOERR_DIR_FSYNC, and an I/O error of which the driver tells no more. */
+/**
+ * The result codes that may indicate a failed fsync: SQLITE_IOERR_FSYNC, SQLITE_IOERR_DIR_FSYNC, and an I/O error for
+ * which the driver reports no extended code.
+ */
 const syncFailures: readonly unknown[] = [1_034, 1_290, primary.ioerr]
 
 export function mayBeFailedSync({ details }: HeadraceError): boolean {

@@ -1,21 +1,26 @@
 /**
- * A file that one process holds at a time, through SQLite: the kernel drops the
- * lock the moment the process is gone, however it went, so the next one takes
- * over at once, and no lease has to run out.
+ * An exclusive lock between processes, implemented with SQLite's file locking. The kernel releases the lock as soon as
+ * its process exits, even after a crash. The next process can therefore take over immediately, without waiting for a
+ * lease to expire.
  */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { inheritPermissions } from '../../std/os/private-files.ts'
 import { openToWrite } from './file.ts'
 import { sqliteError } from './errors.ts'
 
-/** Whoever may write the file `guarded` may take the lock. Returns the way to give the lock back. Throws 'sql-busy' while another process has it. */
+/**
+ * Acquires the lock, and returns a function that releases it. The lock file inherits the permissions of the file
+ * `guarded`, so any user who may write that file can acquire the lock. Throws 'sql-busy' if another process holds the
+ * lock.
+ */
 export function lockFile(path: string, guarded?: string): () => void {
   let database: DatabaseSyncInstance | null = null
   try {
     database = openToWrite(path)
     inheritPermissions(path, guarded)
     database.exec('pragma busy_timeout = 0; pragma journal_mode = memory; pragma synchronous = off')
-    // Written for the one who is refused: it can be read, whatever is locked.
+    // Record the process id, so that a process that fails to get the lock can report the holder. `user_version` can be read even
+    // while the file is locked.
     database.exec(`pragma user_version = ${process.pid}`)
     database.exec('begin exclusive')
   } catch (error) {

@@ -1,10 +1,11 @@
 /**
- * Opens a SQLite file with the settings that the protocol rests on.
+ * Opens a SQLite file with the settings that the commit protocol depends on.
  *
- * Home commits with synchronous=FULL: its commit is the decision. The other files
- * of the app commit with NORMAL: the redo in home makes good what a power cut
- * takes from them. A file that a coordinator uses commits with FULL.
- * Whoever writes opens it through writer.ts.
+ * Home commits with synchronous=FULL, because its commit decides whether a batch takes effect. The app's other files
+ * commit with NORMAL, because the redo records in home restore any changes that they lose in a power failure. A file
+ * that a transaction coordinator uses commits with FULL.
+ *
+ * Code that writes to a file must open it through writer.ts.
  */
 import { existsSync } from 'node:fs'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
@@ -15,49 +16,62 @@ import { sqliteError } from './errors.ts'
 
 export type Synchronous = 'full' | 'normal'
 
-/** Makes or changes the tables of a file. */
+/** Creates or upgrades the tables of a SQLite file. */
 export interface SetUp {
-  /** Only reads, and may throw to refuse the file. Asked without the write lock, which a file that is up to date never waits for, and again under it. */
+  /**
+   * Returns true if `run` has work to do. It must only read, and may throw to reject the file. It is first called
+   * without the write lock, so that an up-to-date file never waits for that lock. It is called again once the lock is
+   * held.
+   */
   isDue(database: DatabaseSyncInstance): boolean
-  /** Under the write lock, in one transaction. */
+  /** Creates or upgrades the tables. Runs in one transaction that holds the write lock. */
   run(database: DatabaseSyncInstance): void
 }
 
 export interface OpenOptions {
   readonly synchronous: Synchronous
   readonly readOnly?: boolean
-  /** Pages kept in memory. Default: 2000. */
+  /** The size of the page cache, in KiB. Default: 2000. */
   readonly cacheKiB?: number
-  /** How long a statement waits for a lock that another process holds, in milliseconds. The thread waits with it. Default: 250. */
+  /** How long a statement waits for a lock that another process holds, in milliseconds. The wait blocks the thread. Default: 250. */
   readonly busyTimeoutMs?: number
-  /** Runs at once. A file that it refuses keeps its journal mode. */
+  /**
+   * Creates or upgrades Headrace's tables while the file is being opened. If the setup rejects the file, the file's
+   * journal mode is left unchanged.
+   */
   readonly setUp?: SetUp
-  /** Makes the tables of the user, at once and in no transaction: their SQL may have pragmas, and transactions of its own. */
+  /**
+   * Creates the user's tables while the file is being opened. It runs outside any transaction, because the user's SQL
+   * may contain pragmas and its own transactions.
+   */
   readonly define?: (database: DatabaseSyncInstance) => void
 }
 
-/** How long `setUp` and `define` wait for others, with the thread, in milliseconds: several processes may begin together. */
+/**
+ * How long `setUp` and `define` block the thread while they wait for other processes, in milliseconds. Several
+ * processes may start at the same time.
+ */
 const setUpBusyMs = 5_000
-/** How long the thread sleeps between two tries of `enableWal`, in milliseconds. */
+/** How long the thread sleeps between two attempts to enable WAL mode, in milliseconds. */
 const walRetryMs = 5
-/** SQLITE_READONLY_ROLLBACK. */
+/** The extended result code SQLITE_READONLY_ROLLBACK. */
 const readOnlyRollback = 776
 
-/** A connection without settings. A file that is missing is made private. */
+/** Opens a writable connection without applying any settings. A missing file is created with private permissions. */
 export function openToWrite(path: string): DatabaseSyncInstance {
   makeDatabaseFile(path)
   return new DatabaseSync(path)
 }
 
-/** A connection without settings that only reads. Closing it changes nothing. */
+/** Opens a read-only connection without applying any settings. Closing this connection does not modify the file. */
 export function openToRead(path: string): DatabaseSyncInstance {
   rollBackJournal(path)
   return new DatabaseSync(path, { readOnly: true })
 }
 
 /**
- * Undoes the transaction that a killed program has left in a file without a log, as every file is
- * when it is made. SQLite does that at the first read, but not for a connection that only reads.
+ * Rolls back a transaction that a killed process left in a file that is not in WAL mode. No file is in WAL mode when it
+ * is first created. SQLite normally does this rollback on the first read, but not on a read-only connection.
  */
 export function rollBackJournal(path: string): void {
   if (existsSync(`${path}-journal`) && readErrorCode(path, true) === readOnlyRollback) readErrorCode(path, false)
@@ -100,7 +114,10 @@ export function openDatabase(name: string, path: string, options: OpenOptions): 
   }
 }
 
-/** For a file that has no log yet, this turns a read lock into a write lock, and there SQLite does not heed `busy_timeout`. */
+/**
+ * Switches the file to WAL mode, and retries while the file is busy. The switch upgrades a read lock to a write lock,
+ * and SQLite ignores `busy_timeout` for such an upgrade.
+ */
 function enableWal(name: string, database: DatabaseSyncInstance, waitMs: number): void {
   const deadline = performance.now() + waitMs
   for (;;) {
@@ -114,12 +131,15 @@ function enableWal(name: string, database: DatabaseSyncInstance, waitMs: number)
   }
 }
 
-/** Runs a set-up if it is due, and leaves no transaction open. Throws what SQLite throws, also while others write. */
+/**
+ * Runs `setUp` if the file needs it, and never leaves a transaction open. SQLite's errors are thrown unchanged,
+ * including the busy error while another connection is writing.
+ */
 export function setUpFile(database: DatabaseSyncInstance, setUp: SetUp): void {
   if (!setUp.isDue(database)) return
   database.exec('begin immediate')
   try {
-    // Another process may have been faster.
+    // Check again under the write lock, because another process may have done the setup in the meantime.
     if (setUp.isDue(database)) setUp.run(database)
     database.exec('commit')
   } finally {
@@ -127,7 +147,7 @@ export function setUpFile(database: DatabaseSyncInstance, setUp: SetUp): void {
   }
 }
 
-/** Throws 'option-invalid' unless the option `file` names a file. */
+/** Throws 'option-invalid' unless the option `file` is the path of a file. */
 export function checkFile(file: unknown): void {
   if (typeof file !== 'string' || file === '' || file === ':memory:' || file.includes('\0'))
     throw new HeadraceError('option-invalid', 'file must be the path of a SQLite file.')

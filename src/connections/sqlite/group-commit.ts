@@ -1,12 +1,12 @@
 /**
- * Group commit on a SQLite file: the calls of one turn of the event loop, and those
- * that came while the last group waited for the file, share one transaction and
- * one wait for the disk. They run in the order in which they were made, and are
- * answered after the commit.
+ * Group commit for a SQLite file. A group consists of the calls from one turn of the event loop, plus the calls that
+ * arrived while the previous group was waiting for the file. A group shares one transaction and one fsync. Its calls
+ * run in arrival order, and their promises settle after the commit.
  *
- * What must hold: a call that fails for what it was given harms no other. One that
- * throws an error of Headrace has written nothing. A call may be run again, after
- * what it wrote was undone.
+ * Invariants:
+ * - A call that fails because of its input does not affect the other calls.
+ * - A call that throws a `HeadraceError` has written nothing.
+ * - A call may be run again after its writes were rolled back.
  */
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -15,11 +15,14 @@ import { sqliteError } from './errors.ts'
 import type { SqliteWriter } from './writer.ts'
 
 export interface GroupCommitOptions<Note> {
-  /** Calls in one transaction. */
+  /** The maximum number of calls in one transaction. */
   readonly groupCallsMax: number
-  /** How long a call waits while others write to the file, in milliseconds, its time in line included. */
+  /**
+   * How long a call waits for other writers to release the file, in milliseconds. This includes the time that the call
+   * spends in the queue.
+   */
   readonly timeoutMs: number
-  /** After each commit, with what its calls have noted. */
+  /** Called after each commit, with the `note` of every call in the committed group. */
   readonly committed?: (group: readonly { readonly note: Note }[]) => void
 }
 
@@ -27,7 +30,7 @@ interface Call<Note> {
   readonly run: () => unknown
   readonly durable: boolean
   readonly note: Note
-  /** When it stops waiting for other writers, on `performance.now()`. */
+  /** The `performance.now()` time at which the call stops waiting for other writers. */
   readonly deadline: number
   readonly result: Deferred<unknown>
 }
@@ -38,7 +41,7 @@ export class GroupCommit<Note = void> {
   readonly #calls: Call<Note>[] = []
   readonly #coalescer = new Coalescer(() => this.#runGroup(), endOfTurn)
 
-  /** Calls that are not committed when the lifetime of the file ends get its refusal. */
+  /** When the file's lifetime ends, calls that are not yet committed are rejected with the lifetime's closed error. */
   constructor(file: SqliteWriter, options: GroupCommitOptions<Note>) {
     this.#file = file
     this.#options = options
@@ -47,12 +50,12 @@ export class GroupCommit<Note = void> {
     })
   }
 
-  /** Calls that are in no group yet. */
+  /** The number of queued calls that have not been assigned to a group yet. */
   get waiting(): number {
     return this.#calls.length
   }
 
-  /** Runs `run` in the next group. Only a group with a call that is `durable` waits for the disk. */
+  /** Runs `run` in the next group's transaction. The commit waits for an fsync only if at least one call in the group is `durable`. */
   call<T>(run: () => T, durable: boolean, note: Note): Promise<T> {
     const result = deferred<unknown>()
     try {
@@ -65,7 +68,7 @@ export class GroupCommit<Note = void> {
     return result.promise as Promise<T>
   }
 
-  /** Resolves when every call has its answer. */
+  /** Resolves when all calls have been resolved or rejected. */
   settled(): Promise<void> {
     return this.#coalescer.settled()
   }
@@ -90,14 +93,18 @@ export class GroupCommit<Note = void> {
       settlers = file.transaction(() => group.map(({ run, result }) => runCall(run, result)))
     } catch (error) {
       if (sqliteError(file.name, error).code !== 'sql-failed') throw error
-      // No error of the file, but of one call. Now each has a savepoint, which costs too much for every group.
+      // One call caused the error, and the file itself is fine. Run the group again with a savepoint per call. Savepoints are too
+      // expensive to use for every group.
       settlers = file.transaction(() => group.map(({ run, result }) => runCall(() => this.#runInSavepoint(run), result)))
     }
     for (const settle of settlers) settle()
     this.#options.committed?.(group)
   }
 
-  /** Runs a call whose own failure undoes only what it has written, and is a refusal then. */
+  /**
+   * Runs a call in a savepoint. If the call itself fails, only its own writes are rolled back, and the error is thrown
+   * as a `HeadraceError`.
+   */
   #runInSavepoint(run: () => unknown): unknown {
     const { database, name } = this.#file
     database.exec('savepoint call')
@@ -114,7 +121,10 @@ export class GroupCommit<Note = void> {
   }
 }
 
-/** Runs a call, and returns what answers it. Any error but a refusal ends the group. */
+/**
+ * Runs a call, and returns a function that settles the call's promise. A `HeadraceError` rejects only this call. Any
+ * other error aborts the group's transaction.
+ */
 function runCall(run: () => unknown, result: Deferred<unknown>): () => void {
   try {
     const value = run()

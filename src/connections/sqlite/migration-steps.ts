@@ -1,9 +1,10 @@
 /**
- * Runs steps in a SQLite file (`migration-steps.ts`), in one transaction with their record.
+ * Runs migration steps (see `connections/migration-steps.ts`) on a SQLite file. The steps and the update of the stored
+ * version are committed in one transaction.
  *
- * SQL in SQLite cannot decide whether to change a table. So the script for users is step 1
- * alone, and Headrace runs the further steps when it opens the file. That script also must
- * stay the same text: it may be a step of the user's own schema.
+ * SQLite's SQL cannot change a table conditionally. So the script for users contains only step 1, and Headrace runs the
+ * later steps when it opens the file. The text of that script must never change, because users may have included it as
+ * a step in their own migrations.
  */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -21,7 +22,7 @@ import {
 } from '../migration-steps.ts'
 import type { SetUp } from './file.ts'
 
-/** Makes the tables of version 1. Safe to run again. */
+/** Returns the script that creates the tables in version 1. The script is idempotent. */
 export const sqliteScript = ({ steps }: Tables): string => (steps[0] as Step).sql
 
 const selectNumber = (database: DatabaseSyncInstance, expression: string): number =>
@@ -30,7 +31,10 @@ const selectNumber = (database: DatabaseSyncInstance, expression: string): numbe
 const hasObject = (database: DatabaseSyncInstance, name: string): boolean =>
   selectNumber(database, `exists (select 1 from sqlite_master where name = '${name}')`) === 1
 
-/** The note is the name of an index that holds no row: SQLite has no comments, and `user_version` is the user's. */
+/**
+ * Returns how the version of the tables is read and written. By default, the version is encoded in the name of an empty
+ * index, because SQLite has no comments on tables and `user_version` belongs to the user.
+ */
 function recordOf(tables: Tables): VersionRecord {
   if (tables.record !== undefined) return tables.record
   const { name, columns } = versionNoteTable(tables)
@@ -45,28 +49,40 @@ function recordOf(tables: Tables): VersionRecord {
 const isOfFirstRelease = (database: DatabaseSyncInstance, { fromFirstRelease }: Tables): boolean =>
   fromFirstRelease !== undefined && selectNumber(database, fromFirstRelease.found) === 1
 
-/** Whether the file has all tables that the script makes: one of their names alone may be a table of the user. */
+/**
+ * Returns true if the file has all the tables that the script creates. A single matching name is not enough, because
+ * that table could belong to the user.
+ */
 export const hasTables = (database: DatabaseSyncInstance, tables: Tables): boolean =>
   createdTables(tables).every(({ name }) => hasObject(database, name))
 
-/** 0 when the tables are missing, or of the first release. */
+/** Returns the version of the tables. Returns 0 if the tables are missing, or have the layout of Headrace's first release. */
 export function sqliteVersion(database: DatabaseSyncInstance, tables: Tables): number {
   const { table, read } = recordOf(tables)
   return (table !== null && !hasObject(database, table)) || isOfFirstRelease(database, tables) ? 0 : selectNumber(database, read)
 }
 
-/** Releases ran step 1 without a transaction: one that was killed has left a part of it. */
+/**
+ * Returns true if a table or index of step 1 is missing. Earlier releases ran step 1 without a transaction, so a killed
+ * process may have left the step incomplete.
+ */
 const lacksPart = (database: DatabaseSyncInstance, tables: Tables): boolean =>
   [...sqliteScript(tables).matchAll(/(?:table|index) if not exists (\w+)/g)].some(([, name = '']) => !hasObject(database, name))
 
-/** Whether `runSqliteSteps` has work to do. It only reads. Throws for newer tables. */
+/**
+ * Returns true if `runSqliteSteps` has work to do. This function only reads. Throws if the tables are newer than this
+ * version of Headrace supports.
+ */
 export function lacksSteps(database: DatabaseSyncInstance, tables: Tables, where: string): boolean {
   const version = sqliteVersion(database, tables)
   refuseNewer(tables, where, version)
   return version < lastVersion(tables) || (version === 1 && lacksPart(database, tables))
 }
 
-/** Runs the steps that the file lacks, in the caller's transaction, which has the write lock. Throws for newer tables. */
+/**
+ * Runs the migration steps that the file is missing. The caller must be in a transaction that holds the write lock.
+ * Throws if the tables are newer than this version of Headrace supports.
+ */
 export function runSqliteSteps(database: DatabaseSyncInstance, tables: Tables, where: string): void {
   if (tables.fromFirstRelease !== undefined && isOfFirstRelease(database, tables)) database.exec(tables.fromFirstRelease.sql)
   const found = sqliteVersion(database, tables)
@@ -80,7 +96,7 @@ export function runSqliteSteps(database: DatabaseSyncInstance, tables: Tables, w
   }
 }
 
-/** The two, for `setUpFile` or for opening a file. */
+/** Combines `lacksSteps` and `runSqliteSteps` into a `SetUp`, which can be passed to `setUpFile` or used when opening a file. */
 export const stepsSetUp = (tables: Tables, where: string): SetUp => ({
   isDue: (database) => lacksSteps(database, tables, where),
   run: (database) => runSqliteSteps(database, tables, where),

@@ -1,30 +1,30 @@
 /**
- * Transactions on one SQLite file that stay open across an `await` take turns in
- * this process, first come, first served. SQLite has one writer; without turns
- * they would poll against each other, and some would wait for ever.
+ * A first-come, first-served queue for the transactions of this process that write to the same SQLite file and stay
+ * open across an `await`. The transaction at the head of the queue holds the file's *write turn*. SQLite allows only
+ * one writer. Without the queue, the transactions would compete by polling, and some would starve.
  *
- * The turn belongs to the file, not to the handle: two handles of one file
- * share it. Other processes are waited for by polling, with the turn held.
+ * The write turn belongs to the file, so two connections to the same file share it. A transaction waits for other
+ * processes by polling, while it holds the write turn.
  */
 import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { withAbort, withTimeout } from '../../std/async/timeout.ts'
 
-/** Writers that wait for one file, at most. */
+/** The maximum number of writers that may wait for one file. */
 const waitersMax = 10_000
 
 export interface TurnOptions {
-  /** The global transaction that wants to write; null when none does. */
+  /** The id of the global transaction that wants to write. Null if the write is not part of a global transaction. */
   readonly gid: string | null
   readonly waitMs: number
   readonly signal?: AbortSignal | undefined
 }
 
 interface Writer {
-  /** The name of the database, for messages. */
+  /** The name of the database, for error messages. */
   readonly name: string
-  /** Its end ends the wait. */
+  /** The writer stops waiting for the file when this lifetime ends. */
   readonly lifetime: Lifetime
 }
 
@@ -34,20 +34,20 @@ interface Waiter {
 }
 
 interface WriteQueue {
-  /** The transaction whose turn it is. */
+  /** The id of the global transaction that currently has the right to write to the file, if any. */
   holder: string | null
   readonly waiting: Set<Waiter>
 }
 
-/** By real path; a file that nobody writes to has none. */
+/** The write queues, keyed by the real path of the file. A file has an entry only while it has a writer. */
 const queues = new Map<unknown, WriteQueue>()
 
 /**
- * Resolves when it is the caller's turn, with what ends it. `file` is the real
- * path, or anything else that stands for a database in memory. Throws 'sql-busy'
- * when it takes longer than `waitMs`, and 'wait-aborted'; 'protocol-unavailable'
- * when the same transaction holds the file under another name, since it would
- * wait for itself.
+ * Waits until it is the caller's turn to write to the file, and resolves with a function that releases the turn. `file`
+ * is the real path of the file, or any value that identifies an in-memory database.
+ *
+ * Throws 'sql-busy' after `waitMs`, and 'wait-aborted' if the signal aborts. Throws 'protocol-unavailable' if the same
+ * transaction already holds the file under another name, because the transaction would wait for itself.
  */
 export async function acquireTurn(file: unknown, writer: Writer, options: TurnOptions): Promise<() => void> {
   const { gid, signal } = options
@@ -83,9 +83,9 @@ async function waitInQueue(
   try {
     await withTimeout(withAbort(lifetime.untilClosed(turn.promise), signal, onAbort), waitMs, onTimeout)
   } catch (error) {
-    // Its turn may have come at the same moment.
+    // This waiter may have been granted the write turn just as its wait failed. In that case, pass the turn to the next waiter.
     if (!queue.waiting.delete(waiter)) grantNextTurn(file)
-    // Ends the watches of its wait.
+    // Settle the promise, so that the abort and close listeners of this wait are removed.
     turn.resolve()
     throw error
   }

@@ -1,15 +1,15 @@
 /**
- * The one way to write to a SQLite file: a connection with one transaction at a time.
+ * All writes to a SQLite file go through `SqliteWriter`, a connection that runs one transaction at a time.
  *
- * A transaction begins with the write lock, so that it never fails later for
- * another's sake. One that does not await is `transaction`. One that stays open
- * across an `await` begins by `beginInTurn`: others of this process stand in line for it
- * (write-queue.ts). Other processes are waited for by timer (busy-retry.ts).
+ * A transaction acquires the write lock when it begins, so another writer cannot make it fail later. Use `transaction`
+ * for a synchronous transaction. Use `beginInTurn` for a transaction that stays open across an `await`: other writers
+ * in this process then queue behind it (write-queue.ts). Waits for other processes use retries on a timer
+ * (busy-retry.ts).
  *
- * What must hold: after an fsync that failed, nothing is written. The kernel has
- * marked the pages clean, so that a later fsync would succeed and say nothing of
- * them. Whoever opens the file again begins with what is there. SQLite's own
- * checkpoints keep such a failure to themselves, so the log is moved from here.
+ * Invariant: nothing is written after a failed fsync. The kernel has marked the affected pages as clean, so a later
+ * fsync would succeed without reporting their loss. The next connection that opens the file starts from the data that
+ * is actually there. SQLite's automatic checkpoints hide a failed fsync, so this class runs the checkpoints of the
+ * write-ahead log (WAL) itself.
  */
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -19,43 +19,52 @@ import { retryWhileBusy } from './busy-retry.ts'
 import { mayBeFailedSync, sqliteError } from './errors.ts'
 import { acquireTurn, type TurnOptions, waitAbortedError } from './write-queue.ts'
 
-/** How long the thread itself waits for another process, in milliseconds; longer waits leave the event loop free. */
+/**
+ * How long the thread blocks while it waits for another process, in milliseconds. Longer waits are asynchronous, so
+ * that the event loop stays free.
+ */
 const busyMs = 5
-/** Pages of the log after which it is moved into the file, as SQLite would. */
+/** The WAL size, in pages, that triggers a checkpoint. It equals SQLite's default for automatic checkpoints. */
 const walPagesMax = 1_000
-/** A log that was short is not looked at again for so long, in milliseconds. */
+/** After the WAL was found to be small, its size is not checked again for this many milliseconds. */
 const walCheckMs = 5
 
 export interface WriterOptions extends Omit<OpenOptions, 'readOnly'> {
-  /** Of whoever has the file. When it is over nothing begins, and who waits gets its refusal. */
+  /**
+   * The lifetime of the component that owns the file. After it ends, no transaction can begin, and waiting callers are
+   * rejected with its closed error.
+   */
   readonly lifetime?: Lifetime
-  /** The log is moved by `checkpoint` alone. */
+  /** If true, the writer runs no automatic WAL checkpoints. The caller must call `checkpoint` itself. */
   readonly ownCheckpoints?: boolean
 }
 
-/** Pages of the log, and those of them that the file has. Both are -1 while another program moves the log. */
+/**
+ * The number of pages in the WAL, and how many of them have been copied to the database file. Both are -1 while another
+ * program is running a checkpoint.
+ */
 export interface WalPages {
   readonly log: number
   readonly checkpointed: number
 }
 
 export class SqliteWriter {
-  /** For messages. */
+  /** The name of the database, for error messages. */
   readonly name: string
-  /** For statements. Transactions begin and end by the methods here. */
+  /** The connection for running statements. Begin and end transactions only through the methods of this class. */
   readonly database: DatabaseSyncInstance
   readonly lifetime: Lifetime
-  /** What all connections to the file have in common. */
+  /** Identifies the file in the write queue. All connections to the same file have the same key. */
   readonly #fileKey: unknown
   readonly #statements = new Map<string, StatementSyncInstance>()
   #synchronous: Synchronous
-  /** On `performance.now()`. */
+  /** The `performance.now()` time at which the size of the WAL is checked next. */
   #nextWalCheckAt: number
   #endTurn: (() => void) | null = null
-  /** Why nothing is written any more. */
+  /** The error that permanently stopped all writes. Null while writing is allowed. */
   #stopError: HeadraceError | null = null
 
-  /** Opens the file. Throws what `openDatabase` throws. */
+  /** Opens the file. Throws the same errors as `openDatabase`. */
   constructor(name: string, path: string, { lifetime = new Lifetime(), ownCheckpoints = false, ...options }: WriterOptions) {
     this.name = name
     this.lifetime = lifetime
@@ -66,7 +75,10 @@ export class SqliteWriter {
     this.#nextWalCheckAt = ownCheckpoints ? Number.POSITIVE_INFINITY : 0
   }
 
-  /** For a user that is being opened: when a text does not fit the file, it is closed. */
+  /**
+   * Prepares the statements of a component while that component is being opened. If a statement cannot be prepared for
+   * this file, closes the writer and throws.
+   */
   prepare<Name extends string>(texts: Readonly<Record<Name, string>>): Readonly<Record<Name, StatementSyncInstance>> {
     try {
       const prepared = Object.entries<string>(texts).map(([name, text]) => [name, this.database.prepare(text)])
@@ -77,13 +89,13 @@ export class SqliteWriter {
     }
   }
 
-  /** Throws when nothing may be written any more. */
+  /** Throws if writing is no longer allowed, because of a storage failure or because the lifetime has ended. */
   check(): void {
     if (this.#stopError !== null) throw this.#stopError
     this.lifetime.throwIfClosed()
   }
 
-  /** Runs `read` on what this connection sees. */
+  /** Runs `read` directly on this connection, and converts its errors to Headrace errors. */
   read<T>(read: () => T): T {
     this.lifetime.throwIfClosed()
     try {
@@ -93,7 +105,7 @@ export class SqliteWriter {
     }
   }
 
-  /** Whether the next commits wait for the disk. Between transactions. */
+  /** Sets whether the following commits wait for an fsync. Call this only between transactions. */
   setSynchronous(level: Synchronous): void {
     if (level === this.#synchronous) return
     this.check()
@@ -101,12 +113,18 @@ export class SqliteWriter {
     this.#synchronous = level
   }
 
-  /** Runs `action`, and again while others write to the file, until `deadline` on `performance.now()`. Throws 'sql-busy' then. */
+  /**
+   * Runs `action`, and retries it while another connection is writing to the file. Throws 'sql-busy' after `deadline`,
+   * which is a `performance.now()` time.
+   */
   whenFree<T>(deadline: number, action: () => T): Promise<T> {
     return retryWhileBusy(this.name, deadline, action, this.lifetime.signal)
   }
 
-  /** All of `write` or nothing. Throws 'sql-busy' while others write: see `whenFree`. */
+  /**
+   * Runs `write` atomically in one transaction. Throws 'sql-busy' if another connection is writing. Use `whenFree` to
+   * retry in that case.
+   */
   transaction<T>(write: () => T): T {
     this.begin()
     try {
@@ -120,8 +138,8 @@ export class SqliteWriter {
   }
 
   /**
-   * Waits for the turn, and runs `begin` when the file is free; the turn ends with
-   * the transaction. Throws 'sql-busy' after `waitMs`, and what `acquireTurn` throws.
+   * Waits behind the other writers of this process, then begins a transaction as soon as the file is unlocked. The next
+   * writer may proceed when the transaction ends. Throws 'sql-busy' after `waitMs`, and any error of `acquireTurn`.
    */
   async beginInTurn(options: TurnOptions): Promise<void> {
     const { waitMs, signal } = options
@@ -140,7 +158,10 @@ export class SqliteWriter {
     }
   }
 
-  /** Runs `action` as `whenFree` does, while no transaction of this process is open across an `await`. */
+  /**
+   * Like `whenFree`, but first waits in the write queue, so that `action` never runs while a transaction of this
+   * process is open across an `await`.
+   */
   async inTurn<T>(waitMs: number, action: () => T): Promise<T> {
     const deadline = performance.now() + waitMs
     const endTurn = await acquireTurn(this.#fileKey, this, { gid: null, waitMs })
@@ -156,7 +177,7 @@ export class SqliteWriter {
     }
   }
 
-  /** One try. Throws 'sql-busy' while others write. */
+  /** Makes a single attempt to begin a transaction. Throws 'sql-busy' if another connection is writing. */
   begin(): void {
     this.check()
     if (performance.now() >= this.#nextWalCheckAt) this.#checkpointIfLarge()
@@ -167,7 +188,10 @@ export class SqliteWriter {
     }
   }
 
-  /** When it throws, the transaction is undone here; after 'storage-failed' the disk may have it all the same. */
+  /**
+   * Commits the transaction. If the commit throws, the transaction is rolled back on this connection. After
+   * 'storage-failed', the commit may nevertheless have reached the disk.
+   */
   commit(): void {
     try {
       if (this.#stopError !== null) throw this.#stopError
@@ -179,7 +203,7 @@ export class SqliteWriter {
     }
   }
 
-  /** Undoes the transaction, unless there is none: SQLite undoes one by itself on some errors. Never throws. */
+  /** Rolls back the transaction if one is open. SQLite itself rolls back after some errors, so there may be none. Never throws. */
   rollback(): void {
     try {
       if (this.database.isOpen && this.database.isTransaction) this.database.exec('rollback')
@@ -190,7 +214,10 @@ export class SqliteWriter {
     this.#endTurn = null
   }
 
-  /** Moves the log into the file as far as readers let it; 'noop' only looks, and 'truncate' empties it, too. */
+  /**
+   * Copies the WAL into the database file, as far as active readers allow. The mode 'noop' only reports the page
+   * counts, and 'truncate' also empties the WAL.
+   */
   checkpoint(mode: 'noop' | 'passive' | 'truncate'): WalPages {
     this.check()
     try {
@@ -200,14 +227,18 @@ export class SqliteWriter {
     }
   }
 
-  /** The error of a statement that writes, as one of the table. Any of them may sync: a transaction that outgrows its memory spills into the log. */
+  /**
+   * Converts the error of a write statement to a `HeadraceError`, and stops all further writes if an fsync may have
+   * failed. Any write statement can cause an fsync, because a transaction that exceeds the page cache spills into the
+   * WAL.
+   */
   handleError(error: unknown): HeadraceError {
     const known = sqliteError(this.name, error)
     if (mayBeFailedSync(known)) this.stop('could not be synced to disk', known)
     return known
   }
 
-  /** From now on `check` throws 'storage-failed'. */
+  /** Stops all further writes. After this call, `check` throws 'storage-failed'. */
   stop(what: string, cause: HeadraceError): void {
     this.#stopError ??= new HeadraceError(
       'storage-failed',
@@ -216,10 +247,10 @@ export class SqliteWriter {
     )
   }
 
-  /** Undoes the transaction that is open: the driver would keep its lock. */
+  /** Closes the connection. An open transaction is rolled back first, because the driver would otherwise keep its lock. */
   close(): void {
     this.rollback()
-    // The driver keeps a connection while there are statements of it.
+    // Drop the prepared statements, because the driver keeps a connection alive as long as any of its statements exist.
     this.#statements.clear()
     try {
       if (this.database.isOpen) this.database.close()
@@ -228,18 +259,24 @@ export class SqliteWriter {
     }
   }
 
-  /** A long log is tried before each transaction, until one begins it anew. */
+  /**
+   * Runs a checkpoint if the WAL is large. The checkpoint is repeated before each transaction, until a transaction
+   * restarts the WAL from its beginning.
+   */
   #checkpointIfLarge(): void {
     try {
       if (this.#hasLargeWal()) this.checkpoint('passive')
       else this.#nextWalCheckAt = performance.now() + walCheckMs
     } catch {
-      // A full disk, or a file that is busy: everything stays in the log for now.
+      // The checkpoint failed, for example because the disk is full or the file is busy. The data stays in the WAL for now.
       this.check()
     }
   }
 
-  /** The schema of a user may attach further files, and a checkpoint tells of the first one alone. */
+  /**
+   * Returns true if the WAL of the main file or of an attached file is large. The user's schema may attach more files,
+   * and a checkpoint reports the page counts of the first file only.
+   */
   #hasLargeWal(): boolean {
     if (this.checkpoint('noop').log >= walPagesMax) return true
     const files = this.#statement('pragma database_list').all() as { readonly name: string; readonly file: string }[]

@@ -1,4 +1,4 @@
-/** The table that the fence asks of a database of the user, as steps (`connections/migration-steps.ts`). */
+/** The table that the fence needs in the user's database, defined as migration steps (see `connections/migration-steps.ts`). */
 import type { TablesByEngine } from '../migration-steps.ts'
 
 export const fenceTables = {

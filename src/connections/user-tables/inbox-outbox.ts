@@ -1,4 +1,7 @@
-/** The tables that inbox and outbox ask of a database of the user, as steps (`connections/migration-steps.ts`). */
+/**
+ * The tables that the inbox and the outbox need in the user's database, defined as migration steps (see
+ * `connections/migration-steps.ts`).
+ */
 import type { TablesByEngine } from '../migration-steps.ts'
 
 export const inboxTables = {

@@ -1,6 +1,7 @@
 /**
- * The tables that saga logs and barriers ask of a database of the user, as steps (`connections/migration-steps.ts`).
- * Names are not headrace_…, since transactions of the app write to them.
+ * The tables that saga logs and barriers need in the user's database, defined as migration steps (see
+ * `connections/migration-steps.ts`). Their names do not start with `headrace_`, because the app's own transactions
+ * write to them.
  */
 import type { TablesByEngine } from '../migration-steps.ts'
 

@@ -1,4 +1,4 @@
-/** The verbs of a database in memory, over the session of a branch or over what is committed. */
+/** Implements the database methods of the in-memory database, both inside the session of a branch and for reading committed data. */
 import type { Database, ReadDatabase, Row, SqlParameter, SqlValue } from '../contract.ts'
 import { checkInsertOptions, checkSelectOptions, checkUpsertOptions } from '../sql/method-options.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -9,22 +9,25 @@ import { expandLists } from '../sql/list-parameters.ts'
 import { changedColumns, nonKeyColumns } from '../sql/validation.ts'
 import { keyOf, type MemoryStore, type Session, type StoredTable } from './store.ts'
 
-/** Stands in for SQL: gets the text with `?` for the values, also for each value of a list. */
+/**
+ * A function that emulates SQL for the in-memory database. It receives the statement's text with a `?` for each value,
+ * including each element of a list.
+ */
 export type MemorySql = (text: string, values: readonly SqlValue[], database: MemoryTables) => readonly Row[]
 
-/** What the stand-in for SQL may use. `put` and `remove` are refused in reads. */
+/** The table access that a `MemorySql` function receives. `put` and `remove` throw in a read outside a transaction. */
 export interface MemoryTables {
   rows(table: string): Row[]
   put(table: string, row: Row): void
   remove(table: string, row: Row): void
 }
 
-/** Runs a verb inside a branch: `lock` resolves when the row is the branch's. */
+/** Runs a database method inside a branch. The `lock` function resolves when the branch holds the lock on the row. */
 export interface OperationRunner {
   run<T>(operation: (session: Session, lock: (table: string, key: string) => Promise<void>) => Promise<T>): Promise<T>
 }
 
-/** The statement of a query builder as one of a template. */
+/** Builds the `run` method, which converts a query builder's statement into a call of the `sql` template. */
 const runMethodOf =
   (sql: ReadDatabase['sql']): ReadDatabase['run'] =>
   async (query) => {
@@ -38,7 +41,7 @@ function matchesAnyKey(
 ): (row: Row) => boolean {
   const columns = typeof column === 'string' ? [column] : column
   const keys = (typeof column === 'string' ? values.map((value) => [value]) : values) as readonly (readonly SqlValue[])[]
-  // Null is equal to nothing.
+  // As in SQL, a key that contains null matches no row.
   const wanted = new Set(keys.filter((key) => !key.includes(null)).map(keyText))
   return (row) => wanted.has(keyOf(columns, row))
 }
@@ -69,13 +72,13 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, b
   const runner: OperationRunner = {
     run: (operation) => {
       const running = baseRunner.run(operation)
-      // A call may be left unawaited: its failure must not end the process, and counts all the same.
+      // The caller may not await this call. A failure must not crash the process as an unhandled rejection, but it still fails the branch.
       running.catch(() => undefined)
       return running
     },
   }
   const keyColumnsOf = (key: string | readonly string[]): readonly string[] => (typeof key === 'string' ? [key] : key)
-  /** Changes the rows that `key` finds; `change` gives the new row. */
+  /** Locks and updates the rows that match on the `key` columns. `applyChange` returns the new version of each row. */
   const changeRows = (
     table: string,
     key: string | readonly string[],
@@ -90,7 +93,7 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, b
         for (const old of await findAndLockRows(stored, table, columns, row, session, lock)) {
           if (old === null) continue
           const next = applyChange(old, row)
-          // A row keeps its key as it was first written: 7 stays 7 when 7n finds it.
+          // A row keeps the key values that it was inserted with. For example, the key 7 stays 7 when the row is updated by the key 7n.
           store.write(session, table, keyOf(stored.key, next), { ...next, ...selectColumns(old, columns) })
           changed += 1
         }
@@ -112,7 +115,10 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, b
     }
     return lockMatchingRows(table, matchesAnyKey(columns, [columns.map((column) => row[column] ?? null)]), session, lock)
   }
-  /** The rows that fit, and still do once they are locked: their holder may have changed or deleted them meanwhile. */
+  /**
+   * Locks the matching rows, and returns the rows that still match afterwards. The previous lock holder may have
+   * changed or deleted a row during the wait.
+   */
   const lockMatchingRows = async (
     table: string,
     matches: (row: Row) => boolean,
@@ -127,7 +133,7 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, b
     return keys.map((each) => store.read(session, table, each)).filter((row): row is Row => row !== null && matches(row))
   }
 
-  /** Answers the key of the new row; null: a row has it already. */
+  /** Inserts a row and returns its key. Returns null if a row with that key already exists. */
   const insert = async (
     table: string,
     inputRow: Row,
@@ -166,7 +172,7 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, b
       runner.run(async (session, lock) => {
         checkSelectOptions(options)
         const matches = matchesAnyKey(column, values)
-        // The branch must stay until the end: a locked read counts as a write.
+        // A locking read counts as a write, because the branch must hold its locks until the transaction ends.
         if (options.lock !== false) session.wrote = true
         const hits =
           options.lock === false
@@ -199,7 +205,7 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, b
         let count = 0
         for (const row of rows) {
           const changed = changedColumns(keyColumns, nonKeyColumns(keyColumns, Object.keys(row), store.name), options, isPrimary)
-          // As a unique index would, it keeps two sessions from both finding no row.
+          // Lock the key as a unique index would, so that two sessions cannot both find no row and insert one.
           if (!isPrimaryKey(stored, keyColumns)) await lock(table, `${keyColumns.toSorted().join()}\0${keyOf(keyColumns.toSorted(), row)}`)
           const existing = (await findAndLockRows(stored, table, keyColumns, row, session, lock)).filter((old) => old !== null)
           const written = existing[0] === undefined ? await insert(table, row, session, lock) : keyOf(stored.key, existing[0])
@@ -236,14 +242,14 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, b
 const isPrimaryKey = ({ key }: StoredTable, columns: readonly string[]): boolean =>
   key.length === columns.length && key.every((column) => columns.includes(column))
 
-/** The rows as the session sees them. */
+/** Returns the rows of a table as the session sees them, including its uncommitted changes. */
 function visibleRows(store: MemoryStore, session: Session, table: string): Row[] {
   const merged = new Map<string, Row | null>(store.table(table).rows)
   for (const [key, row] of session.overlay.get(table) ?? []) merged.set(key, row)
   return [...merged.values()].filter((row) => row !== null)
 }
 
-/** Adds the columns of `row` (all but the key, or those named) to those of `old`. */
+/** Adds the values in `row` to the values in `old`, for the given `columns`. If `columns` is null, adds all columns except the key. */
 function addColumns(old: Row, row: Row, key: readonly string[], columns: readonly string[] | null): Row {
   const sums = Object.entries(row)
     .filter(([column]) => (columns === null ? !key.includes(column) : columns.includes(column)))

@@ -1,4 +1,4 @@
-/** The wait of a client for a lock that another session holds. */
+/** Implements how a client of the in-memory database waits for a lock that another session holds. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { detach } from '../../std/async/detach.ts'
 import { aborted, withAbort } from '../../std/async/timeout.ts'
@@ -14,7 +14,7 @@ export interface LockWaitOptions extends Partial<BranchStart> {
   readonly pause: (ms: number, signal?: AbortSignal) => Promise<void>
 }
 
-/** Asks `tryAcquire` again whenever a lock is given back, within the bounds. */
+/** Calls `tryAcquire` again whenever a lock is released, until it succeeds, a timeout expires or the signal is aborted. */
 export async function waitForLock(
   store: MemoryStore,
   tryAcquire: () => boolean,

@@ -1,4 +1,4 @@
-/** What a database in memory can be told: its tables, what it can, and what happens to the calls of its clients. */
+/** The options of the in-memory database: its tables, its capabilities, and the faults and delays to inject into calls. */
 import type { MemorySql } from './database.ts'
 import type { MemoryStore, MemoryTable } from './store.ts'
 
@@ -19,30 +19,34 @@ export type MemoryCall =
   | 'forget'
 
 /**
- * - `refused`: the server says no, and stays connected ('sql-conflict').
- * - `lost-before`: the connection is lost, and nothing happened.
- * - `lost-after`: it happened, and the connection is lost before the answer.
- * - `late`: the client is told of a lost connection; it happens afterwards.
+ * A fault to inject into a call:
+ * - `refused`: the server rejects the call, and the connection stays open ('sql-conflict').
+ * - `lost-before`: the connection is lost before the call takes effect.
+ * - `lost-after`: the call takes effect, but the connection is lost before the response arrives.
+ * - `late`: the client sees a lost connection, and the call takes effect afterwards.
  */
 export type MemoryFault = 'refused' | 'lost-before' | 'lost-after' | 'late'
 
 export interface MemoryOptions {
   readonly tables: Readonly<Record<string, MemoryTable>>
-  /** Default: true. */
+  /** Whether the database can prepare a branch for a two-phase commit. Default: true. */
   readonly canPrepare?: boolean | undefined
-  /** Default: true. */
+  /** Whether the database can store the commit decisions of global transactions. Default: true. */
   readonly canDecide?: boolean | undefined
-  /** Several clients of one store: give them the same. Default: one of its own. */
+  /**
+   * The store that holds the data. Pass the same store to several handles to simulate several clients of one server.
+   * Default: a new store.
+   */
   readonly store?: MemoryStore | undefined
-  /** What happens to a call. Default: nothing. */
+  /** Returns the fault to inject into a call, or null for no fault. Default: no faults. */
   readonly fault?: ((call: MemoryCall, gid: string) => MemoryFault | null) | undefined
-  /** How long a call is on its way, there and back, in milliseconds. Default: 0. */
+  /** Returns the simulated network delay of a call in each direction, in milliseconds. Default: 0. */
   readonly delayMs?: ((call: MemoryCall) => number) | undefined
-  /** How long a late call is late, in milliseconds. Default: 50. */
+  /** Returns the delay after which a call with the `late` fault takes effect, in milliseconds. Default: 50. */
   readonly lateMs?: (() => number) | undefined
-  /** The longest wait for the lock of a row, in milliseconds; past it 'row-locked'. Default: 1000. */
+  /** How long a statement may wait for a row lock before it fails with 'row-locked', in milliseconds. Default: 1000. */
   readonly lockWaitMs?: number | undefined
   readonly pause?: ((ms: number, signal?: AbortSignal) => Promise<void>) | undefined
-  /** Stands in for the `sql` template. Default: it is refused. */
+  /** A function that handles the statements of the `sql` template. By default, such statements are refused. */
   readonly sql?: MemorySql | undefined
 }

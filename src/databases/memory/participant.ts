@@ -1,14 +1,12 @@
 /**
- * A database in memory that takes part in global transactions: for unit tests
- * of users, and for seeded simulations of what engines, networks and processes
- * do at the worst moment.
+ * An in-memory database that takes part in global transactions. It serves users' unit tests, and seeded simulations in
+ * which engines, networks and processes fail at the worst moment.
  *
  *   const stock = memory('stock', { tables: { item: { key: 'sku', rows } } })
  *
- * The store is the server, and the participant a client of it. `participant.kill()`
- * ends the client as SIGKILL would, `store.crash()` the server. A `fault` of a
- * call is what the network makes of it: the call does not arrive, or its answer
- * does not, or it arrives when the client has long given up.
+ * The store plays the role of the server, and the participant is one of its clients. `participant.kill()` terminates
+ * the client as SIGKILL would, and `store.crash()` crashes the server. The `fault` option simulates network failures:
+ * the request is lost, the response is lost, or the request arrives long after the client has given up.
  */
 import type { ReadDatabase } from '../contract.ts'
 import { checkNames } from '../../std/options/bounds.ts'
@@ -39,7 +37,7 @@ export interface MemoryHandle<Name extends string = string> extends ParticipantH
 
 const memoryOptionNames = ['tables', 'canPrepare', 'canDecide', 'store', 'fault', 'delayMs', 'lateMs', 'lockWaitMs', 'pause', 'sql']
 
-/** A database in memory, by name. */
+/** Creates the handle of an in-memory database with the given name. */
 export function memory<Name extends string>(name: Name, options: MemoryOptions): MemoryHandle<Name> {
   checkNames(`memory '${name}'`, options, memoryOptionNames)
   const store = options.store ?? new MemoryStore(name, options.tables)
@@ -76,7 +74,7 @@ export class MemoryParticipant implements Participant {
     this.reader = committedReader(store, options.sql, () => this.#simulateRequest('statement'))
   }
 
-  /** The process of this client dies: its sessions end, and no call of it does anything any more. */
+  /** Simulates the death of the client process. Its sessions are terminated, and its later calls have no effect. */
   kill(): void {
     this.#isKilled = true
     for (const session of this.#sessions) if (session.state === 'open' && session.committing === null) this.store.end(session)
@@ -86,7 +84,7 @@ export class MemoryParticipant implements Participant {
     if (!gidPattern.test(start.gid)) throw new HeadraceError('option-invalid', `'${start.gid}' is not a gid.`)
     if (start.signal?.aborted === true) throw waitAbortedError('a branch')
     await this.#call('begin', start.gid, () => undefined)
-    // Opened only for a client that has its answer: a server ends the session of a connection that is lost.
+    // Open the session only if the client has received the response, because a real server terminates the session of a lost connection.
     if (this.#isKilled || this.store.down) throw this.#unavailableError()
     const session = this.store.open(start.gid, start.epochs ?? [])
     this.#sessions.add(session)
@@ -180,7 +178,7 @@ export class MemoryParticipant implements Participant {
       statement.then(untrack, untrack)
       return statement
     }
-    /** Commit and prepare are held to every statement that was sent. */
+    /** Waits for all statements that were sent, because their failures must prevent a commit or prepare. */
     const awaitStatements = async (): Promise<void> => {
       while (running.size > 0) await Promise.allSettled(running)
     }
@@ -245,7 +243,7 @@ export class MemoryParticipant implements Participant {
         try {
           await this.#call('prepare', gid, () => store.prepare(session))
         } finally {
-          // A client that does not know leaves the session to the server, which ends it when it is not on its way.
+          // If the prepare did not complete, the server terminates the session, unless a delayed prepare is still in flight.
           if (open() && !this.#lateSessions.has(session)) store.end(session)
         }
       },
@@ -264,7 +262,7 @@ export class MemoryParticipant implements Participant {
     }
   }
 
-  /** Sessions with a call of theirs still under way although their client has given up. */
+  /** The sessions that still have a delayed call in flight, although their client has given up on the call. */
   readonly #lateSessions = new Set<Session>()
 
   async #commit(session: Session, decision: Decision | undefined): Promise<void> {
@@ -302,7 +300,8 @@ export class MemoryParticipant implements Participant {
       throw unknownOutcomeError
     }
     if (fault === 'late') {
-      // Half of the late ones have their rows written already, and others wait for them.
+      // In about half of the delayed commits (when `lateMs` is even), the marker and decision rows are already written, and other
+      // sessions must wait for them.
       const holdsRows = (this.#options.lateMs?.() ?? 0) % 2 === 0
       if (holdsRows) {
         try {
@@ -327,7 +326,7 @@ export class MemoryParticipant implements Participant {
   async #call<T>(call: MemoryCall, gid: string, action: () => T): Promise<T> {
     await this.#simulateRequest(call)
     const fault = this.#fault(call, gid)
-    // The client may have died of it.
+    // The `fault` callback may have killed the client.
     if (this.#isKilled) throw this.#unavailableError()
     if (fault === 'refused') throw new HeadraceError('sql-busy', `Memory '${this.name}' is busy.`)
     if (fault === 'lost-before') throw this.#unavailableError()
@@ -355,7 +354,7 @@ export class MemoryParticipant implements Participant {
       try {
         action()
       } catch {
-        // Nobody listens any more.
+        // The client has given up on this call, so there is no caller to report the error to.
         if (session !== undefined && session.state === 'open') this.store.end(session)
       }
     }
@@ -376,7 +375,7 @@ export class MemoryParticipant implements Participant {
     if (this.#isKilled || this.store.down) throw this.#unavailableError()
   }
 
-  /** The way back: a client or a server that died meanwhile gives no answer. */
+  /** Simulates the delivery of a response. The call fails if the client or the server has died in the meantime. */
   async #simulateResponse(call: MemoryCall): Promise<void> {
     await this.#delay(call)
     if (this.#isKilled || this.store.down) throw this.#unavailableError()

@@ -1,10 +1,9 @@
 /**
- * The server side of a database in memory: what is committed, what is prepared,
- * which session holds which lock. It outlives the clients that are connected to
- * it, as a database server does, so that tests can end those at any point.
+ * The server side of the in-memory database. It stores the committed data, the prepared branches, and the locks of each
+ * session. Like a database server, the store outlives its clients, so tests can kill a client at any point.
  *
- * Rows that a session reads with a lock or writes are its own until it ends; a
- * prepared session outlives its client and a crash of the server.
+ * A session keeps the rows that it writes, or reads with a lock, locked until the session ends. A prepared session
+ * survives both the death of its client and a crash of the server.
  */
 import type { Row } from '../contract.ts'
 import { checkNames } from '../../std/options/bounds.ts'
@@ -14,7 +13,7 @@ import { keyText } from '../sql/key-text.ts'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 
 export interface MemoryTable {
-  /** The columns of the primary key. Where it is one column, a new row that lacks it gets the next number. */
+  /** The columns of the primary key. If the key is a single column, a new row that omits it gets an auto-incremented number. */
   readonly key: string | readonly string[]
   readonly rows?: readonly Row[] | undefined
 }
@@ -29,14 +28,14 @@ type Overlay = Map<string, Map<string, Row | null>>
 /** The transaction of one client, as the server sees it. */
 export interface Session {
   readonly gid: string
-  /** Rows changed so far; null is deleted. */
+  /** The uncommitted row changes of this session. A null value marks a deleted row. */
   overlay: Overlay
   saved: { readonly overlay: Overlay; readonly wrote: boolean } | null
   wrote: boolean
-  /** The error of a statement: the session can only be undone. */
+  /** The error of a failed statement. While it is set, the session can only be rolled back. */
   vote: HeadraceError | null
   state: 'open' | 'prepared' | 'ended'
-  /** Its marker, and its decision when it is home, are written but not committed. */
+  /** Set while the session has written its marker, and on home also its decision, but has not committed them yet. */
   committing: 'marker' | 'decision' | null
 }
 
@@ -49,7 +48,7 @@ export class MemoryStore {
   readonly sessions = new Set<Session>()
   readonly #epochs = new Map<string, number>()
   readonly #locks = new Map<string, Session>()
-  /** Sessions that hold the epoch of a partition. */
+  /** For each partition, the sessions that have locked its epoch. */
   readonly #epochHolders = new Map<string, Set<Session>>()
   readonly #lastIds = new Map<string, number>()
   #lockReleased: Deferred<void> = deferred()
@@ -71,12 +70,12 @@ export class MemoryStore {
     return this.#isDown
   }
 
-  /** Resolves when a lock is given back. */
+  /** Resolves the next time that a session releases its locks. */
   get freed(): Promise<void> {
     return this.#lockReleased.promise
   }
 
-  /** The server dies: what is neither committed nor prepared is gone. */
+  /** Simulates a server crash. All transactions that are neither committed nor prepared are lost. */
   crash(): void {
     this.#isDown = true
     for (const session of [...this.sessions]) this.end(session)
@@ -92,7 +91,7 @@ export class MemoryStore {
     return table
   }
 
-  /** The next number that no row of a table has as its key. As with a sequence, no number is given twice. */
+  /** Returns the next number that is not a key in the table. As with a sequence, no number is returned twice. */
   nextId(session: Session, table: string): number {
     let id = (this.#lastIds.get(table) ?? 0) + 1
     while (this.read(session, table, keyText([id])) !== null) id += 1
@@ -111,13 +110,13 @@ export class MemoryStore {
     this.sessions.add(session)
     for (const partitionEpoch of epochs) {
       this.#epochs.set(partitionName(partitionEpoch), partitionEpoch.epoch)
-      // Shared by the branches of one owner; a higher epoch waits for them.
+      // The branches of one owner share the lock on the epoch. Raising the epoch waits for these branches.
       this.#holdersOf(partitionEpoch).add(session)
     }
     return session
   }
 
-  /** Whether the lock is the session's now. */
+  /** Tries to lock a row for the session. Returns false if another session holds the lock. */
   lock(session: Session, table: string, key: string): boolean {
     const name = `${table}\0${key}`
     const holder = this.#locks.get(name)
@@ -151,7 +150,10 @@ export class MemoryStore {
     this.prepared.set(session.gid, { session, at: Date.now() })
   }
 
-  /** Writes marker and decision, not yet committed: others wait for this session. */
+  /**
+   * Starts a commit by writing the marker and the decision. Until the commit finishes, other calls for the same gid
+   * must wait for this session.
+   */
   beginCommit(session: Session, decision: Decision | undefined): void {
     this.#assertCanCommit(session)
     this.#assertMarkerAbsent(session)
@@ -220,7 +222,10 @@ export class MemoryStore {
     }
   }
 
-  /** False while a branch holds one of them under a lower epoch. */
+  /**
+   * Raises the epochs of the partitions. Returns false, and changes nothing, while a branch holds one of the partitions
+   * under a lower epoch.
+   */
   raiseEpochs(epochs: readonly PartitionEpoch[]): boolean {
     for (const partitionEpoch of epochs) this.#checkEpoch(partitionEpoch)
     for (const partitionEpoch of epochs) {

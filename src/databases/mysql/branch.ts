@@ -1,25 +1,27 @@
 /**
- * A branch: the part of a transaction that runs in one MySQL or MariaDB database,
- * as an XA transaction on one connection.
+ * A branch is the part of a global transaction that runs in one MySQL or MariaDB database. It is an XA transaction on
+ * one connection. Its marker is the row that proves how the branch ended.
  *
- * States: open → closing (its end was asked for: it waits for the calls so far) →
- * ending (its last statements are on their way) → prepared (the connection stays
- * with the participant, which ends the branch on it, or lets it go) or ended
- * (committed, aborted, lost).
+ * States, in order:
+ * - open: the branch accepts calls.
+ * - closing: a prepare or commit was requested, and the branch waits for the earlier calls.
+ * - ending: the final statements are in flight.
+ * - prepared: the participant keeps the connection. It later finishes the branch on that connection, or closes the
+ *   connection.
+ * - ended (instead of prepared): the branch has committed, was aborted, or has lost its connection.
  *
- * What must hold:
- * - A statement that failed is a vote to abort. After a lock wait timeout the
- *   server would prepare what the branch did before; after a deadlock it has
- *   undone the branch, and a statement after that would be outside of it.
- * - A savepoint from before the statement rescues a branch from a lock wait
- *   timeout, and not from a deadlock.
- * - The marker is the last thing written before XA END.
- * - XA START goes in one call with the first statement, where the pool takes
- *   several in one: the server stops at the first that fails.
- * - Nothing is sent once the branch has ended: a verb of several statements stops
- *   where it is.
- * - Calls on the database are sent one after the other; the end of the branch
- *   waits for those that nobody awaited, and is held to their failures.
+ * Invariants:
+ * - A failed statement is a vote to abort. After a lock wait timeout, the server would still prepare the branch's
+ *   earlier writes. After a deadlock, the server has rolled the branch back, and a later statement would run outside of
+ *   it.
+ * - A rollback to an earlier savepoint recovers the branch from a lock wait timeout, but not from a deadlock.
+ * - The marker is the last write before XA END.
+ * - If the pool allows multiple statements per call, XA START is sent together with the first statement. This is safe
+ *   because the server stops at the first statement that fails.
+ * - Nothing is sent after the branch has ended. A database method that needs several statements stops before its next
+ *   statement.
+ * - Database calls are sent one at a time. A prepare or commit waits for calls that were not awaited, and fails if one
+ *   of them failed.
  */
 import type { Database, Row } from '../contract.ts'
 import { detach } from '../../std/async/detach.ts'
@@ -36,17 +38,21 @@ import type { Quote } from './methods/values.ts'
 import type { Connection, RunOptions } from '../../connections/mysql/connection.ts'
 import { DatabaseMethods, type DatabaseMethodsOptions } from './methods/methods.ts'
 
-/** How long the end of an aborted branch may take before its connection is closed, in milliseconds. */
+/** How long the rollback of an aborted branch may take before its connection is closed, in milliseconds. */
 const abortTimeoutMs = 2_000
-/** The shortest wait for a row that is worth a KILL and a new connection when it runs out, in milliseconds. */
+/**
+ * The shortest row lock timeout that is enforced by cancelling the statement, in milliseconds. A shorter wait is not
+ * worth the cost of a KILL and a new connection.
+ */
 const rowWaitMsMin = 100
 
-/** Errors after which the server has undone the whole branch. */
+/** The error numbers after which the server has rolled back the whole branch. */
 const rolledBackErrnos = new Set<number>([errno.xidTaken, errno.deadlock, errno.xaDeadlock, errno.xaTimedOut, errno.xaRolledBack])
 
 /**
- * Errors that come before XA COMMIT in the statements of a commit, or with which
- * XA COMMIT says that it has undone the branch. After any other, only the marker tells.
+ * The error numbers that prove that a commit did not happen. Either a statement before XA COMMIT failed, or XA COMMIT
+ * reported that it rolled the branch back. After any other error, only the branch's marker row shows whether it
+ * committed.
  */
 const notCommittedErrnos = new Set<number>([
   errno.duplicateKey,
@@ -65,15 +71,15 @@ const notCommittedErrnos = new Set<number>([
 export interface BranchHost extends Omit<DatabaseMethodsOptions, 'onWrite'> {
   readonly quote: Quote
   readonly layout: Layout
-  /** Keeps the connection of a prepared branch. */
+  /** Keeps the connection of a prepared branch, so that the branch can later be finished on the same connection. */
   attach(gid: string, connection: Connection): void
-  /** The branch may have been prepared, or not: undoes it. Never throws. */
+  /** Rolls back a branch that may or may not have been prepared. Never throws. */
   rollbackInDoubt(gid: string): Promise<void>
-  /** Forgets a branch that has ended. */
+  /** Called when a branch has ended, so that the participant stops tracking it. */
   onEnded(branch: MysqlBranch): void
 }
 
-/** Runs statements in one call where the pool allows it, else one by one. */
+/** Runs the statements in one call if the pool allows multiple statements, and otherwise one by one. */
 export async function runAll(
   connection: Connection,
   statements: readonly string[],
@@ -96,14 +102,17 @@ export class MysqlBranch implements Branch {
   readonly #methods: DatabaseMethods
   #state: 'open' | 'closing' | 'ending' | 'prepared' | 'ended' = 'open'
   #wrote = false
-  /** What was called so far: the next call waits for it. */
+  /** Settles when all earlier calls have finished. The next call waits for this promise. */
   #lastCall: Promise<unknown> = Promise.resolve()
-  /** The first failure since the last savepoint that was rolled back. */
+  /** The first failure since the last rollback to a savepoint. */
   #failure: unknown = null
-  /** A failure that no savepoint rescues. */
+  /** A failure that a rollback to a savepoint cannot recover from. */
   #fatalError: unknown = null
   #client: object | null = null
-  /** The server counts waits for rows in seconds: a finer one is the time limit of each statement of the app. */
+  /**
+   * The row lock timeout in milliseconds. The server supports only whole seconds, so this finer limit is enforced as
+   * the timeout of each of the app's statements.
+   */
   #rowWaitMs: number | null = null
   #aborting: Promise<void> | undefined
 
@@ -133,7 +142,7 @@ export class MysqlBranch implements Branch {
     return this.#client
   }
 
-  /** Its calls wait for XA START: if that is refused, they would commit by themselves. */
+  /** Wraps the raw client so that its calls wait for XA START. If XA START failed, these calls would otherwise run in autocommit mode. */
   #lendClient(): object {
     const begun = this.#enqueue((options) => this.#connection.run('', { ...options, own: true, shape: 'the begin of a branch' }))
     return scopedClient(this.#connection.client, mysqlMethods, () => {
@@ -148,7 +157,8 @@ export class MysqlBranch implements Branch {
       this.#rowWaitMs = ms < rowWaitMsMin ? null : ms
       const lockWaitS = this.#rowWaitMs === null ? 0 : Math.ceil(ms / 1_000)
       if (state.lockWaitS === lockWaitS) return
-      // Unknown until the server has answered. The next user of the connection sets its own.
+      // The session's lock wait timeout is unknown until the server responds. The next user of the connection sets its own value,
+      // so the old value need not be restored.
       state.lockWaitS = null
       const text = `set session innodb_lock_wait_timeout = ${Math.max(lockWaitS, this.#host.mariadb ? 0 : 1)}`
       await this.#connection.run(text, { ...options, timeoutMs: this.#start.statementTimeoutMs, shape: text })
@@ -158,7 +168,7 @@ export class MysqlBranch implements Branch {
 
   savepoint(): Promise<void> {
     return this.#enqueue(async (options) => {
-      // It would rescue the branch from a failure that came before it.
+      // Refuse a savepoint after a failure, because a rollback to that savepoint would clear the failure without undoing the failed call.
       if (this.#failure !== null) throw this.#failure
       await this.#connection.run('savepoint headrace_command', options)
     })
@@ -193,15 +203,16 @@ export class MysqlBranch implements Branch {
         multiStatements,
         this.#finalOptions(),
       )
-      // An abort that came with the answer has the connection now.
+      // If `abort` was called just as the response arrived, the abort has taken over the connection.
       this.#assertNotEnded()
     } catch (error) {
       this.#failure ??= error
-      // Without an answer it may be prepared, also when it was aborted meanwhile.
+      // If the response was lost, the branch may be prepared on the server, even if `abort` was called in the meantime.
       const { lost } = this.#connection
-      // At once: the failed insert keeps a lock on the marker of whoever has it.
+      // Abort immediately, because an insert that fails on a duplicate key keeps a lock on the existing marker row.
       await this.abort()
-      // Not waited for: the server may be silent, and the other branches hold their rows until this one has voted.
+      // Do not await the rollback. The server may be unresponsive, and the other branches keep their row locks until this branch
+      // has reported its failure.
       if (lost) detach(this.#host.rollbackInDoubt(this.gid))
       throw this.#mapDuplicateKey(error)
     }
@@ -226,7 +237,7 @@ export class MysqlBranch implements Branch {
       this.#failure ??= error
       const errorNumber = errnoOf(error)
       if (!this.#connection.lost && errorNumber !== null && notCommittedErrnos.has(errorNumber)) {
-        // At once: the failed insert keeps a lock on the marker or the decision of whoever has it.
+        // Abort immediately, because an insert that fails on a duplicate key keeps a lock on the existing marker or decision row.
         await this.abort()
         throw this.#mapDuplicateKey(error)
       }
@@ -239,7 +250,7 @@ export class MysqlBranch implements Branch {
         { details: { database: name, gid: this.gid }, cause: error },
       )
     }
-    // An abort that came with the answer is too late, and has the connection now.
+    // If `abort` was called just as the response arrived, it was too late to prevent the commit, but it has taken over the connection.
     if (this.#hasEnded()) return
     this.#state = 'ended'
     this.#connection.release()
@@ -258,16 +269,17 @@ export class MysqlBranch implements Branch {
     const xid = xidOf(this.gid, this.participant)
     const options = { timeoutMs: abortTimeoutMs, interruptible: false }
     if (this.#connection.pendingXaStart !== null && !this.#connection.lost) {
-      // Not begun.
+      // XA START was never sent, so there is nothing to roll back.
       this.#connection.pendingXaStart = null
       this.#connection.release()
     } else if (!this.#connection.lost) {
-      // After a deadlock the branch is marked for rollback, and XA END may fail; XA ROLLBACK works all the same.
-      // Neither is sent when XA START was refused: a prepared branch of this name is somebody else's.
+      // After a deadlock, the branch is marked for rollback and XA END may fail, but XA ROLLBACK still works. Neither statement
+      // is sent if XA START was refused, because a prepared branch with the same name belongs to another session.
       await this.#connection.run(`xa end ${xid}`, options).catch(() => undefined)
       try {
         await this.#connection.run(`xa rollback ${xid}`, options)
-        // What the server has answered to the raw client was not seen here.
+        // This class does not see the errors of the raw client, so check that the connection still accepts writes before it
+        // returns to the pool.
         if (this.#client !== null) await this.#connection.acceptsWrites(abortTimeoutMs)
         this.#connection.release()
       } catch {
@@ -277,14 +289,14 @@ export class MysqlBranch implements Branch {
     this.#host.onEnded(this)
   }
 
-  /** Ends it at once, as a lost connection would. */
+  /** Terminates the branch immediately by closing its connection. */
   destroy(): void {
     if (this.#hasEnded()) return
     this.#state = 'ended'
     this.#connection.destroy()
   }
 
-  /** Waits for what was called, and takes no more; throws when one of it failed. */
+  /** Stops accepting calls, and waits for the earlier calls to finish. Throws if one of them failed. */
   async #beginClosing(): Promise<void> {
     this.#assertOpen()
     this.#state = 'closing'
@@ -309,7 +321,10 @@ export class MysqlBranch implements Branch {
     if (this.#hasEnded()) throw closedError(this.participant, this.gid)
   }
 
-  /** What is sent behind the last statements of a branch commits by itself. */
+  /**
+   * Refuses calls of the raw client once the branch's final statements have been sent, because a later statement would
+   * run in autocommit mode.
+   */
   #assertClientUsable(): void {
     if (this.#hasEnded() || this.#state === 'ending') throw closedError(this.participant, this.gid)
   }
@@ -329,7 +344,7 @@ export class MysqlBranch implements Branch {
     })
   }
 
-  /** One call after the other; the first failure is a vote to abort. */
+  /** Runs the calls one at a time, in order. The first failure is recorded as a vote to abort. */
   #enqueue<T>(run: (options: RunOptions) => Promise<T>, { evenAfterFailure = false } = {}): Promise<T> {
     if (this.#state !== 'open') return Promise.reject(closedError(this.participant, this.gid))
     const running = this.#lastCall.then(async () => {
@@ -341,7 +356,7 @@ export class MysqlBranch implements Branch {
       } catch (error) {
         this.#failure ??= error
         const errorNumber = errnoOf(error)
-        // An interrupted statement may leave a late KILL behind; such a connection is not trusted with more.
+        // After a statement was cancelled, a delayed KILL may still hit the connection, so no further statement may use it.
         if (this.#connection.lost || (errorNumber !== null && rolledBackErrnos.has(errorNumber)) || isInterrupted(error))
           this.#fatalError ??= error
         throw error
@@ -351,7 +366,10 @@ export class MysqlBranch implements Branch {
     return running
   }
 
-  /** A duplicate key at the end of a branch is the key of its marker or its decision. */
+  /**
+   * Converts a duplicate key error during prepare or commit to 'gid-taken'. At that point, the duplicate can only be
+   * the branch's marker or its decision.
+   */
   #mapDuplicateKey(error: unknown): unknown {
     if (errnoOf(error) !== errno.duplicateKey) return error
     return new HeadraceError(

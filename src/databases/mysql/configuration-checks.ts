@@ -1,4 +1,4 @@
-/** What would fail later, found now: one look at each thing that the participant relies on. */
+/** Checks each setting, privilege and table that a MySQL participant relies on, to report problems before they cause failures. */
 import { coreOf, withholdsPassword } from '../../connections/mysql/driver.ts'
 import { plainLoginRemedy } from '../../connections/mysql/errors.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -17,7 +17,7 @@ import { selectVersion } from '../../connections/mysql/migration-steps.ts'
 import { versionRefusal } from '../../connections/migration-steps.ts'
 
 const levels: readonly FindingLevel[] = ['error', 'warning', 'ok']
-/** Names of tables or branches that a finding lists. */
+/** The maximum number of tables or branches that one finding lists. */
 const namesMax = 10
 
 export async function checkDatabase(
@@ -70,7 +70,10 @@ async function checkVersion(query: QueryFunction, name: string): Promise<Finding
   ]
 }
 
-/** Such an account gets in only while the server remembers a login of it. */
+/**
+ * Warns about an account that uses `caching_sha2_password` on an unencrypted connection. Such an account can log in
+ * only while the server has an earlier login cached.
+ */
 async function checkLogin(query: QueryFunction, name: string): Promise<Finding[]> {
   const rows = await query('show create user current_user()').catch(() => [])
   if (!JSON.stringify(rows).includes('caching_sha2_password')) return []
@@ -78,7 +81,7 @@ async function checkLogin(query: QueryFunction, name: string): Promise<Finding[]
   return [{ name: 'login', level: 'warning', message, remedy: plainLoginRemedy }]
 }
 
-/** A cluster of Galera refuses XA, and so may a proxy. */
+/** Checks that the server accepts XA transactions. A Galera cluster refuses them, and a proxy may refuse them too. */
 async function checkXaSupport(query: QueryFunction, name: string): Promise<Finding[]> {
   const xid = xidOf('headrace_check', name)
   try {
@@ -87,7 +90,7 @@ async function checkXaSupport(query: QueryFunction, name: string): Promise<Findi
     await query(`xa rollback ${xid}`)
   } catch (error) {
     if (!HeadraceError.is(error) || error.code === 'engine-unavailable') throw error
-    // Taken: somebody else is trying the same.
+    // 'gid-taken' only means that another process is running the same check.
     if (error.code !== 'gid-taken')
       return [
         {
@@ -138,7 +141,7 @@ async function checkTables(query: QueryFunction, name: string, layout: Layout, s
   return [{ name: 'tables', level: 'ok', message: `Headrace's tables have version ${found}.` }]
 }
 
-/** Statements that change nothing, and need the rights all the same. */
+/** Checks the account's privileges by running statements that require them but change no rows. */
 async function checkPrivileges(query: QueryFunction, name: string, layout: Layout, systemDatabase: string | null): Promise<Finding[]> {
   const refused: string[] = []
   const qualifiedNames: Record<SystemTable, string> = {
@@ -156,7 +159,7 @@ async function checkPrivileges(query: QueryFunction, name: string, layout: Layou
       update: `update ${table} set ${column} = ${column} where false`,
       delete: `delete from ${table} where false`,
     }
-    // Where a row is there already, it is left as it is by ON DUPLICATE KEY UPDATE.
+    // Inserts use ON DUPLICATE KEY UPDATE to leave an existing row unchanged, which requires the UPDATE privilege.
     const privileges = new Set<keyof typeof noopStatements>([
       ...tablePrivileges[systemTable],
       ...(systemTable === 'headrace_meta' ? [] : (['update'] as const)),
@@ -166,7 +169,7 @@ async function checkPrivileges(query: QueryFunction, name: string, layout: Layou
       try {
         await query(text)
       } catch (error) {
-        // That they are missing, or the server read-only, is a finding of its own.
+        // Missing tables and a read-only server are reported by other checks.
         if (readOnlyDatabase(error) !== null) continue
         if (!HeadraceError.is(error) || error.code === 'engine-unavailable') throw error
         if (error.code === 'engine-refused') refused.push(error.message)

@@ -1,4 +1,4 @@
-/** The handle of a MySQL or MariaDB database: its options, checked, and how it connects. */
+/** Creates the handle of a MySQL or MariaDB database. The handle validates the options and opens the connection pools. */
 import type { Pool } from 'mysql2/promise'
 import { checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -12,26 +12,33 @@ import { type MysqlTarget, mysqlTarget } from '../../connections/mysql/url.ts'
 import { tableCatalog } from './catalog/declared-tables.ts'
 
 export interface MysqlOptions {
-  /** `mysql://user:password@host:port/database`; `mariadb://` is the same. Give this or `pool`. */
+  /** The connection URL, as `mysql://user:password@host:port/database`. `mariadb://` is equivalent. Set either this option or `pool`. */
   readonly url?: string | undefined
   /**
-   * A pool of your own (`mysql2/promise`), for Headrace alone: the settings of
-   * its sessions are changed. It is never ended here. Needs two connections at
-   * least, and must not reset them on release.
+   * Your own `mysql2/promise` pool. Use the pool only for Headrace, because Headrace changes the settings of its
+   * sessions. Headrace never closes the pool. The pool needs at least two connections, and must not reset them on
+   * release.
    */
   readonly pool?: Pool | undefined
-  /** SQL that makes your tables, run by `headrace migrate` after Headrace's own: write it so that a second run changes nothing. */
+  /**
+   * The SQL that creates your tables. `headrace migrate` runs it after creating Headrace's own tables. Write it so that
+   * a second run changes nothing.
+   */
   readonly schema?: string | undefined
   /**
-   * A database on the same server for Headrace's own tables, where no migration tool of yours sees them. `headrace migrate`
-   * makes it, and it serves this one database alone. Default: the tables are beside yours.
+   * A separate database on the same server for Headrace's own tables, which hides them from your migration tools.
+   * `headrace migrate` creates that database, and it cannot be shared between several of your databases. Default:
+   * Headrace's tables are in the same database as your tables.
    */
   readonly headraceSchema?: string | undefined
-  /** Connections for branches, at most; five more serve reads, recovery and KILL QUERY. Default: 10. */
+  /**
+   * The maximum number of connections for transaction branches. Five more connections serve reads, recovery and KILL
+   * QUERY. Default: 10.
+   */
   readonly poolMax?: number | undefined
-  /** The longest that a statement outside of a branch may take, in milliseconds. Default: 10,000. */
+  /** The timeout of a statement outside a transaction branch, in milliseconds. Default: 10,000. */
   readonly statementTimeoutMs?: number | undefined
-  /** The longest that connecting may take, in milliseconds. Default: 5,000. */
+  /** The timeout for opening a connection, in milliseconds. Default: 5,000. */
   readonly connectTimeoutMs?: number | undefined
 }
 
@@ -39,8 +46,8 @@ const optionNames = ['url', 'pool', 'schema', 'headraceSchema', 'poolMax', 'stat
 const auxiliaryMax = 4
 
 /**
- * Names a MySQL or MariaDB database for an app or a coordinator; nothing connects
- * before `connect`. Throws 'option-invalid' and 'option-unknown'.
+ * Declares a MySQL or MariaDB database for an app or a coordinator. No connection is opened before `connect` is called.
+ * Throws 'option-invalid' or 'option-unknown' for bad options.
  */
 export function mysql<const Name extends string>(name: Name, options: MysqlOptions): ParticipantHandle<Name> {
   checkHandleOptions('MySQL', name, options, optionNames)
@@ -67,7 +74,7 @@ export function mysql<const Name extends string>(name: Name, options: MysqlOptio
     kind: 'database' as const,
     name,
     engine: 'mysql',
-    // Without the url and the pool, which hold the password.
+    // The url and the pool are left out, because they contain the password.
     options: Object.freeze(visibleOptions),
     tableCatalog,
     async connect({ branchesMax, idleMsMin = 0 }: ConnectOptions = {}): Promise<Participant> {
@@ -99,7 +106,7 @@ export function mysql<const Name extends string>(name: Name, options: MysqlOptio
       const open = (connectionLimit: number, maxIdle: number): Pool =>
         openPool(driver, target as MysqlTarget, { connectionLimit, maxIdle, connectTimeout: connectTimeoutMs })
       const branches = open(max, Math.max(1, max - 1))
-      // One more ends statements that take too long.
+      // The extra connection is reserved for cancelling statements that take too long.
       const auxiliary = open(auxiliaryMax + 1, auxiliaryMax - 1)
       return new MysqlParticipant({
         ...common,

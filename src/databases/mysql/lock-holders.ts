@@ -1,16 +1,19 @@
 /**
- * Who may hold what a batch has waited for. The server names a holder only while somebody
- * waits, and a batch gives way at once. So these are the transactions that have locked any
- * rows, in sessions that have not chosen another database. It takes the right PROCESS.
+ * Finds the transactions that may hold a lock that a batch waited for. The server identifies the holder only while a
+ * statement is waiting, and a batch backs off immediately. So the result lists all transactions that have locked any
+ * rows, except in sessions that have selected another database. The query requires the PROCESS privilege.
  */
 import type { Connection } from '../../connections/mysql/connection.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
 import type { LockHolder } from '../participant-contract.ts'
 
-/** Transactions that are looked at, the oldest first. */
+/** The maximum number of transactions to list, oldest first. */
 const transactionsMax = 200
 
-/** `trx_started` is in the time zone of the server's machine, and in whole seconds: the age is never told too high. */
+/**
+ * Lists the transactions that hold row locks. `trx_started` is in the time zone of the server's machine and has whole
+ * seconds, so one second is subtracted to never overstate the age.
+ */
 const lockHoldersQuery = `select t.trx_mysql_thread_id as id, p.user, p.host, p.command,
   greatest(0, timestampdiff(second, t.trx_started, convert_tz(now(), @@session.time_zone, 'SYSTEM')) - 1) as age
 from information_schema.innodb_trx t left join information_schema.processlist p on p.id = t.trx_mysql_thread_id

@@ -1,31 +1,33 @@
 /**
- * Branches that MariaDB has forgotten, and still has.
+ * Recovers orphaned branches. An orphaned branch is still prepared in InnoDB, but is missing from MariaDB's list of
+ * prepared XA transactions.
  *
- * An XA COMMIT that arrives while the session that prepared the branch is on its
- * way out says that it is done: the server drops the name of the branch, and
- * leaves what it wrote prepared, with its locks, until a restart. XA ROLLBACK
- * does the same. Headrace waits until the session has gone; a person, or another
- * program, may not.
+ * This happens if XA COMMIT or XA ROLLBACK arrives while the session that prepared the branch is disconnecting. The
+ * server reports success and drops the branch's name, but the branch's writes stay prepared, with their locks, until a
+ * restart. Headrace waits until the session has disconnected, but an operator or another program may not wait.
  *
- * The branch can be had back: a second one of the same name takes the place in the
- * server's list, and the next XA COMMIT or XA ROLLBACK ends whatever InnoDB has
- * under that name. The second branch must not have written anything, and must
- * count as one that did, or the server undoes it: hence a row that is there.
+ * To recover the branch, a second branch with the same name is prepared, which puts the name back on the server's list.
+ * The next XA COMMIT or XA ROLLBACK then finishes whatever InnoDB has under that name. The second branch must not write
+ * anything, but must count as a writing transaction, or the server rolls it back. It therefore runs INSERT IGNORE for a
+ * row that already exists.
  */
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
 import type { Layout } from './system-tables/layout.ts'
 import { markerInsert, markerRead, xidOf } from './system-tables/statements.ts'
 import type { Connection } from '../../connections/mysql/connection.ts'
 
-/** The gid of a marker that is there for this alone. */
+/** The gid of a dummy marker row. The row exists only so that recovery can run an insert that changes nothing. */
 const placeholderGid = 'headrace_known'
-/** After this the server ends a session that is paused or cut off in the middle of it, in seconds. */
+/**
+ * The idle timeout of the recovery session, in seconds. The server terminates the session if the client is paused or
+ * disconnected during the recovery.
+ */
 const idleTimeoutS = 2
 
 /**
- * Puts a branch back on the server's list that has written its marker, has not
- * ended, and is not listed. False when the server knows its name: somebody has it
- * back already, or it is on its way. The connection is closed.
+ * Puts an orphaned branch back on the server's list of prepared branches. Call it for a branch that has written its
+ * marker, has not ended, and is not listed. Returns false if the server already knows the name, because another process
+ * has recovered the branch or the branch is still in progress. Always closes the connection.
  */
 export async function recoverOrphanedBranch(
   connection: Connection,
@@ -40,7 +42,8 @@ export async function recoverOrphanedBranch(
     await run(noopInsert)
     await run(`set session wait_timeout = ${idleTimeoutS}`)
     await run(`xa start ${xid}`)
-    // It may have ended before the name was ours.
+    // The original branch may have ended before XA START reserved its name. In that case its marker is visible, and nothing needs
+    // to be prepared.
     if ((await run(markerRead(layout, gid, participant))).length === 0)
       for (const text of [noopInsert, `xa end ${xid}`, `xa prepare ${xid}`]) await run(text)
     return true
@@ -48,7 +51,7 @@ export async function recoverOrphanedBranch(
     if (errnoOf(error) === errno.xidTaken) return false
     throw error
   } finally {
-    // The server keeps what is prepared on a connection that ends, and undoes what is not.
+    // When a connection closes, the server keeps a prepared transaction and rolls back an unprepared one.
     connection.destroy()
   }
 }

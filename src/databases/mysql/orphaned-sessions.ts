@@ -1,24 +1,26 @@
 /**
- * Finds the sessions that a dead owner has left on the server. They keep their
- * rows, and a next owner from raising its epoch, until `wait_timeout` is over.
+ * Finds the sessions that a dead owner has left on the server. Until `wait_timeout` expires, these sessions keep their
+ * row locks and prevent the next owner from raising its epoch.
  *
- * What others have locked is shown only to accounts with more rights than an app
- * has. So each session of a branch keeps a named lock, with its own number in the
- * name: anybody may ask who has one, and end the sessions of his own account.
- * Such locks are those of the whole server, where a copy of the database may have
- * an owner of the same name: only sessions in this database count.
+ * Seeing the locks of other sessions requires more privileges than an app has. So each session that runs branches holds
+ * a named lock whose name contains its connection id. Any account may query which session holds a named lock, and may
+ * kill its own sessions. Named locks are server-wide, and a copy of the database on the same server may have an owner
+ * with the same name. So only the sessions that use this database are considered.
  */
 import { createHash } from 'node:crypto'
 import type { Connection, RunOptions } from '../../connections/mysql/connection.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
 
-/** The name of the lock, at most 64 letters, as SQL. */
+/** Returns an SQL expression for the name of a session's lock. The name must not exceed 64 characters. */
 function lockNameSql(deployment: string, session: string): string {
   const owner = createHash('sha256').update(deployment).digest('hex').slice(0, 32)
   return `concat('headrace ${owner} ', ${session})`
 }
 
-/** Once for each session; one that cannot be marked serves all the same. */
+/**
+ * Acquires the named lock that identifies the session as belonging to this deployment, once per session. A failure is
+ * ignored, because the session is still usable without the lock.
+ */
 export async function markSession(connection: Connection, deployment: string, options: RunOptions): Promise<void> {
   const { state } = connection
   if (state.owner === deployment) return
@@ -29,17 +31,17 @@ export async function markSession(connection: Connection, deployment: string, op
     .catch(() => undefined)
 }
 
-/** The statement that answers the `id` of each session of a deployment that the account can see. */
+/** Returns a query for the `id` of each session of a deployment that is visible to the account. */
 export const ownerSessionsQuery = (deployment: string): string =>
   `select id from information_schema.processlist
   where id <> connection_id() and cast(db as binary) = cast(database() as binary) and id = is_used_lock(${lockNameSql(deployment, 'id')})`
 
-/** Answers whether there were any that could be ended. */
+/** Kills the other sessions of a deployment. Returns true if at least one session was killed. */
 export async function killOwnerSessions(connection: Connection, deployment: string, options: RunOptions): Promise<boolean> {
   const [found] = await connection.run(ownerSessionsQuery(deployment), { ...options, shape: 'the sessions of an owner' })
   let hasKilled = false
   for (const { id } of rowsOf(found)) {
-    // It may have ended by itself.
+    // The KILL fails if the session has already ended, so errors are ignored.
     const killing = connection.run(`kill connection ${Number(id)}`, { ...options, shape: 'kill connection' })
     const wasKilled = await killing.then(
       () => true,

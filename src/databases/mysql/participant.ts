@@ -1,7 +1,6 @@
 /**
- * A MySQL or MariaDB database as a participant of global transactions.
- * Its connections are in `pools.ts`, and the ends of its prepared branches in
- * `prepared-branches.ts`.
+ * Implements a MySQL or MariaDB database as a participant in global transactions. `pools.ts` manages its connections,
+ * and `prepared-branches.ts` commits and rolls back its prepared branches.
  */
 import type { ReadDatabase, Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -35,10 +34,13 @@ import { auxiliaryLockWaitS, Pools, type PoolsOptions } from './pools.ts'
 import { TableMetadataCache } from './catalog/table-metadata.ts'
 import { DatabaseMethods } from './methods/methods.ts'
 
-/** Gids in one statement. */
+/** The maximum number of global transaction ids (gids) in one statement. */
 const gidsPerStatementMax = 1_000
 
-/** Gids as the lists of some statements, in the order in which their rows are locked. */
+/**
+ * Quotes the gids and splits them into one list per statement. The gids are sorted, so that their rows are always
+ * locked in the same order.
+ */
 function chunkGids(gids: readonly string[]): string[][] {
   for (const gid of gids) checkGid(gid)
   const quoted = [...new Set(gids)].sort().map((gid) => `'${gid}'`)
@@ -49,20 +51,23 @@ function chunkGids(gids: readonly string[]): string[][] {
 
 type QueryFunction = (text: string) => Promise<readonly Row[]>
 
-/** Those of these gids that a statement finds. */
+/** Runs the `select` statement for each chunk of `gids`, and returns the gids that it finds. */
 async function findGids(query: QueryFunction, gids: readonly string[], select: (list: string) => string): Promise<string[]> {
   const found: string[] = []
   for (const list of chunkGids(gids)) for (const { gid } of await query(select(list.join(', ')))) found.push(String(gid))
   return found
 }
 
-/** Tries to undo a branch whose prepare was not answered; after that, recovery finds it. */
+/**
+ * The maximum number of attempts to roll back a branch whose prepare got no response. After the last attempt, the
+ * branch is left to recovery.
+ */
 const rollbackAttemptsMax = 5
 const rollbackBackoffMs = 100
 
 export interface MysqlParticipantOptions extends PoolsOptions {
   readonly driver: MysqlDriver
-  /** Whether the branches' pool takes several statements in one call. */
+  /** True if the pool for branches accepts multiple statements in one call. */
   readonly multiStatements: boolean
   readonly schema: string | null
 }
@@ -108,7 +113,7 @@ export class MysqlParticipant implements Participant {
       try {
         return await read()
       } catch (error) {
-        // Once more, with a fresh look at the table.
+        // The table was altered, so retry once with reloaded table metadata.
         if (HeadraceError.is(error) && error.code === 'sql-conflict') return read()
         throw error
       }
@@ -122,7 +127,7 @@ export class MysqlParticipant implements Participant {
     if (!Number.isSafeInteger(statementTimeoutMs) || statementTimeoutMs < 1)
       throw new HeadraceError('option-invalid', `statementTimeoutMs must be a whole number from 1, not ${String(statementTimeoutMs)}.`)
     if (signal?.aborted === true) throw new HeadraceError('wait-aborted', `The caller aborted the transaction ${gid} before it began.`)
-    // A lock is waited for a little shorter than the whole statement may take, where seconds are fine enough.
+    // By default, the lock wait timeout is slightly shorter than the statement timeout, as far as whole seconds allow.
     const lockWaitS =
       lockTimeoutMs === undefined ? Math.max(1, Math.ceil(statementTimeoutMs / 1_000) - 1) : Math.floor(lockTimeoutMs / 1_000)
     const timeoutMs = Math.max(statementTimeoutMs, this.#options.connectTimeoutMs)
@@ -130,7 +135,7 @@ export class MysqlParticipant implements Participant {
     const connection = await this.#pools.acquireForBranch({ timeoutMs, lockWaitS, branchIdleS, signal })
     this.#lifetime.throwIfClosed()
     const branch = new MysqlBranch(this.#branchHost(), connection, start)
-    // From now on close() ends it, too.
+    // Register the branch before its first statement, so that `close()` also terminates it.
     this.#openBranches.add(branch)
     try {
       const options = { timeoutMs: statementTimeoutMs, signal, own: true, shape: 'the begin of a branch' }
@@ -143,7 +148,7 @@ export class MysqlParticipant implements Participant {
       }
       this.#lifetime.throwIfClosed()
     } catch (error) {
-      // One that was in a transaction already, or in a branch, is not ours to use.
+      // Discard a connection that was already inside another transaction or XA branch.
       if (errnoOf(error) === errno.begunAlready || errnoOf(error) === errno.workOutsideXa) connection.destroy()
       await branch.abort()
       throw error
@@ -195,7 +200,7 @@ export class MysqlParticipant implements Participant {
   async decisions(prefix: string, limit: number): Promise<Decision[]> {
     if (!Number.isSafeInteger(limit) || limit < 0)
       throw new HeadraceError('option-invalid', `limit must be a whole number from 0, not ${String(limit)}.`)
-    // Above every gid that starts with it: no gid has a tilde.
+    // A gid never contains a tilde, so the prefix followed by '~' sorts after every gid with that prefix.
     const range = prefix === '' ? '' : `where gid >= ${this.#quote(prefix)} and gid < ${this.#quote(`${prefix}~`)} `
     const rows = await this.#queryRows(
       `select ${decisionColumns} from ${this.#pools.layout.decisions} ${range}order by decided_at, gid limit ${limit}`,
@@ -207,7 +212,7 @@ export class MysqlParticipant implements Participant {
     if (gids.length > 0) await this.exchange({ needs: [], adds: null, drops: gids })
   }
 
-  /** Each statement commits by itself: a transaction would keep its locks when the power of this machine is cut. */
+  /** Runs each statement in autocommit mode. An open transaction would keep its locks on the server if this machine lost power. */
   async exchange({ needs, adds, drops }: Exchange): Promise<boolean> {
     const lists = chunkGids(drops)
     return this.#inSession(async (query) => {
@@ -217,7 +222,7 @@ export class MysqlParticipant implements Participant {
       if ((await findGids(query, needs, markedOrDecided)).length < new Set(needs).size) return false
       if (adds !== null) await query(`${decisionInsert(layout, adds, this.#quote)} on duplicate key update gid = gid`)
       for (const list of lists) {
-        // The decision last: as long as it is there, somebody can ask again.
+        // Delete the decision last. As long as the decision exists, an interrupted cleanup can be repeated.
         await query(`${deleteByGid(layout.branches, list)} and kept.participant = '${this.name}'`)
         await query(deleteByGid(layout.decisions, list))
       }
@@ -232,7 +237,7 @@ export class MysqlParticipant implements Participant {
       await this.#raise(epochs)
     } catch (error) {
       if (!olderAreDead || !HeadraceError.is(error) || error.code !== 'sql-busy') throw error
-      // A newer owner lives, and its sessions have the same marks.
+      // Stop if a newer owner exists. Its sessions hold the same kind of named locks as the dead owner's sessions, and must not be killed.
       refuseOutdated(epochs, await this.#queryRows(this.#epochStatements(epochs)[1]), this.name)
       const options = { timeoutMs: this.#options.statementTimeoutMs }
       if (!(await this.#pools.withConnection((connection) => killOwnerSessions(connection, first.deployment, options)))) throw error
@@ -245,7 +250,7 @@ export class MysqlParticipant implements Participant {
       const [raise, read] = this.#epochStatements(epochs)
       const options = { timeoutMs: this.#lockingTimeoutMs, own: true, shape: 'raising epochs' }
       try {
-        // One alone commits by itself, so that a power cut leaves no transaction behind.
+        // A single epoch is raised in autocommit mode, so that a power cut cannot leave an open transaction on the server.
         if (epochs.length > 1) await connection.run('start transaction', options)
         await connection.run(raise, options)
         const [result] = await connection.run(read, options)
@@ -260,7 +265,10 @@ export class MysqlParticipant implements Participant {
     })
   }
 
-  /** The layout is known with the first connection. */
+  /**
+   * Returns the statements that raise and read the epochs. Call it only after the first connection, which detects the
+   * layout of Headrace's tables.
+   */
   #epochStatements(epochs: readonly PartitionEpoch[]): [raise: string, read: string] {
     return epochStatements(this.#pools.layout, epochs, this.name, this.#quote)
   }
@@ -294,7 +302,10 @@ export class MysqlParticipant implements Participant {
     })
   }
 
-  /** Longer than the wait for a lock, which tells who has it. */
+  /**
+   * The timeout for statements that may wait for a lock. It exceeds the server's lock wait timeout, so that a blocked
+   * statement fails with the server's lock error, which shows that another session holds the lock.
+   */
   get #lockingTimeoutMs(): number {
     return Math.max(this.#options.statementTimeoutMs, (auxiliaryLockWaitS + 1) * 1_000)
   }

@@ -1,11 +1,12 @@
 /**
- * The connections of a participant, by what they are for.
+ * Manages the connections of a MySQL participant, separated by purpose.
  *
- * Branches run on connections of their own. The one that prepared a branch stays
- * with it, since it ends the branch without a look at the server's list; it is
- * let go when another branch needs the connection, on failure, and on close.
- * Everything else (markers, decisions, recovery, reads) runs on a few other
- * connections, so that it works while every branch is taken.
+ * Branches run on dedicated connections. A prepared branch keeps its connection, because that connection can finish the
+ * branch without querying the server's list of prepared branches. The connection is closed when another branch needs
+ * its slot, after a failure, and when the participant closes.
+ *
+ * All other work (markers, decisions, recovery, reads) runs on a few auxiliary connections, so that it proceeds while
+ * all branch connections are in use.
  */
 import type { Pool } from 'mysql2/promise'
 import { MysqlSessions, type ServerInfo, type AcquireOptions } from '../../connections/mysql/sessions.ts'
@@ -18,28 +19,28 @@ import type { Lifetime } from '../../std/async/lifetime.ts'
 import { type Layout, layoutColumn, layoutOf, type Layouts, layoutsIn } from './system-tables/layout.ts'
 import { type QueryFunction, assertTablesIn } from './system-tables/location.ts'
 
-/** How long a call outside of branches waits for a row lock, in seconds. */
+/** How long a call outside a branch waits for a row lock, in seconds. */
 export const auxiliaryLockWaitS = 1
 
 export interface PoolsOptions {
   readonly name: string
   /** Host, port and database, without credentials. */
   readonly address: string
-  /** The database of Headrace's tables; null for the user's. */
+  /** The database that contains Headrace's tables, or null if they are in the user's database. */
   readonly headraceSchema: string | null
   readonly branches: { readonly pool: Pool; readonly max: number }
-  /** For everything outside of branches; the same pool when it was handed over. */
+  /** The pool for all work outside branches. If the user supplied a pool, this is the same pool as `branches`. */
   readonly auxiliary: { readonly pool: Pool; readonly max: number }
-  /** Pools to end on close: those made here. */
+  /** The pools that Headrace created itself, and must close on shutdown. */
   readonly owned: readonly Pool[]
   readonly connectTimeoutMs: number
-  /** For calls outside of branches. */
+  /** The timeout of statements outside branches, in milliseconds. */
   readonly statementTimeoutMs: number
-  /** As in `ConnectOptions`. */
+  /** How long a branch may stay idle between statements, in milliseconds. See `ConnectOptions`. */
   readonly idleMsMin: number
 }
 
-/** Before the first connection. */
+/** The placeholder for the server's properties until the first connection is open. */
 const unknownServer: ServerInfo = { mariadb: false, row: undefined }
 
 export class Pools {
@@ -47,16 +48,19 @@ export class Pools {
   readonly #options: PoolsOptions
   readonly #branches: MysqlSessions
   readonly #auxiliary: MysqlSessions
-  /** One more of the pool of `#auxiliary`: a kill must not wait behind the statements that it is to end. */
+  /**
+   * One extra connection from the auxiliary pool, reserved for KILL QUERY. A kill must not queue behind the statements
+   * that it has to cancel.
+   */
   readonly #kills: MysqlSessions
-  /** Connections of prepared branches, the oldest first. At most as many as branches. */
+  /** The connections of prepared branches by gid, oldest first. Their number is limited by the size of the branch pool. */
   readonly #attached = new Map<string, Connection>()
   readonly #layouts: Layouts
-  /** The database that `headraceSchema` names, until its tables are known to be those of the user's. */
+  /** The database that `headraceSchema` names. Set to null once the tables in it are verified to belong to the user's database. */
   #unverifiedDatabase: string | null
   #verifiedLayout: Layout | null = null
 
-  /** The end of `lifetime` closes the connections in use. */
+  /** When `lifetime` is closed, the connections that are in use are closed too. */
   constructor(options: PoolsOptions, lifetime: Lifetime) {
     this.#options = options
     this.#layouts = layoutsIn(options.headraceSchema)
@@ -78,7 +82,7 @@ export class Pools {
     return this.#branches.server ?? this.#auxiliary.server ?? unknownServer
   }
 
-  /** Of Headrace's tables in the database; known with the first connection. */
+  /** The table and column names that Headrace's tables have in this database. The first connection detects them. */
   get layout(): Layout {
     return this.#verifiedLayout ?? layoutOf(this.server.row, this.#layouts)
   }
@@ -97,14 +101,14 @@ export class Pools {
     })
   }
 
-  /** On a connection outside of any branch, which is given back. */
+  /** Calls `run` with an auxiliary connection, outside any branch, and releases the connection afterwards. */
   withConnection<T>(run: (connection: Connection) => Promise<T>): Promise<T> {
     return this.withUnverifiedConnection(
       this.#unverifiedDatabase === null ? run : (connection) => this.#verifyLocation(connection).then(() => run(connection)),
     )
   }
 
-  /** As `aside`, for what does not rely on Headrace's tables. */
+  /** Like `withConnection`, but does not verify the location of Headrace's tables. Use it for work that does not need these tables. */
   async withUnverifiedConnection<T>(run: (connection: Connection) => Promise<T>, readOnly = false): Promise<T> {
     const { statementTimeoutMs, connectTimeoutMs } = this.#options
     const timeoutMs = Math.max(statementTimeoutMs, connectTimeoutMs)
@@ -116,7 +120,7 @@ export class Pools {
     }
   }
 
-  /** Keeps the connection of a prepared branch. */
+  /** Keeps the connection of a prepared branch, so that the branch can later be finished on the same connection. */
   attach(gid: string, connection: Connection): void {
     this.#attached.set(gid, connection)
   }
@@ -138,17 +142,21 @@ export class Pools {
     const options = { timeoutMs: this.#options.statementTimeoutMs, signal, shape: 'the place of the tables of Headrace' }
     const query: QueryFunction = async (text) => rowsOf((await connection.run(text, options))[0])
     await assertTablesIn(query, this.context.name, systemDatabase)
-    // They may have come there after the first connection.
+    // Detect the layout again, because the tables may have been created or moved there after the first connection was opened.
     this.#verifiedLayout = layoutOf((await query(`select ${layoutColumn(systemDatabase)}`))[0], this.#layouts)
     this.#unverifiedDatabase = null
   }
 
-  /** Within a bound of its own: whoever interrupts waits for it. */
+  /**
+   * Cancels the running statement of a connection with KILL QUERY. The kill has a separate timeout, because the
+   * cancelled call waits for it.
+   */
   async #killQuery({ id, state: { sessionLockName } }: Connection): Promise<void> {
     const options = { timeoutMs: this.#options.connectTimeoutMs, interruptible: false }
     const connection = await this.#kills.acquire({ timeoutMs: options.timeoutMs, lockWaitS: auxiliaryLockWaitS })
     try {
-      // After a failover or a restart, its number is that of somebody else's session.
+      // After a failover or a restart, the connection id may belong to an unrelated session. The named lock proves that the
+      // original session still exists.
       if (
         sessionLockName !== null &&
         rowsOf((await connection.run(`select is_used_lock('${sessionLockName}') as id`, options))[0])[0]?.['id'] === null
@@ -163,7 +171,7 @@ export class Pools {
     }
   }
 
-  /** Lets the oldest prepared branch go: closing its connection keeps it prepared, for anybody to end. */
+  /** Closes the connection of the oldest prepared branch. The branch stays prepared, and any session can then commit it or roll it back. */
   #evictOldestAttached(): void {
     const [oldest] = this.#attached.keys()
     if (oldest !== undefined) this.detach(oldest)?.destroy()

@@ -1,25 +1,25 @@
 /**
- * The ends of prepared branches: what anybody may call, at any time, again.
+ * Commits and rolls back prepared branches. Any process may call these operations at any time, and may repeat them.
  *
- * MariaDB answers 1397 (unknown XID) for a branch that has ended, for one that
- * never was, and for one whose session still lives. So the code proves nothing;
- * what is looked at is the marker, and the server's list of prepared branches.
+ * MariaDB returns error 1397 (unknown XID) for a branch that has ended, for a branch that never existed, and for a
+ * branch whose session is still connected. So that error proves nothing. The state is derived from the branch's marker
+ * row and from the server's list of prepared branches (XA RECOVER):
  *
- *   marker committed             it is committed
- *   marker aborted               it is aborted, and can never be prepared
- *   no marker, listed            it is prepared: XA COMMIT or XA ROLLBACK
- *   … and a session has it       'sql-busy', and after a while that session is ended,
- *                                which keeps the branch
- *   no marker, not listed        it was never prepared, or a person undid it
- *   … and a marker to come       it is on its way, or MariaDB has forgotten it: see
+ *   marker 'committed'           committed
+ *   marker 'aborted'             aborted, and can never be prepared
+ *   no marker, listed            prepared: run XA COMMIT or XA ROLLBACK
+ *   … and held by a session      'sql-busy'; after a grace period that session is
+ *                                killed, and the branch stays prepared
+ *   no marker, not listed        never prepared, or rolled back manually
+ *   … and an uncommitted marker  still in progress, or orphaned by MariaDB: see
  *                                orphaned-branches.ts
  *
- * The server lists the branches of all its databases, and lets anybody end them. A
- * copy of this database has the same deployment and the same participant. So a
- * branch counts as listed only when it has written its marker into this database.
+ * The server lists the branches of all its databases, and lets any session finish them. A copy of this database has the
+ * same deployment and participant names. So a branch counts as listed only if it has written its marker into this
+ * database.
  *
- * A rollback takes the marker of a branch that is not listed as 'aborted': a
- * prepare that arrives late finds it taken.
+ * The rollback of a branch that is not listed inserts an 'aborted' marker, so that a delayed prepare fails on the
+ * existing marker.
  */
 import { dropOldest } from '../../std/collections/drop-oldest.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -33,34 +33,46 @@ import { rowsOf } from '../../connections/mysql/results.ts'
 import { recoverOrphanedBranch } from './orphaned-branches.ts'
 import type { Connection } from '../../connections/mysql/connection.ts'
 
-/** How long another session may keep a prepared branch that is to end, before it is disconnected, in milliseconds. */
+/** How long another session may hold a prepared branch that must be finished, in milliseconds. After that time the session is killed. */
 const attachedGraceMs = 500
-/** How long the session that prepared a branch may take to leave, in milliseconds; one that is there for longer stays. */
+/**
+ * How long to wait for the session that prepared a branch to disconnect, in milliseconds. A session that is still
+ * connected after that time is assumed not to be disconnecting.
+ */
 const disconnectMsMax = 200
-/** Branches, and sessions, that are remembered; past it the oldest is forgotten. */
+/** The maximum number of entries in each map of tracked branches or sessions. Beyond this limit, the oldest entry is dropped. */
 const rememberedMax = 10_000
 
 export interface PreparedHost {
   readonly name: string
   readonly timeoutMs: number
-  /** Whether the connections take several statements in one call. */
+  /** True if the connections accept multiple statements in one call. */
   readonly multiStatements: boolean
-  /** MySQL lets a session go once it has prepared a branch, and anybody end it. */
+  /**
+   * True for MariaDB, where a prepared branch stays attached to its session. MySQL detaches a branch when it is
+   * prepared, so that any session can finish it.
+   */
   isMariadb(): boolean
   layout(): Layout
-  /** Runs on a connection outside of any transaction. */
+  /** Calls `run` with a connection that is outside any transaction. */
   withConnection<T>(run: (connection: Connection) => Promise<T>): Promise<T>
-  /** The connection of our own that prepared it, if it is still there; it is the caller's from now on. */
+  /**
+   * Returns the connection on which this process prepared the branch, or null if the participant no longer has it. The
+   * caller takes ownership of the connection.
+   */
   detach(gid: string): Connection | null
 }
 
 export class PreparedBranches {
   readonly #host: PreparedHost
-  /** When a branch was first found to be kept by another session. */
+  /** For each gid, the time at which its branch was first found to be held by another session. */
   readonly #heldSince = new Map<string, number>()
-  /** When the session that prepared some branch was first found to be there. */
+  /** For each session that prepared a branch, the time at which it was first found to be still connected. */
   readonly #connectedSince = new Map<number, number>()
-  /** What was put back on the server's list here: it may have been empty. */
+  /**
+   * The orphaned branches that this process has put back on the server's list. Such a list entry may be empty, so
+   * committing it does not prove that the original branch committed.
+   */
   readonly #recovered = new Map<string, number>()
 
   constructor(host: PreparedHost) {
@@ -74,7 +86,7 @@ export class PreparedBranches {
       if ((await this.#isListed(connection, gid)) && (await this.#finish(connection, gid, 'commit'))) {
         if ((await this.#readMarker(connection, gid)) === 'committed') return
         await this.#recoverOrphan(connection, gid)
-        // Others have dropped the marker since it was committed.
+        // XA COMMIT succeeded, so a missing marker means that another process has deleted it since the commit.
         if (!this.#recovered.has(gid)) return
       }
       const ending =
@@ -106,7 +118,10 @@ export class PreparedBranches {
     return this.#host.withConnection((connection) => this.#readMarker(connection, gid))
   }
 
-  /** Of a whole gid it knows also whether the server has forgotten it. */
+  /**
+   * Lists the prepared branches whose gid starts with `prefix`. If `prefix` is a complete gid, also detects a branch
+   * that is missing from the server's list but has an uncommitted marker.
+   */
   list(prefix: string): Promise<PreparedBranch[]> {
     return this.#host.withConnection(async (connection) => {
       const gids: string[] = []
@@ -118,7 +133,10 @@ export class PreparedBranches {
     })
   }
 
-  /** The fast way: the connection that prepared it is still ours. False when it has to be done by another. */
+  /**
+   * The fast path: finishes the branch on the connection that prepared it, if this process still has that connection.
+   * Returns false if the branch must be finished on another connection.
+   */
   async #finishOnAttached(gid: string, end: 'commit' | 'rollback'): Promise<boolean> {
     const connection = this.#host.detach(gid)
     if (connection === null) return false
@@ -127,13 +145,16 @@ export class PreparedBranches {
       connection.release()
       return true
     } catch {
-      // What has become of it is told by the marker. Closed, the connection keeps the branch from nobody.
+      // The marker will show how the branch ended. Close the connection, so that other sessions can finish the branch.
       connection.destroy()
       return false
     }
   }
 
-  /** Ends a branch that is listed. False when it has ended meanwhile, one way or the other. */
+  /**
+   * Commits or rolls back a branch that is on the server's list. Returns false if the branch has already been committed
+   * or rolled back in the meantime.
+   */
   async #finish(connection: Connection, gid: string, end: 'commit' | 'rollback'): Promise<boolean> {
     if (this.#host.isMariadb()) await this.#assertSessionGone(connection, gid)
     try {
@@ -143,7 +164,7 @@ export class PreparedBranches {
     } catch (error) {
       const errorNumber = errnoOf(error)
       if (errorNumber === errno.xaRolledBack) return false
-      // MySQL lets a second one wait for a backup, too.
+      // On MySQL, a second attempt to finish the branch also waits for a running backup, and can time out.
       if (errorNumber === errno.lockWaitTimeout) throw this.#busyError(gid, 'the server has locked its tables, for example for a backup')
       if (errorNumber !== errno.unknownXid) throw error
       if (!(await this.#isListed(connection, gid))) return false
@@ -153,7 +174,10 @@ export class PreparedBranches {
     }
   }
 
-  /** While the session that prepared a branch is leaving, the server says that the branch has ended, and forgets it. */
+  /**
+   * Throws 'sql-busy' if the session that prepared the branch may be disconnecting. During the disconnect, MariaDB
+   * would report a commit or rollback as successful and drop the branch from its list, without finishing it.
+   */
   async #assertSessionGone(connection: Connection, gid: string): Promise<void> {
     const writer = await this.#findMarkerWriter(connection, gid)
     if (writer === null || !writer.isConnected || writer.session === connection.id) return
@@ -165,7 +189,7 @@ export class PreparedBranches {
     try {
       await this.#run(connection, markerSettle(this.#host.layout(), gid, this.#host.name))
     } catch (error) {
-      // A prepared branch keeps the marker locked without any session.
+      // Kill the session only if the branch is not prepared, because a prepared branch keeps its marker locked even without a session.
       if (errnoOf(error) === errno.lockWaitTimeout && !(await this.#isListed(connection, gid)))
         await this.#killHoldingSession(connection, gid)
       throw error
@@ -176,7 +200,10 @@ export class PreparedBranches {
     return ending
   }
 
-  /** Runs a statement that waits for the marker. What waits in vain may wait for a branch that the server has forgotten. */
+  /**
+   * Runs a statement that waits for the lock on the branch's marker. A lock timeout may mean that the server has lost
+   * the branch from its list, so a recovery is then attempted.
+   */
   async #recoverOnLockTimeout<T>(connection: Connection, gid: string, run: () => Promise<T>): Promise<T> {
     try {
       return await run()
@@ -186,7 +213,10 @@ export class PreparedBranches {
     }
   }
 
-  /** Throws 'sql-busy' when the branch has not ended: a forgotten one is on the server's list then. */
+  /**
+   * On MariaDB, throws 'sql-busy' if the branch still has an uncommitted marker. If the server had lost the branch from
+   * its list, first puts it back, so that a retry can finish it.
+   */
   async #recoverOrphan(connection: Connection, gid: string): Promise<void> {
     if (!this.#host.isMariadb() || !(await this.#hasUncommittedMarker(connection, gid))) return
     if (await recoverOrphanedBranch(connection, this.#host.layout(), gid, this.#host.name, (text) => this.#run(connection, text)))
@@ -195,35 +225,41 @@ export class PreparedBranches {
   }
 
   /**
-   * Ends the session that keeps a branch to itself, for a process that is paused
-   * or cut off: a prepared branch stays prepared, and any other is undone.
+   * Kills the session that holds a branch, because its client process may be paused or cut off from the server. A
+   * prepared branch stays prepared, and an unprepared branch is rolled back.
    *
-   * Only for a branch that its session is known to have. A prepared one outlives a
-   * restart of the server, and the number in its marker is then that of a stranger.
+   * Call this only if the branch is known to be held by its session. A prepared branch survives a server restart, after
+   * which the session id in its marker belongs to an unrelated session.
    */
   async #killHoldingSession(connection: Connection, gid: string): Promise<void> {
     if (this.#trackAgeMs(this.#heldSince, gid) < attachedGraceMs) return
     const id = (await this.#findMarkerWriter(connection, gid))?.session ?? connection.id
-    // It may have ended by itself, or belong to an account that we may not touch.
+    // The KILL may fail because the session has already ended, or belongs to an account whose sessions we may not kill.
     if (id !== connection.id && (await this.#readMarker(connection, gid)) === null)
       await this.#run(connection, `kill connection ${id}`).catch(() => undefined)
   }
 
-  /** The server hides a branch from others while XA COMMIT or XA ROLLBACK runs, which may wait for a backup. */
+  /**
+   * Returns true if another session is running XA COMMIT or XA ROLLBACK for the branch. The server hides the branch
+   * from other sessions during that statement, which may be waiting for a backup.
+   */
   async #isBeingEnded(connection: Connection, gid: string): Promise<boolean> {
     const xid = xidOf(gid, this.#host.name).replaceAll("'", "''")
     const text = `select 1 from information_schema.processlist where info in ('xa commit ${xid}', 'xa rollback ${xid}')`
     return (await this.#run(connection, text)).length > 0
   }
 
-  /** Whether its marker is written, and not committed. */
+  /** Returns true if the branch's marker row has been written but not committed. */
   async #hasUncommittedMarker(connection: Connection, gid: string): Promise<boolean> {
     if ((await this.#findMarkerWriter(connection, gid)) === null || (await this.#readMarker(connection, gid)) !== null) return false
-    // Committed and dropped between the two looks, it is not there any more.
+    // Read again, because the marker may have been committed and deleted between the first two reads.
     return (await this.#findMarkerWriter(connection, gid)) !== null
   }
 
-  /** The session that has written a marker, committed or not; null when there is none. */
+  /**
+   * Returns the session that wrote the branch's marker, even if the marker is not committed yet. Returns null if there
+   * is no such session.
+   */
   async #findMarkerWriter(connection: Connection, gid: string): Promise<{ session: number; isConnected: boolean } | null> {
     const texts = ['set transaction isolation level read uncommitted', markerWriterQuery(this.#host.layout(), gid, this.#host.name)]
     try {
@@ -236,13 +272,13 @@ export class PreparedBranches {
       const session = Number(row?.['session'] ?? 0)
       return session === 0 ? null : { session, isConnected: Number(row?.['connected']) > 0 }
     } catch (error) {
-      // The level may hold still, for whoever has the connection next.
+      // Close the connection, because READ UNCOMMITTED may still be in effect and would apply to the connection's next user.
       connection.destroy()
       throw error
     }
   }
 
-  /** How long something is known, in milliseconds; from now on, if it was not. */
+  /** Returns the milliseconds since `key` was first seen. For a new key, records the current time and returns 0. */
   #trackAgeMs<Key>(firstSeenAt: Map<Key, number>, key: Key): number {
     const now = performance.now()
     const since = firstSeenAt.get(key) ?? now
@@ -268,7 +304,10 @@ export class PreparedBranches {
     return (await this.#listOnServer(connection)).includes(gid) && this.#isInThisDatabase(connection, gid)
   }
 
-  /** Of a branch on the server's list. Other programs name theirs as they like. */
+  /**
+   * Returns true if a branch on the server's list belongs to this database. The gid is validated first, because other
+   * programs may use any names for their branches.
+   */
   async #isInThisDatabase(connection: Connection, gid: string): Promise<boolean> {
     return this.#recovered.has(gid) || (gidPattern.test(gid) && (await this.#findMarkerWriter(connection, gid)) !== null)
   }
@@ -284,7 +323,7 @@ export class PreparedBranches {
   }
 }
 
-/** The prepared branches of the whole server, of whoever they are. */
+/** Parses the result of XA RECOVER, which lists the prepared branches of the whole server, including the branches of other programs. */
 export function parseXaRecover(rows: readonly Readonly<Record<string, unknown>>[]): { gid: string; participant: string }[] {
   return rows.map((row) => {
     const data = row['data'] instanceof Uint8Array ? Buffer.from(row['data']).toString('latin1') : String(row['data'])

@@ -1,19 +1,18 @@
 /**
- * A branch: the part of a transaction that runs in one PostgreSQL database.
+ * A branch is the part of a global transaction that runs in one PostgreSQL database. Its marker is the row that proves
+ * how the branch ended.
  *
- * States: open → closing → ending → prepared, committed or aborted. An open branch
- * has *failed* when a statement ended with an error. It then takes nothing but
- * `abort`, or the rollback to a savepoint from before that statement. A branch
- * that is closing takes no more calls, and waits for those under way. Until its
- * end is sent, `abort` and its signal still undo it.
+ * States: open → closing → ending → prepared, committed or aborted. An open branch has *failed* if one of its
+ * statements returned an error. It then accepts only `abort`, or a rollback to a savepoint from before that statement.
+ * A closing branch accepts no new calls, and waits for the calls in flight. Until the final statements are sent,
+ * `abort` and the abort signal can still roll the branch back.
  *
- * Nothing is sent outside of the transaction: what waited on its way to the socket
- * is refused when the branch has ended meanwhile, for it would be true at once.
+ * No statement is sent outside the transaction. A queued statement is rejected if the branch has ended in the meantime,
+ * because the statement would otherwise commit immediately.
  *
- * Statements that belong together go in one message, and the server stops at the
- * first that fails. BEGIN goes with the first statement, which does not run without
- * it. The marker goes with PREPARE TRANSACTION or COMMIT, so that nothing is
- * prepared or committed without a marker.
+ * Related statements are sent in one message, and the server stops at the first statement that fails. BEGIN is sent
+ * with the first statement, so that statement cannot run if BEGIN fails. The marker is sent with PREPARE TRANSACTION or
+ * COMMIT, so nothing is prepared or committed without a marker.
  */
 import type { Database, Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -43,7 +42,7 @@ import { restoreZoneSql, sessionSettingsSql, transactionSettings, transactionSet
 import { PipelinedCalls } from './pipelined-calls.ts'
 import type { Statement, DatabaseMethods } from './methods/methods.ts'
 
-/** How long ROLLBACK may take, in milliseconds; then the connection is closed, which undoes as well. */
+/** How long ROLLBACK may take, in milliseconds. After that time the connection is closed, which also rolls the transaction back. */
 const rollbackTimeoutMs = 2_000
 
 type State = 'open' | 'closing' | 'ending' | 'prepared' | 'committed' | 'aborted'
@@ -56,11 +55,14 @@ export interface BranchContext {
   readonly methods: DatabaseMethods
   readonly start: BranchStart
   readonly isolation: string
-  /** The session may idle this long inside the transaction, in milliseconds, before the server ends it. */
+  /** How long the session may be idle inside the transaction before the server terminates it, in milliseconds. */
   readonly idleTimeoutMs: number
-  /** The times are set for the session, once, and not for each transaction. */
+  /** True if the timeouts are set once for the session, instead of in each transaction. */
   readonly setsSessionTimeouts: boolean
-  /** Others use the session, too, so it lacks the settings that values rely on. */
+  /**
+   * True if other clients also use the session. The settings that Headrace needs to read and write values must then be
+   * set in each transaction.
+   */
   readonly isShared: boolean
   readonly beforePrepare: () => void
 }
@@ -82,7 +84,7 @@ export class PostgresBranch implements Branch {
   readonly #signal: AbortSignal | undefined
   readonly #beforePrepare: () => void
   #state: State = 'open'
-  /** What goes out ahead of the first statement. */
+  /** The statements, such as BEGIN, that are still to be sent ahead of the next statement. */
   #preamble: readonly PipelineStatement[]
   #wrote = false
   #failure: HeadraceError | null = null
@@ -92,14 +94,17 @@ export class PostgresBranch implements Branch {
   #sendQueue: Promise<unknown> = Promise.resolve()
   #rollbackResult: Promise<boolean> | null = null
   #client: object | null = null
-  /** Once the client is lent: what gives the session the zone that it came with. Null: it stays in UTC. */
+  /**
+   * The statement that restores the session's original time zone. It is set once the app has accessed the raw client.
+   * Null if the session stays in UTC.
+   */
   #clientZone: PipelineStatement | null = null
-  /** Stands for the locks that it holds. */
+  /** An object whose identity represents the transaction's locks. It is replaced when a rollback to a savepoint may have released locks. */
   #lockToken = {}
   readonly #running = new Set<Promise<unknown>>()
-  /** While it is set, statements are added to it instead of being sent. */
+  /** Collects statements to send them as one message. While this field is set, statements are added to it instead of being sent. */
   #pipelined: PipelinedCalls | null = null
-  /** The shared message goes with the commit. */
+  /** True if the collected statements are to be sent in the same message as the COMMIT. */
   #waitsForCommit = false
 
   private constructor(context: BranchContext) {
@@ -115,10 +120,12 @@ export class PostgresBranch implements Branch {
     this.#beforePrepare = beforePrepare
     const timeouts = setsSessionTimeouts ? [] : timeoutSettingsOf(start, idleTimeoutMs)
     const lacksSettings = isShared || (!setsSessionTimeouts && connection.wasExposed)
-    // Where one snapshot serves all statements, the first of the app takes it: that may be a LOCK TABLE.
+    // Above READ COMMITTED, the first query takes the snapshot for the whole transaction. Use SET statements there, which take no
+    // snapshot, because the app may want to run LOCK TABLE first.
     const settingParts = isolation === 'read committed' ? [settingsAtOnce] : settingsOneByOne
     this.#preamble = [
-      // Never by a name that the server may have forgotten: what is sent behind it would run without it.
+      // Never send BEGIN as a named prepared statement. If the server no longer knew the name, the following statements would run
+      // outside a transaction.
       uncachedPart(`begin isolation level ${isolation}`),
       ...timeouts.map((timeout) => cachedPart(`set local ${timeout}`)),
       ...(lacksSettings ? settingParts : []),
@@ -126,7 +133,7 @@ export class PostgresBranch implements Branch {
     this.database = databaseOf((call) => this.#run(call))
   }
 
-  /** When it throws, nothing is left of the branch, and the connection is given back. */
+  /** Begins a branch. If this throws, the transaction has been rolled back and the connection released. */
   static async begin(context: BranchContext): Promise<PostgresBranch> {
     const { connection, start, idleTimeoutMs, setsSessionTimeouts } = context
     const { epochs = [], signal } = start
@@ -163,7 +170,7 @@ export class PostgresBranch implements Branch {
       const begun = this.#connection.sendPipeline(preamble, 'statement', this.#deadlineMs)
       this.#track(
         begun.then(noop, (error: unknown) => {
-          // A statement before it has failed, and says why.
+          // SQLSTATE 25P02 only means that an earlier statement has failed. That statement reports the real error.
           if (sqlState((error as Error).cause) !== '25P02') this.#fail(error, undefined)
         }),
       )
@@ -174,7 +181,10 @@ export class PostgresBranch implements Branch {
     return this.#client
   }
 
-  /** What the owner of the client sends comes after BEGIN, may begin with SET TRANSACTION, and runs in the zone that the session came with. */
+  /**
+   * Returns the statements to send before the app uses the raw client. The app's statements must run after BEGIN, may
+   * start with SET TRANSACTION, and must run in the session's original time zone.
+   */
   #clientPreamble(): readonly PipelineStatement[] {
     const preamble = this.#takePreamble().flatMap((part) => (part === settingsAtOnce ? settingsOneByOne : [part]))
     const restoreZone = restoreZoneSql(this.#connection.serverInfo.zone)
@@ -187,7 +197,7 @@ export class PostgresBranch implements Branch {
     return this.#wrote
   }
 
-  /** Statements of a home in this database, in one message: before those of the app. */
+  /** Sends home's own statements in one message, when home is in this database. They run before the app's statements. */
   async query(parts: readonly PipelineStatement[]): Promise<readonly Result[]> {
     this.#assertOpen()
     this.#assertCanSend('a statement')
@@ -200,7 +210,7 @@ export class PostgresBranch implements Branch {
     }
   }
 
-  /** Like `query`, for statements whose results are not needed. They go out with the next message. */
+  /** Like `query`, but for statements whose results are not needed. The statements are sent with the next message. */
   deferStatements(parts: readonly PipelineStatement[]): void {
     this.#preamble = [
       ...this.#preamble,
@@ -208,7 +218,7 @@ export class PostgresBranch implements Branch {
     ]
   }
 
-  /** As `Batch.pipelineCalls`. */
+  /** Sends the statements that `calls` starts as one message. With `withCommit`, they are sent with the COMMIT. See `Batch.together`. */
   pipelineCalls<T>(calls: () => T, withCommit: boolean): T {
     const message = new PipelinedCalls()
     this.#sendQueue = this.#sendQueue.then(() => (this.#pipelined = message))
@@ -238,7 +248,7 @@ export class PostgresBranch implements Branch {
   }
 
   async savepoint(): Promise<void> {
-    // One level: the older one goes when a newer one is set.
+    // Savepoints do not nest, so release the previous savepoint before setting a new one.
     await this.#control(...(this.#hasSavepoint ? ['release savepoint headrace'] : []), 'savepoint headrace')
     this.#hasSavepoint = true
   }
@@ -252,10 +262,11 @@ export class PostgresBranch implements Branch {
 
   async rollbackToSavepoint(): Promise<void> {
     this.#assertOpen()
-    // What was not awaited ends first: its failure is undone with the rest.
+    // Wait for calls that were not awaited, so that the rollback also clears their failures.
     await this.#awaitRunning()
     if (!this.#hasSavepoint) throw new HeadraceError('internal', 'There is no savepoint to roll back to.')
-    // Who has waited once for a row that others hold has waited for all: a batch is delayed once, however many need such a row.
+    // After one lock timeout, stop waiting for locked rows. The batch is then delayed only once, however many of its commands
+    // need a locked row.
     const shortLockTimeout = this.#failure?.code === 'row-locked' ? ['set local lock_timeout = 1'] : []
     this.#failure = this.#abortError
     this.#lockToken = {}
@@ -275,7 +286,10 @@ export class PostgresBranch implements Branch {
     await this.#end('commit', 'committed', [markerPart(this.gid, this.participant), ...decisionParts, cachedPart('commit')])
   }
 
-  /** Commits with these statements of a home in this database, all in one message. No marker: home itself says what is committed. */
+  /**
+   * Sends home's own statements and the COMMIT in one message, when home is in this database. No marker is written,
+   * because home's tables already show what has committed.
+   */
   commitWith(parts: readonly PipelineStatement[]): Promise<readonly Result[]> {
     return this.#end('commit', 'committed', [...parts, cachedPart('commit')])
   }
@@ -289,7 +303,7 @@ export class PostgresBranch implements Branch {
   async #end(action: 'prepare' | 'commit', end: 'prepared' | 'committed', parts: readonly PipelineStatement[]): Promise<readonly Result[]> {
     this.#assertOpen()
     this.#state = 'closing'
-    // Whatever was sent and not awaited is part of the branch.
+    // Wait for calls that were not awaited, because they are also part of the transaction.
     await (this.#waitsForCommit ? this.#sendQueue : this.#awaitRunning())
     const connection = this.#connection
     const pipelined = this.#pipelined
@@ -297,13 +311,13 @@ export class PostgresBranch implements Branch {
     try {
       this.#assertCanSend(action)
       const qualified = this.#systemSchema.qualifyParts(parts)
-      // From here on nothing is given up: nobody would know how the branch ended.
+      // From here on, the branch cannot be cancelled. Cancelling would leave it unknown whether the prepare or commit succeeded.
       this.#state = 'ending'
       this.#signal?.removeEventListener('abort', this.#onAbort)
       const preamble = [...this.#takePreamble(), ...(pipelined?.parts ?? []), syncCommitPart]
       const results = await connection.sendPipeline([...preamble, ...qualified], action, this.#deadlineMs)
       const command = results.at(-1)?.command
-      // In a transaction that has failed, both succeed with ROLLBACK.
+      // In a failed transaction, COMMIT and PREPARE TRANSACTION both return without an error, but with the command tag ROLLBACK.
       if (command !== action.toUpperCase())
         throw new HeadraceError(
           'sql-failed',
@@ -319,12 +333,12 @@ export class PostgresBranch implements Branch {
       pipelined?.rejectFailedCall(error)
       throw isSent ? this.#systemSchema.mapError(error) : error
     } finally {
-      // Nobody reads the results of these calls. The commit tells whether they took effect.
+      // No caller reads the results of the pipelined calls. The result of the commit shows whether they took effect.
       pipelined?.resolve([])
     }
   }
 
-  /** Once, whoever asks. Resolves with whether the server has said so. */
+  /** Rolls back only once, however often it is called. Resolves with true if the server confirmed the rollback. */
   #rollBackOnce(): Promise<boolean> {
     this.#rollbackResult ??= this.#rollBack()
     return this.#rollbackResult
@@ -337,14 +351,14 @@ export class PostgresBranch implements Branch {
       connection.cancel()
       await connection.settled()
     }
-    // Also when the client believes that nothing is open: after an error it knows only later.
+    // Send ROLLBACK even if the driver reports no open transaction, because after an error the driver's status is updated only later.
     if (this.#preamble.length === 0) await connection.rollBack(rollbackTimeoutMs)
     const isAcknowledged = connection.lost === null
     connection.release()
     return isAcknowledged
   }
 
-  /** Until every call so far has been answered, and its failure is known. */
+  /** Waits until every call so far has finished and any failure has been recorded. */
   async #awaitRunning(): Promise<void> {
     while (this.#running.size > 0) await Promise.allSettled(this.#running)
   }
@@ -356,7 +370,10 @@ export class PostgresBranch implements Branch {
     if (this.#connection.pending > 0) this.#connection.cancel()
   }
 
-  /** Makes epochs that are missing and raises those that are lower. Throws 'epoch-outdated' when one is higher. */
+  /**
+   * Inserts the missing epochs, and raises the stored epochs that are lower than requested. Throws 'epoch-outdated' if
+   * a stored epoch is higher.
+   */
   async #raiseLowerEpochs(epochs: readonly PartitionEpoch[], lockedRows: readonly Row[]): Promise<void> {
     const key = (deployment: unknown, partition: unknown): string => `${String(partition)} ${String(deployment)}`
     const highestEpochs = new Map(lockedRows.map(({ deployment, part, epoch }) => [key(deployment, part), Number(epoch)]))
@@ -397,8 +414,8 @@ export class PostgresBranch implements Branch {
   }
 
   /**
-   * Sends in the order of the calls; answers are awaited in between only where
-   * the client does not pipeline. Any failure is a vote to abort.
+   * Sends statements in the order of the calls. Waits for the previous response only if the driver does not support
+   * pipelining. Any failure is a vote to abort.
    */
   #send(writes: boolean, buildStatement: () => Promise<Statement>, table?: string, before?: readonly string[]): Promise<Row[] | number> {
     if (this.#state !== 'open') return Promise.reject(this.#closedError())
@@ -408,10 +425,10 @@ export class PostgresBranch implements Branch {
       const statement = await buildStatement()
       this.#assertCanSend('a statement')
       const { text, values, rows, earlierValues } = statement
-      // The statement of a verb checks the types of its columns itself.
+      // Only raw SQL needs the check for outdated parameter types. The statement of a database method verifies its column types itself.
       const locks = table === undefined && values.length > 0 ? this.#lockToken : undefined
       const zone = this.#clientZone
-      // Not ahead of what controls savepoints: a transaction that has failed would refuse it.
+      // Do not send the time zone statement before a savepoint command, because a failed transaction would refuse it.
       const first = before ?? (zone === null ? [] : [setUtcSql])
       const pipelined = this.#pipelined
       const parts = [
@@ -434,7 +451,7 @@ export class PostgresBranch implements Branch {
     })
     this.#sendQueue = sent.then(
       ({ result }) => (this.#connection.pipelined || this.#pipelined !== null ? undefined : result.then(noop, noop)),
-      // The failure must be known before a shared message is sent without this statement.
+      // Record the failure immediately, so that the pipelined message is not sent without this statement.
       (error: unknown) => this.#pipelined !== null && this.#fail(error, table),
     )
     const running = sent
@@ -452,7 +469,7 @@ export class PostgresBranch implements Branch {
     return running
   }
 
-  /** A handler may leave a call unawaited: the branch is held to it all the same. */
+  /** Tracks a running call. Even if a handler does not await the call, the branch waits for it and fails if it fails. */
   #track(call: Promise<void>): void {
     const tracked = call.finally(() => this.#running.delete(tracked))
     this.#running.add(tracked)
@@ -476,12 +493,15 @@ export class PostgresBranch implements Branch {
     if (this.#state !== 'open') throw this.#closedError()
   }
 
-  /** Whether its end was sent, or it was given up. */
+  /** Returns true if the PREPARE TRANSACTION or COMMIT has been sent, or the branch was aborted. */
   #hasEnded(): boolean {
     return this.#state !== 'open' && this.#state !== 'closing'
   }
 
-  /** Asked right before a message is sent: what has come meanwhile counts. */
+  /**
+   * Throws if the branch can no longer send statements. Call it immediately before each send, because the branch may
+   * have failed or ended while the statement was queued.
+   */
   #assertCanSend(action: string): void {
     if (this.#hasEnded()) throw this.#closedError()
     if (this.#abortError !== null) throw this.#abortError
@@ -508,7 +528,10 @@ export class PostgresBranch implements Branch {
   }
 }
 
-/** Why a statement was cancelled, with the table at which it was waiting then, if any. */
+/**
+ * Returns the cancellation error `reason`. If the cancelled statement was waiting for a lock, adds the locked table and
+ * row to the error's details.
+ */
 function withLockedTable(reason: HeadraceError, error: unknown): HeadraceError {
   if (!HeadraceError.is(error) || error.details?.['lockedTable'] === undefined) return reason
   const { database, lockedTable, lockedRow } = error.details

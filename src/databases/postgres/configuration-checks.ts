@@ -1,14 +1,14 @@
-/** What would go wrong later with a PostgreSQL database, said now. */
+/** Checks the configuration of a PostgreSQL database, and reports problems that would cause failures later. */
 import type { Finding } from '../participant-contract.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import { checkTables } from './system-tables/checks.ts'
 import type { SystemSchema } from './system-tables/schema.ts'
 
-/** The oldest server that the statements here are written for. */
+/** The oldest supported PostgreSQL version, in the format of `server_version_num`. */
 const versionMin = 120_000
-/** Fewer prepared transactions than this run full with a few nodes. */
+/** The lowest recommended value of `max_prepared_transactions`. A few nodes can exhaust a lower limit. */
 const preparedRecommendedMin = 16
-/** A prepared transaction that is older than this, in minutes, is one that nobody ends. */
+/** The age, in minutes, after which a prepared transaction is considered orphaned. */
 const orphanMinutes = 5
 
 const settingsQuery = `select current_setting('server_version') as version, current_setting('server_version_num')::int as version_num,
@@ -19,7 +19,10 @@ const settingsQuery = `select current_setting('server_version') as version, curr
 export const orphansQuery = `select count(*)::int as number, min(gid) as gid, min(owner) as owner from pg_prepared_xacts
 where database = current_database() and prepared < now() - make_interval(mins => $1::int)`
 
-/** A column that other programs fill with local time. `reset_val`: the zone that the session had before Headrace set it. */
+/**
+ * Finds a `timestamp` column without a time zone, if the default time zone is not UTC. Other programs write local time
+ * to such a column. `reset_val` is the time zone that the session had before Headrace changed it.
+ */
 const localTimeQuery = `select zone.reset_val as zone, a.attrelid::regclass || '.' || a.attname as name
 from pg_settings zone, pg_attribute a join pg_class c on c.oid = a.attrelid
 where zone.name = 'TimeZone' and zone.reset_val !~* '^(Etc/)?(UTC|UCT|GMT|Universal|Zulu|Greenwich)[+-]?0?$'
@@ -47,7 +50,7 @@ export async function checkPostgres(
   if (standby === true || read_only === true)
     report('writable', 'error', standby === true ? 'is a standby and accepts no writes.' : 'is read-only.', 'Use the url of the primary.')
 
-  // What is alone prepares nothing.
+  // A home database is the app's only database, so it needs no prepared transactions.
   if (!asHome && prepared_max === 0)
     report(
       'prepare',

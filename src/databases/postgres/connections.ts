@@ -1,6 +1,9 @@
 /**
- * Who of a database gets a connection of its pool: nobody one to a standby, and no
- * branch the last one, once the end of a prepared branch may need it.
+ * Hands out the pooled connections of one PostgreSQL database. A connection to a standby server is never handed out.
+ *
+ * Each branch (this database's part of a transaction) holds one slot of a semaphore while it uses a connection. Once
+ * prepared branches may exist, one slot is reserved, so that a connection is available to commit or roll back those
+ * branches.
  */
 import { poolTimeoutMessage, postgresError } from '../../connections/postgres/errors.ts'
 import type { ConnectionPool } from '../../connections/postgres/pool.ts'
@@ -13,26 +16,33 @@ import { abortError } from '../sql/abort-error.ts'
 export class Connections {
   readonly pool: ConnectionPool
   readonly #name: string
-  /** Branches wait here and not in the pool, where calls about transactions would stand behind them. */
+  /**
+   * Limits the number of branches that hold a connection. Branches wait on this semaphore and not in the pool, so that
+   * transaction management calls such as COMMIT PREPARED do not queue behind them.
+   */
   readonly #slots: Semaphore
-  /** 'owed': the next place that is given back becomes the reserve. */
+  /** The state of the reserved connection slot. 'owed' means that the next slot to be released becomes the reserved slot. */
   #reserve: 'needless' | 'possible' | 'owed' | 'kept'
 
-  /** `branchesMax`: transactions at the same time, at most, where the caller bounds them. */
+  /** `branchesMax` is the maximum number of concurrent transactions, if the caller enforces such a limit. */
   constructor(pool: ConnectionPool, branchesMax = Number.POSITIVE_INFINITY) {
     this.pool = pool
     this.#name = pool.options.name
     this.#slots = new Semaphore(pool.max)
-    // With a connection for each transaction, the end of a prepared branch finds the one that the branch gave back.
+    // If the pool has a connection for every transaction, no connection needs to be reserved. COMMIT PREPARED or ROLLBACK
+    // PREPARED can use the connection that the prepared branch released.
     this.#reserve = pool.max > 1 && pool.max < branchesMax ? 'possible' : 'needless'
   }
 
-  /** `signal` ends the wait. A standby is refused: what it answers may be old. */
+  /**
+   * Acquires a connection from the pool. `signal` cancels the wait. Rejects if the server is a standby, because a
+   * standby may return stale data.
+   */
   acquire(signal?: AbortSignal): Promise<PostgresConnection> {
     return withAbort(this.#acquireFromPrimary(), signal, () => this.#throwAborted(signal), release)
   }
 
-  /** As `acquire`, but not the connection that `reserve` keeps free. */
+  /** Like `acquire`, but never uses the connection slot that `reserve` has set aside. */
   async acquireForBranch(signal?: AbortSignal): Promise<PostgresConnection> {
     const remainingMs = this.#slots.tryAcquire() ? null : await this.#waitForSlot(signal)
     try {
@@ -47,7 +57,10 @@ export class Connections {
     }
   }
 
-  /** Takes one place for good: all branches may wait for a row of a prepared one, whose end needs a connection. */
+  /**
+   * Permanently reserves one connection slot for committing or rolling back prepared branches. Otherwise, branches that
+   * wait for a row locked by a prepared branch could occupy every connection.
+   */
   reserve(): void {
     if (this.#reserve === 'possible') this.#reserve = this.#slots.tryAcquire() ? 'kept' : 'owed'
   }
@@ -57,7 +70,7 @@ export class Connections {
     else this.#slots.release()
   }
 
-  /** Gives what is left of `connectTimeoutMs`. */
+  /** Waits for a free connection slot, and returns how many milliseconds of `connectTimeoutMs` remain. */
   async #waitForSlot(signal: AbortSignal | undefined): Promise<number> {
     const { lifetime, options } = this.pool
     const deadline = performance.now() + options.connectTimeoutMs
@@ -69,7 +82,7 @@ export class Connections {
       return Math.max(0, Math.ceil(deadline - performance.now()))
     } catch (error) {
       cancellation.abort(null)
-      // It may have got the place in this very turn.
+      // The slot may have been granted in the same turn of the event loop in which the wait was cancelled.
       if (await slot) this.#releaseSlot()
       throw error
     }

@@ -1,4 +1,7 @@
-/** `postgres(name, …)`: a PostgreSQL database by name, for an app or a coordinator. It connects when it is asked to. */
+/**
+ * Defines `postgres(name, …)`, which declares a named PostgreSQL database for an app or a transaction coordinator. The
+ * returned handle connects only on demand.
+ */
 import type { PoolConfig } from 'pg'
 import { ConnectionPool } from '../../connections/postgres/pool.ts'
 import type { ConnectOptions, Participant, ParticipantHandle } from '../participant-contract.ts'
@@ -9,10 +12,16 @@ import { sessionSettingsSql } from './session-settings.ts'
 import { columnTypes } from './methods/values.ts'
 import { tableCatalog } from './catalog/declared-tables.ts'
 
-/** Connections beside those of branches, for what is asked about transactions. */
+/**
+ * The number of extra connections for transaction management calls such as COMMIT PREPARED, in addition to one
+ * connection per transaction.
+ */
 const auxiliaryMax = 2
 
-/** Names a PostgreSQL database. Throws 'option-invalid' and 'option-unknown'. */
+/**
+ * Declares a PostgreSQL database with the given name. Throws 'option-invalid' or 'option-unknown' if the name or the
+ * options are not valid.
+ */
 export function postgres<const Name extends string>(name: Name, options: PostgresOptions): ParticipantHandle<Name> {
   const resolved = resolveOptions(name, options)
   return Object.freeze({

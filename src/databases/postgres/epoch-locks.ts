@@ -1,14 +1,14 @@
 /**
- * The transactions of an owner hold a lock that names its epoch, so that a later
- * owner finds and ends them. The server would keep the session of a machine that
- * lost its power, and the rows that it has locked, until `idleTimeoutMs` is over.
+ * Each transaction of an owner holds an advisory lock whose key contains the owner's epoch. A newer owner uses these
+ * locks to find and terminate the sessions of earlier owners. Otherwise, after an owner's machine loses power, the
+ * server would keep its sessions and row locks until `idleTimeoutMs` expires.
  */
 import { hash32 } from '../../std/hash.ts'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 
 const epochLockMax = 2 ** 31
 
-/** The number under which the locks of an owner are found in its database. */
+/** Returns the first half of the advisory lock key, which identifies an owner's locks in the database. */
 export const lockIdOf = (owner: string): number => hash32(owner) >>> 1
 
 export const lockValues = (lock: number, epoch: number): string[] => [String(lock), String(epoch % epochLockMax)]
@@ -20,7 +20,11 @@ export const holdEpochLock = (lock: number, epoch: number): PipelineStatement =>
   rows: true,
 })
 
-/** Those that are behind by less than half of the numbers: whoever stands still before this, and goes on later, ends no newer owner. */
+/**
+ * Builds the statement that terminates the sessions of older epochs. Epochs in lock keys wrap around, so an epoch
+ * counts as older only if it is behind by at most half of the number range. An owner that is paused before this
+ * statement and resumes later therefore cannot terminate a newer owner.
+ */
 export const terminateOlderSessions = (lock: number, epoch: number): PipelineStatement => ({
   text: `select pg_terminate_backend(pid) from pg_locks
 where locktype = 'advisory' and classid = $1::bigint and objsubid = 2 and pid <> pg_backend_pid()

@@ -1,7 +1,7 @@
 /**
- * Who holds what a batch has waited for. A batch gives way within milliseconds, so the server
- * seldom sees it wait. But the row itself names the transaction that has locked it: `xmax`.
- * Nothing here takes a lock that a writer could meet.
+ * Finds the transactions that hold the lock that a batch has waited for. A batch stops waiting within milliseconds, so
+ * the server's views rarely show the wait. However, the `xmax` column of a locked row identifies the transaction that
+ * locked it. These queries take no lock that could block a writer.
  *
  * https://www.postgresql.org/docs/current/view-pg-locks.html
  */
@@ -9,16 +9,20 @@ import type { PostgresConnection } from '../../connections/postgres/connection.t
 import type { Row } from '../contract.ts'
 import type { LockedResource, LockHolder } from '../participant-contract.ts'
 
-/** Transactions that are looked at, the oldest first. */
+/** The maximum number of lock-holding transactions to examine, oldest first. */
 const transactionsMax = 200
 
 /**
- * $1 is the table, and $2 its schema where the statement names one. Errors of the server name none. So of several tables
- * with that name, the one that the search path finds is meant, and transactions with locks on the others are only suspects.
- * With $3, every lock on the table is in the way.
- * Without a table, a lock is sure to be in the way if it is on a whole table of home, or a writer of this database waits for it.
+ * Lists the transactions that may hold the blocking lock.
+ * - $1 is the table name, and $2 is its schema if the statement specified one. Server errors do not include the schema.
+ *   If several tables have that name, the query assumes the table that the search path finds. Transactions with locks
+ *   on the other tables are reported only as possible blockers.
+ * - If $3 is true, every lock on the table counts as blocking, even a reader's lock.
+ * - If $1 is null, a transaction is a certain blocker if it locks a whole table of home, or if one of Headrace's
+ *   writing sessions in this database is waiting for it.
  *
- * A prepared transaction has no pid. Without pg_read_all_stats, the age and the state of another role's session are null.
+ * A prepared transaction has no pid. Without pg_read_all_stats, the age and the state of another role's session are
+ * null.
  */
 const lockHoldersQuery = `with locks as materialized (select * from pg_locks where granted),
 blockers as materialized (
@@ -63,10 +67,10 @@ export async function findLockHolders(
     (await connection.query(text, values, 'call', deadlineMs)).rows
   const [name = null, schema = null] = table?.split('.').reverse() ?? []
   const lockers = (await query(lockHoldersQuery, name, schema, String(byReaders))) as readonly LockHolderRow[]
-  // The server has quoted the name.
+  // The server has already quoted the table name, so the name is safe to insert into SQL.
   const relation = lockers.find((locker) => locker.relation !== null)?.relation
   const mayRead = row !== null && relation != null && lockers.every(({ unreadable }) => unreadable !== 'true')
-  // A role may lack the right to read it; the others are still known.
+  // The role may lack the privilege to read the table. In that case, the possible lock holders are still reported.
   const rows = mayRead ? await query(`select xmax::text from ${relation} where ctid = $1::tid`, row).catch(() => []) : []
   const rowHolder = lockers.find(({ xids }) => rows.some(({ xmax }) => xids?.split(' ').includes(String(xmax))))
   return lockers.map((locker) => {

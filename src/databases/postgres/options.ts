@@ -1,4 +1,4 @@
-/** The options of `postgres(name, …)`: checked when the handle is made. */
+/** Defines the options of `postgres(name, …)`. The options are validated when the database handle is created. */
 import type { ClientConfig, Pool } from 'pg'
 import { preparedStatementsMax } from '../../connections/postgres/prepared-statements.ts'
 import { checkSchemaName } from '../../connections/postgres/schema.ts'
@@ -9,41 +9,54 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { checkHandleOptions } from '../sql/handle-options.ts'
 
 export interface PostgresOptions {
-  /** `postgres://user:password@host:port/database`. */
+  /** The connection URL, in the form `postgres://user:password@host:port/database`. */
   readonly url?: string | undefined
-  /** A pool of your own instead (`pg`). It is not ended here. */
+  /** Your own `pg` pool, to use instead of `url`. Headrace does not close this pool. */
   readonly pool?: Pool | undefined
   /**
-   * SQL that makes the tables of the app, run by `headrace migrate`: write it so
-   * that a second run changes nothing (`create table if not exists …`).
+   * The SQL that creates the app's tables. `headrace migrate` runs this SQL every time, so it must be idempotent
+   * (`create table if not exists …`).
    */
   readonly schema?: string | undefined
   /**
-   * The PostgreSQL schema of Headrace's own tables. Default: where they are; `headrace migrate`
-   * makes new ones in `headrace`. Apps that share a database name one each.
+   * The PostgreSQL schema that contains Headrace's own tables. Default: the schema in which the tables already exist.
+   * `headrace migrate` creates new tables in the schema `headrace`. Apps that share a database must each set a
+   * different schema.
    */
   readonly headraceSchema?: string | undefined
-  /** Connections for transactions. Default: 10. Not with a pool of your own. */
+  /** The maximum number of connections for transactions. Default: 10. Cannot be combined with `pool`. */
   readonly poolMax?: number | undefined
-  /** Connections for reads outside of transactions, which are never kept waiting by transactions. Default: 4. Not with a pool of your own. */
+  /**
+   * The maximum number of connections for reads outside of transactions. These connections are separate, so reads never
+   * queue behind transactions. Default: 4. Cannot be combined with `pool`.
+   */
   readonly readersMax?: number | undefined
-  /** How long a connection may take to open, or to become free, in milliseconds. Default: 5000. */
+  /** The timeout for opening a connection or waiting for a free connection, in milliseconds. Default: 5000. */
   readonly connectTimeoutMs?: number | undefined
-  /** How long a read, or a call about a transaction, may take, in milliseconds. Default: 10000. Statements of a transaction have the bound of the transaction. */
+  /**
+   * The timeout for a read, or for a transaction management call such as COMMIT PREPARED, in milliseconds. Default:
+   * 10000. Statements inside a transaction use that transaction's timeout instead.
+   */
   readonly statementTimeoutMs?: number | undefined
-  /** How long a call waits for a branch under way before it is 'sql-busy', in milliseconds. Default: 1000. */
+  /**
+   * How long a transaction management call waits for a lock that a running transaction holds, in milliseconds. The call
+   * then fails with 'sql-busy'. Default: 1000.
+   */
   readonly lockTimeoutMs?: number | undefined
-  /** How long a transaction may wait for its client before the server ends it, in milliseconds. Default: 60000. */
+  /** How long a session may be idle inside a transaction before the server terminates the session, in milliseconds. Default: 60000. */
   readonly idleTimeoutMs?: number | undefined
-  /** Default: 'read committed'. */
+  /** The isolation level of transactions. Default: 'read committed'. */
   readonly isolation?: 'read committed' | 'repeatable read' | 'serializable' | undefined
-  /** Sends statements before the earlier ones are answered. Default: true. Turn it off for COPY and cursors through the raw client. Not with a pool of your own. */
+  /**
+   * If true, statements are sent without waiting for the results of earlier statements. Default: true. Set it to false
+   * to use COPY or cursors through the raw client. Cannot be combined with `pool`.
+   */
   readonly pipeline?: boolean | undefined
-  /** Statements that each connection for transactions keeps parsed; 0 turns it off. Default: 100. */
+  /** The maximum number of prepared statements that each transaction connection caches. 0 disables the cache. Default: 100. */
   readonly preparedStatementsMax?: number | undefined
 }
 
-/** Default, least and most. */
+/** The default, minimum and maximum of each numeric option. */
 const bounds = {
   poolMax: [10, 1, 1_000],
   readersMax: [4, 1, 1_000],
@@ -56,9 +69,9 @@ const bounds = {
 
 type Bounds = { readonly [Name in keyof typeof bounds]: number }
 
-/** Every option, checked, with its default. */
+/** The PostgreSQL options after validation, with defaults applied. */
 export interface ResolvedOptions extends Bounds {
-  /** What the url says. */
+  /** Returns the client settings that were parsed from `url`. Undefined if the user passed a pool. */
   readonly settings: (() => ClientConfig) | undefined
   readonly pool: Pool | undefined
   readonly schema: string | undefined
@@ -99,7 +112,7 @@ export function resolveOptions(name: string, options: PostgresOptions): Resolved
   return { ...(Object.fromEntries(numbers) as Bounds), settings, pool, schema, headraceSchema, isolation, pipeline }
 }
 
-/** The options as others may see them: a password is not shown. */
+/** Returns a copy of the options that is safe to display, with the password in the URL redacted. */
 export function redactOptions(options: PostgresOptions): Readonly<Record<string, unknown>> {
   const { url, ...others } = options
   if (url === undefined) return Object.freeze(others)

@@ -1,8 +1,8 @@
 /**
- * PostgreSQL as a participant of global transactions, by PREPARE TRANSACTION.
+ * Lets a PostgreSQL database take part in transactions across several databases, using PREPARE TRANSACTION.
  *
- * Transactions run in `branch.ts`, reads in `reader.ts`, and what is left prepared is
- * ended in `prepared-branches.ts`. Here are the decisions and the epochs.
+ * `branch.ts` runs transactions, `reader.ts` runs reads, and `prepared-branches.ts` commits or rolls back prepared
+ * branches. This file handles the commit decisions and the owners' epochs.
  *
  * https://www.postgresql.org/docs/current/sql-prepare-transaction.html
  */
@@ -64,11 +64,11 @@ import {
 import { lastVersion, versionRefusal } from '../../connections/migration-steps.ts'
 
 const timeoutMsMax = 3_600_000
-/** A shorter time for statements is set for one transaction, and not for its session, in milliseconds. */
+/** The shortest statement timeout that is set on the session, in milliseconds. A shorter timeout is set only for a single transaction. */
 const sessionTimeoutMsMin = 2_000
-/** How long a try of `migrate` waits for a table, in milliseconds: well below the time that a handler has by default. */
+/** How long one migration attempt waits for a table lock, in milliseconds. This is well below the default timeout of a handler. */
 const migrationLockWaitMs = 200
-/** Markers and decisions dropped in one statement, at most. */
+/** The maximum number of transactions whose commit markers and decisions are deleted in one statement. */
 const deleteBatchMax = 1_000
 
 export class PostgresParticipant implements Participant {
@@ -76,7 +76,10 @@ export class PostgresParticipant implements Participant {
   readonly engine = 'postgres'
   readonly canDecide = true
   readonly reader: ReadDatabase
-  /** Statements on a connection of `keep` go through it. */
+  /**
+   * Inserts the schema name into statements on Headrace's tables. Callers of `acquireConnection` must pass their
+   * statements through this object.
+   */
   readonly systemSchema: SystemSchema
   readonly #options: ResolvedOptions & MigrationOptions
   readonly #branches: Connections
@@ -88,7 +91,7 @@ export class PostgresParticipant implements Participant {
   #preparedMax: number | null = null
   #isVerified = false
 
-  /** `readers`: connections that only read; null when the pool is the user's own. */
+  /** `readers` provides the read-only connections. It is null if the user supplied the pool. */
   constructor(name: string, options: ResolvedOptions & MigrationOptions, branches: Connections, readers: Connections | null) {
     this.name = name
     this.#options = options
@@ -114,7 +117,10 @@ export class PostgresParticipant implements Participant {
     })
   }
 
-  /** Known after the first connection; until then it is taken for granted, and `prepare` would tell. */
+  /**
+   * True if the server allows prepared transactions. Before the first connection, the value is assumed to be true. If
+   * that assumption is wrong, `prepare` reports an error.
+   */
   get canPrepare(): boolean {
     return this.#preparedMax !== 0
   }
@@ -133,7 +139,7 @@ export class PostgresParticipant implements Participant {
     try {
       if (!this.#isVerified || !this.systemSchema.isResolved) await this.#verifyVersion(connection)
       if (this.systemSchema.isFirstLayout && (start.epochs?.length ?? 0) > 0) await this.#upgrade(connection)
-      // The signal may have been given meanwhile.
+      // The signal may have been aborted during the calls above.
       throwIfAborted(this.name, start.signal)
     } catch (error) {
       connection.release()
@@ -141,7 +147,8 @@ export class PostgresParticipant implements Participant {
     }
     const { isolation, idleTimeoutMs, lockTimeoutMs } = this.#options
     const isShared = !this.#branches.pool.isOwn || connection.serverInfo.pooled
-    // Calls about transactions share the connections, so what is set for good must leave them their time.
+    // Transaction management calls such as COMMIT PREPARED use the same connections, so a session-level timeout must be long
+    // enough for those calls.
     const setsSessionTimeouts = !isShared && start.statementTimeoutMs >= Math.max(sessionTimeoutMsMin, 2 * lockTimeoutMs)
     return PostgresBranch.begin({
       name: this.name,
@@ -161,7 +168,7 @@ export class PostgresParticipant implements Participant {
     })
   }
 
-  /** Reads what a home in this database keeps, committed. */
+  /** Reads committed data outside of any transaction, such as the state of a home in this database. */
   async query(parts: readonly PipelineStatement[]): Promise<readonly Result[]> {
     return (
       (await this.#withConnection((connection) => connection.read(this.systemSchema.qualifyParts(parts), 'call', this.#callDeadlineMs))) ??
@@ -169,13 +176,16 @@ export class PostgresParticipant implements Participant {
     )
   }
 
-  /** With so little memory the server puts the series into a temporary file. That takes no right, and leaves nothing. */
+  /**
+   * Checks that the server has free disk space. With such a small `work_mem`, the server spills the generated series to
+   * a temporary file. The check needs no privilege and leaves no data behind.
+   */
   async checkRoom(): Promise<void> {
     const text = "select count(*) from generate_series(length(set_config('work_mem', '64kB', true)), 80000)"
     await this.query([cachedPart(text)])
   }
 
-  /** A connection that is kept for long: its session is that of its owner alone, unless a pooler is between. */
+  /** Acquires a connection for long-term use. The caller has the server session to itself, unless the connection goes through a pooler. */
   acquireConnection(): Promise<PostgresConnection> {
     return this.#branches.acquire()
   }
@@ -195,7 +205,8 @@ export class PostgresParticipant implements Participant {
 
   async prepared(prefix: string): Promise<PreparedBranch[]> {
     const found = await this.#prepared.list(prefix)
-    // After a crash all new branches may wait for a row in doubt, so that none of them prepares.
+    // Reserve a connection for recovery. After a crash, every new branch may be waiting for a row that an in-doubt transaction
+    // has locked. None of these branches would reach the prepare step, which normally makes the reservation.
     if (found.length > 0) this.#branches.reserve()
     return found
   }
@@ -230,7 +241,7 @@ export class PostgresParticipant implements Participant {
   }
 
   async decisions(prefix: string, limit: number): Promise<Decision[]> {
-    // The range is read from the primary key; '~' comes after all that a gid is made of.
+    // The range condition lets the server use the primary key. '~' sorts after every character that a gid can contain.
     const text = `${selectDecision} where gid >= $1 and gid < $1 || '~' order by decided_at, gid limit $2`
     return (await this.#queryRows(text, [prefix, String(limit)])).map(decisionOf)
   }
@@ -258,7 +269,10 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     return result?.rows[0]?.['whole'] === true
   }
 
-  /** Ends sessions of earlier epochs, which may hold rows. Those of another role may not be ended; their own time limits do it. */
+  /**
+   * Terminates the sessions of earlier epochs, because they may still hold row locks. The server may deny this for
+   * sessions of another role. Such sessions are left to their own timeouts.
+   */
   async terminateOlderSessions(lock: number, epoch: number): Promise<void> {
     try {
       await this.query([terminateOlderSessions(lock, epoch)])
@@ -272,7 +286,7 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     if (first === undefined) return
     if (olderAreDead) for (const { deployment, epoch } of epochs) await this.terminateOlderSessions(lockIdOf(deployment), epoch)
     const { idleTimeoutMs, lockTimeoutMs, statementTimeoutMs } = this.#options
-    // All in one message: when the way to the server is lost meanwhile, no transaction stays there.
+    // Send the whole transaction in one message, so that a lost connection cannot leave an open transaction on the server.
     const parts = [
       uncachedPart('begin isolation level read committed'),
       cachedPart(`set local lock_timeout = ${lockTimeoutMs}`),
@@ -308,7 +322,10 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     return rows.every(({ value }) => Number(value) < lastVersion(systemTables))
   }
 
-  /** Upgrades the tables of Headrace alone, as a home needs them. Throws 'tables-outdated' when the account may not. */
+  /**
+   * Upgrades Headrace's own tables to the version that a home needs, without running the app's schema. Throws
+   * 'tables-outdated' if the account lacks the privileges.
+   */
   async applyPendingSteps(maxElapsedMs: number): Promise<void> {
     const script = stepsScript(this.systemSchema.schema, migrationLockWaitMs)
     try {
@@ -320,7 +337,10 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     this.systemSchema.invalidate()
   }
 
-  /** `sharedTables`: tables of other subjects, which go along in the same transaction. */
+  /**
+   * Moves Headrace's tables to the schema `to`. `sharedTables` lists the tables of other components, such as queues and
+   * locks, to move in the same transaction.
+   */
   async move(to: string, sharedTables: readonly SharedTables[] = []): Promise<string[]> {
     checkSchemaName('--schema', to)
     const database = `PostgreSQL '${this.name}'`
@@ -339,7 +359,7 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
       : [...messages, `Set headraceSchema to '${to}' before you start the app.`]
   }
 
-  /** A transaction that changes tables, again while others have them. */
+  /** Runs a transaction that alters tables, and retries it while other transactions hold locks on those tables. */
   async #runMigration(change: (connection: PostgresConnection) => Promise<unknown>, maxElapsedMs = migrationMsMax): Promise<void> {
     const attempt = async (): Promise<void> => {
       const connection = await this.#branches.acquire()
@@ -399,7 +419,7 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     return result.rows
   }
 
-  /** Statements as one transaction, on disk when it resolves; a lock that others hold is waited for only for a moment. */
+  /** Runs the statements as one transaction, and resolves when the commit is on disk. Waits at most `lockTimeoutMs` for a lock. */
   #runDurably(connection: PostgresConnection, text: string): Promise<Result[]> {
     return connection.script(
       `set local lock_timeout = ${this.#options.lockTimeoutMs}; set local synchronous_commit = on; ${this.systemSchema.qualifySql(text)}`,
@@ -408,7 +428,10 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     )
   }
 
-  /** That the tables are of the version that is worked with here. Each branch asks for itself until one knows: the connection of another may be silent. */
+  /**
+   * Verifies that Headrace's tables have a supported version. Until one check has succeeded, every branch runs the
+   * check on its own connection, because another branch's connection may be unresponsive.
+   */
   async #verifyVersion(connection: PostgresConnection): Promise<void> {
     if (!this.systemSchema.isResolved) await this.systemSchema.resolve(connection)
     const { rows } = await connection.query(this.systemSchema.qualifySql(selectVersion), [], 'call', this.#callDeadlineMs)
@@ -418,7 +441,7 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     this.#isVerified = true
   }
 
-  /** Changes nothing unless the tables have the first layout. */
+  /** Upgrades Headrace's tables from the layout of the first release. Does nothing if the tables have a later layout. */
   async #upgrade(connection: PostgresConnection): Promise<void> {
     try {
       await connection.script(
@@ -451,7 +474,8 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
       return await use(connection)
     } catch (error) {
       if (!HeadraceError.is(error) || error.code !== 'tables-missing' || error.cause === undefined) throw error
-      // The tables were moved, or the upgrade adds this one, or another process has added it since.
+      // A table is missing. The tables may have moved to another schema. Or the missing table is added by the upgrade, which is
+      // either still pending or was just run by another process.
       await systemSchema.resolve(connection)
       const isAdded = mentionsAddedTable(error.message)
       if (!isAdded && systemSchema.isResolved && systemSchema.schema === schema) throw error

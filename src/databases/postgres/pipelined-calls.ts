@@ -1,4 +1,7 @@
-/** The statements of several calls, which wait to be sent as one message. Each call gets the results of its own statements. */
+/**
+ * Collects the statements of several calls, so that they can be sent to the server in one message. Each call receives
+ * the results of its own statements.
+ */
 import { failedStatements, noResult, type PipelineStatement, type Result } from '../../connections/postgres/pipeline.ts'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 
@@ -20,13 +23,13 @@ export class PipelinedCalls {
     return call.response.promise
   }
 
-  /** `results` begins with the result of the first call. */
+  /** Resolves each call with its share of `results`. `results` must start with the result of the first call's first statement. */
   resolve(results: readonly Result[]): void {
     let next = 0
     for (const { parts, response } of this.#calls) response.resolve(parts.map(() => results[next++] ?? noResult))
   }
 
-  /** Rejects the call whose statement has caused this error, if there is one. Its batch then notes that call as the first failure. */
+  /** Rejects the call whose statement caused the error, if there is such a call. The batch then records that call as its first failure. */
   rejectFailedCall(error: unknown): void {
     const failed = failedStatements.get((error as Error).cause as object)
     this.#calls.find(({ parts }) => failed !== undefined && parts.includes(failed))?.response.reject(error)

@@ -1,19 +1,21 @@
 /**
- * The ends of prepared branches: what anybody may ask for, at any time, and again.
+ * Commits and rolls back prepared branches. A branch is this database's part of a transaction. Any process may call
+ * these operations at any time, and may repeat them.
  *
- * COMMIT PREPARED of a name that is not there proves nothing, so the marker tells:
+ * If COMMIT PREPARED does not find a branch, that does not show how the branch ended. Only the branch's commit marker,
+ * a row in `headrace_branch`, shows this:
  *
- *   marker committed          it is committed
- *   marker aborted            it is undone, or can never be prepared
- *   no marker, not prepared   it was never prepared, or a person undid it
+ *   marker says committed     the branch is committed
+ *   marker says aborted       the branch was rolled back, or can never be prepared
+ *   no marker, not prepared   the branch was never prepared, or was rolled back manually
  *
- * A branch writes its marker itself, so the key of the marker is locked while the
- * branch is under way or prepared. Whoever refuses the branch inserts the same
- * key: either it is first, or it waits, or it finds the branch committed.
+ * A branch inserts its own marker, which locks the marker's key while the branch is running or prepared. A process that
+ * aborts the branch inserts the same key. That insert either comes first, or waits for the branch, or finds that the
+ * branch has committed.
  *
- * Names of branches are those of the whole server, where a copy of these tables has
- * the same deployment and the same participant. The lock on the table of its marker
- * tells whose a branch is. That of a copy is neither listed nor ended.
+ * Names of prepared transactions are global to the server. A copy of Headrace's tables on the same server has the same
+ * deployment and participant names, so its branch names look the same. A branch's lock on its marker table shows which
+ * set of tables the branch belongs to. Branches of a copy are never listed, committed or rolled back.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Row } from '../contract.ts'
@@ -25,10 +27,16 @@ import type { PipelineStatement, Result } from '../../connections/postgres/pipel
 import type { SystemSchema } from './system-tables/schema.ts'
 import { preparedName, markAbortedSql, selectMarker } from './system-tables/statements.ts'
 
-/** Branches of this participant that are remembered; past it the oldest is asked about like any other. */
+/**
+ * The maximum number of locally prepared branches to remember. Beyond this limit, the oldest entry is evicted, and
+ * finishing that branch requires a query to check which tables it belongs to.
+ */
 const rememberedMax = 10_000
 
-/** Those of the names $1 that are prepared in another database, or with their marker in another table than $2. It waits for no lock. */
+/**
+ * Selects the transaction names in $1 that are prepared in another database, or whose commit marker is in a table other
+ * than $2. This query never waits for a lock.
+ */
 const selectForeign = `with locks as (select virtualtransaction, transactionid, relation from pg_locks)
 select gid from pg_prepared_xacts where gid = any($1::text[]) and (database <> current_database() or (
   select bool_and(marker.relation <> $2::text::regclass) from locks as own join locks as marker using (virtualtransaction)
@@ -38,24 +46,30 @@ export interface PreparedHost {
   readonly name: string
   readonly deadlineMs: number
   readonly systemSchema: SystemSchema
-  /** On a connection outside of any branch. */
+  /** Calls `run` with a connection that is not part of any transaction. */
   withConnection<T>(run: (connection: PostgresConnection) => Promise<T>): Promise<T>
-  /** A read outside of any branch, and not over a connection whose server has turned read-only. */
+  /** Runs a read outside of any transaction. Never returns rows from a server that has become read-only. */
   queryRows(text: string, values: PipelineStatement['values']): Promise<readonly Row[]>
-  /** Statements as one transaction, on disk when it resolves; a lock that others hold is waited for only for a moment. */
+  /**
+   * Runs the statements as one transaction, and resolves when the commit is on disk. Waits only briefly for locks that
+   * other transactions hold.
+   */
   runDurably(connection: PostgresConnection, text: string): Promise<Result[]>
 }
 
 export class PreparedBranches {
   readonly #host: PreparedHost
-  /** What was prepared here is ended without a question, which would cost each transaction a round trip. */
+  /**
+   * The gids of the branches that this participant has prepared. These branches are committed or rolled back without
+   * checking which tables they belong to, which saves one round trip per transaction.
+   */
   readonly #preparedHere = new Set<string>()
 
   constructor(host: PreparedHost) {
     this.#host = host
   }
 
-  /** This participant is about to prepare it. */
+  /** Records that this participant is about to prepare the branch with this gid. */
   markPreparedHere(gid: string): void {
     this.#preparedHere.add(gid)
     if (this.#preparedHere.size > rememberedMax) this.#preparedHere.delete(this.#preparedHere.values().next().value as string)
@@ -75,7 +89,8 @@ export class PreparedBranches {
   async rollback(gid: string): Promise<void> {
     checkGid(gid)
     await this.#host.withConnection(async (connection) => {
-      // While it is prepared its marker is locked, so it goes first; what is not prepared yet finds the marker taken.
+      // Roll back first, because a prepared branch holds the lock on its commit marker. Then write the marker as aborted, so that
+      // a branch that is not prepared yet fails when it inserts its own marker.
       let end: BranchEnd | 'busy' = 'busy'
       for (let attempt = 0; attempt < 2 && end === 'busy'; attempt++) {
         await this.#finish(connection, 'rollback', gid)
@@ -129,7 +144,7 @@ where database = current_database() and left(gid, length($1)) = $1 and right(gid
     return rows.map(({ gid }) => String(gid))
   }
 
-  /** COMMIT PREPARED or ROLLBACK PREPARED; false when there is no such branch. */
+  /** Runs COMMIT PREPARED or ROLLBACK PREPARED. Returns false if no such branch is prepared. */
   async #finish(connection: PostgresConnection, action: 'commit' | 'rollback', gid: string): Promise<boolean> {
     const { name, deadlineMs } = this.#host
     const prepared = preparedName(gid, name)
@@ -140,13 +155,16 @@ where database = current_database() and left(gid, length($1)) = $1 and right(gid
     } catch (error) {
       const state = sqlState((error as HeadraceError).cause)
       if (state === '42704') return false
-      // Somebody else is at it, or the session that prepared has not let go yet.
+      // Another session is committing or rolling back this branch, or the session that prepared the branch has not released it yet.
       if (state === '55000') throw this.#busyError(gid)
       throw error
     }
   }
 
-  /** Takes the marker as 'aborted' unless it is there; 'busy' when somebody holds it for longer than a moment. */
+  /**
+   * Inserts the branch's commit marker as 'aborted' unless a marker exists, and returns the stored state. Returns
+   * 'busy' if another transaction locks the marker for longer than the lock timeout.
+   */
   async #markAborted(connection: PostgresConnection, gid: string): Promise<BranchEnd | 'busy'> {
     try {
       const results = await this.#host.runDurably(connection, markAbortedSql(gid, this.#host.name))

@@ -1,8 +1,9 @@
 /**
- * The reads of queries, outside of any branch.
+ * Runs the reads of the app's queries, outside of any write transaction.
  *
- * What must hold: a read writes nothing, and is not answered over a connection whose
- * server has turned read-only, which may lack the last writes.
+ * Invariants:
+ * - A read never writes.
+ * - A read never returns data from a server that has become read-only, because that server may lack the latest writes.
  */
 import { sqlState } from '../../connections/postgres/errors.ts'
 import { noResult } from '../../connections/postgres/pipeline.ts'
@@ -17,7 +18,7 @@ import type { DatabaseMethods } from './methods/methods.ts'
 
 export interface ReaderContext {
   readonly name: string
-  /** Of a pool of our own, they are set to only read; those of the user's pool also write. */
+  /** The connections to read from. They are read-only if Headrace created the pool. Connections from the user's pool can also write. */
   readonly connections: Connections
   readonly catalog: TableMetadataCache
   readonly methods: DatabaseMethods
@@ -30,7 +31,7 @@ export function postgresReader({ name, connections, catalog, methods, statementT
   const deadlineMs = statementTimeoutMs + deadlineGraceMs
   const begin = `begin read only; set local statement_timeout = ${statementTimeoutMs}; ${transactionSettings.join('; ')}`
 
-  /** Null as in `PostgresConnection.read`. */
+  /** Runs one read. Returns null if the server has become read-only, in which case the caller must retry on another connection. */
   async function send(connection: PostgresConnection, call: MethodCall): Promise<CallResult | null> {
     const columns = 'column' in call ? [call.column] : []
     const { text, values, read } =
@@ -45,7 +46,7 @@ export function postgresReader({ name, connections, catalog, methods, statementT
     const connection = await connections.acquire()
     try {
       if (connections.pool.isOwn && !connection.serverInfo.pooled) return await send(connection, call)
-      // Sessions that others use, too, may write.
+      // A session that is shared with other clients allows writes, so run the read in a read-only transaction.
       await connection.script(begin, 'read', deadlineMs)
       try {
         return await send(connection, call)
@@ -68,7 +69,7 @@ export function postgresReader({ name, connections, catalog, methods, statementT
       return await read(call)
     } catch (error) {
       if (call.method === 'sql' || !catalog.invalidateOnError(error, call.table)) throw error
-      // Once more, with a fresh look at the table.
+      // The cached table metadata may have been stale. Retry once with reloaded metadata.
       return read(call)
     }
   })

@@ -1,14 +1,14 @@
 /**
- * The settings of a session that decide how values are printed and read. A server, a
- * database, a role or another client of a pooler may have set them in any way, also
- * while a session is open. So they are always set, and never asked for.
+ * Defines the session settings that control how values are formatted and parsed. The server, the database, the role or
+ * another client of a pooler may have changed these settings, even while a session is open. Headrace therefore always
+ * sets them, and never relies on their current values.
  *
- * What only says how the app's own SQL is to be read stays as it is: the order of day
- * and month, `standard_conforming_strings`. No statement of Headrace depends on those.
+ * Settings that only affect how the app's own SQL is interpreted are left unchanged: the order of day and month, and
+ * `standard_conforming_strings`. None of Headrace's statements depends on those settings.
  */
 
 const settings = Object.entries({
-  // A `timestamp` without a zone is read as UTC, so `now()` must write it as UTC. No other zone has each moment once.
+  // A `timestamp` without a time zone is read as UTC, so `now()` must also write UTC. In other time zones, a local time can be ambiguous.
   timezone: 'UTC',
   datestyle: 'ISO',
   intervalstyle: 'postgres',
@@ -18,18 +18,24 @@ const settings = Object.entries({
   array_nulls: 'on',
 })
 
-/** For a session that is Headrace's alone. */
+/** Applies the settings to a whole session. Use this only for a session that Headrace does not share with other clients. */
 export const sessionSettingsSql = settings.map(([name, value]) => `set ${name} = '${value}'`).join('; ')
 
-/** For one transaction in a session that others use, too. */
+/** Applies the settings to one transaction, for a session that is shared with other clients. */
 export const transactionSettings: readonly string[] = settings.map(([name, value]) => `set local ${name} = '${value}'`)
 
-/** The one of them that the lent client goes without: `pg` reads and writes a `timestamp` in the zone of the process. */
+/**
+ * The only setting that is omitted when the app uses the raw `pg` client, because `pg` reads and writes a `timestamp`
+ * in the time zone of the process.
+ */
 export const setUtcSql = "set local timezone = 'UTC'"
 
-/** Goes back to the zone that a session came with. Null: that is UTC. */
+/** Returns the statement that restores the session's original time zone, or null if that time zone is UTC. */
 export const restoreZoneSql = (zone: string): string | null =>
   /^(?:Etc\/)?UTC$/.test(zone) ? null : `set local timezone = '${zone.replaceAll("'", "''")}'`
 
-/** `transactionSettings` as one statement, which is cheaper. It is a query, so it takes the snapshot, and SET TRANSACTION cannot follow it. */
+/**
+ * Applies `transactionSettings` in a single statement, which is cheaper. This statement is a SELECT, so it takes the
+ * transaction's snapshot, and SET TRANSACTION cannot follow it.
+ */
 export const transactionSettingsQuery = `select ${settings.map(([name, value]) => `set_config('${name}', '${value}', true)`).join(', ')}`

@@ -1,7 +1,10 @@
-/** The error of a transaction whose caller has given its signal, the same on every engine. */
+/** Creates the error for a transaction that was cancelled through its `AbortSignal`. The error is the same on every engine. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 
-/** `database`: how it is called in messages, such as PostgreSQL 'stock'. A reason that is an error of Headrace passes through. */
+/**
+ * `database` is the label of the database in error messages, such as PostgreSQL 'stock'. If the abort reason is a
+ * `HeadraceError`, that error is returned unchanged.
+ */
 export function abortError(database: string, signal: AbortSignal | undefined): HeadraceError {
   const reason: unknown = signal?.reason
   if (HeadraceError.is(reason)) return reason

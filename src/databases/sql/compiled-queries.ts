@@ -1,12 +1,21 @@
-/** Statements that a query builder has made: their text has placeholders, `$1` or `?`, and their values stand beside it. */
+/**
+ * Converts the output of a query builder into an SQL template. A compiled query consists of SQL text with placeholders
+ * (`$1` or `?`) and a separate list of values.
+ */
 import type { CompiledQuery, SqlParameter } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Template } from './list-parameters.ts'
 
-/** What may hold a placeholder that is none (texts, quoted names, comments), and placeholders. */
+/**
+ * Matches placeholders. Also matches string literals, quoted identifiers and comments, so that a `?` or `$1` inside
+ * them is not mistaken for a placeholder.
+ */
 const tokenPattern = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|--[^\n]*|\/\*[\s\S]*?\*\/|\$(\d+)|\?/g
 
-/** As a template has them: the text between the values, and the values. Throws 'statement-refused'. */
+/**
+ * Splits a compiled query into the form of a tagged template: the pieces of text between the values, and the values.
+ * Throws 'statement-refused' if the numbers of placeholders and values differ.
+ */
 export function templateOf(query: CompiledQuery): Template<SqlParameter> {
   const { sql } = query
   const parameters = ('parameters' in query ? query.parameters : query.params) as readonly SqlParameter[]

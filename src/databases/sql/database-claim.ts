@@ -1,4 +1,7 @@
-/** The row that says whose a database is. It stands among the decisions, under a name that no transaction has. */
+/**
+ * Defines the key of the claim row, which records which app a database belongs to. The row is stored in the table of
+ * transaction decisions, under a gid that no real transaction uses.
+ */
 import { nameTag } from '../../std/hash.ts'
 
 export const claimPrefix = 'claim_'

@@ -1,15 +1,18 @@
-/** What the handles `sqlite(name, …)`, `postgres(name, …)` and `mysql(name, …)` check alike. */
+/** Validates the arguments that `sqlite(name, …)`, `postgres(name, …)` and `mysql(name, …)` have in common. */
 import { checkNames } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
-/** It is part of names on the servers, and short enough for their columns. */
+/** The allowed database names. A database name becomes part of identifiers on the servers, and must fit into the columns that store it. */
 const namePattern = /^[a-z][a-z0-9_-]{0,31}$/
 
 interface HandleOptions {
   readonly schema?: string | readonly string[] | undefined
 }
 
-/** `engine`: as messages call it; `allowsSteps`: the schema may be a list. Throws 'option-invalid' and 'option-unknown'. */
+/**
+ * Validates the name and the options of a database. `engine` is the engine's name in error messages. If `allowsSteps`
+ * is true, the `schema` option may be a list of migration steps. Throws 'option-invalid' or 'option-unknown'.
+ */
 export function checkHandleOptions(
   engine: string,
   name: string,

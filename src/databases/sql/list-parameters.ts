@@ -1,17 +1,21 @@
 /**
- * Lists as values of `sql` and `run`. `in (${list})` and `not in (${list})` mean the
- * same on every engine, also for an empty list. Only an engine with arrays takes a
- * list in other places: where nothing but an array may stand, since the server would
- * take it for a text, too.
+ * Supports lists as parameters of `sql` and `run`. `in (${list})` and `not in (${list})` behave the same on every
+ * engine, even for an empty list.
+ *
+ * An engine with array types also accepts a list in other positions, but only where the SQL requires an array. Anywhere
+ * else, the server could silently treat the list as a string.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { SqlParameter, SqlValue } from '../contract.ts'
 
-/** Values in all lists of one statement. SQLite takes 32,766 parameters, and its lists are padded to less than twice their length. */
+/**
+ * The maximum total number of values in the lists of one statement. SQLite allows 32,766 parameters, and padding can
+ * almost double the length of a list.
+ */
 const listValuesMax = 16_000
 
 export interface Template<Value> {
-  /** The text between the values. */
+  /** The pieces of SQL text before, between and after the values. */
   readonly parts: readonly string[]
   readonly values: readonly Value[]
 }
@@ -26,13 +30,19 @@ const isSoleInOperand = (parts: readonly string[], position: number): boolean =>
   inOpeningPattern.test(parts[position] ?? '') && /^\s*\)/.test(parts[position + 1] ?? '')
 
 export interface ListExpansionOptions {
-  /** What stands between the brackets for an empty list, by the text around it. Default: nothing. */
+  /**
+   * Returns the SQL to put between the parentheses of IN for an empty list, given the text before and after the list.
+   * Default: an empty string.
+   */
   readonly empty?: (before: string, after: string) => string
-  /** Repeats the last value up to a power of two, so that lists of all lengths need few prepared statements. */
+  /**
+   * If true, each list is padded to a power-of-two length by repeating its last value. This keeps the number of
+   * distinct prepared statements small.
+   */
   readonly pads?: boolean
 }
 
-/** With a value of its own for each value of a list. Throws 'sql-failed'. */
+/** Expands each list in the template into one parameter per element. Throws 'sql-failed' if a list is misplaced or too long. */
 export function expandLists(template: Template<SqlParameter>, { empty, pads = false }: ListExpansionOptions = {}): Template<SqlValue> {
   if (!template.values.some(isList)) return template as Template<SqlValue>
   checkLengths(template.values)
@@ -52,7 +62,10 @@ export function expandLists(template: Template<SqlParameter>, { empty, pads = fa
   return { parts, values }
 }
 
-/** The parts for an engine that binds a list as an array: IN becomes ANY, and NOT IN becomes ALL. Throws 'sql-failed'. */
+/**
+ * Rewrites the template's text for an engine that binds a list as an array: IN becomes ANY, and NOT IN becomes ALL.
+ * Throws 'sql-failed' if a list is misplaced or too long.
+ */
 export function partsForArrays({ parts, values }: Template<SqlParameter>): readonly string[] {
   if (!values.some(isList)) return parts
   checkLengths(values)

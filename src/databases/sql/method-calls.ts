@@ -1,6 +1,6 @@
 /**
- * What an app calls on a database, as data: the methods of `databases/contract.ts`
- * become a `MethodCall` here, and `<engine>/verbs.ts` turns each verb into SQL.
+ * Represents an app's database calls as data. This file turns each call of a method in `databases/contract.ts` into a
+ * `MethodCall` object. Each engine's `methods.ts` then translates that object into SQL.
  */
 import { templateOf } from './compiled-queries.ts'
 import { keyText } from './key-text.ts'
@@ -19,18 +19,24 @@ import type {
   UpsertOptions,
 } from '../contract.ts'
 
-/** `Rows`: how the engine carries rows; SQLite packs them (`databases/sqlite/methods/packed-rows.ts`). */
+/**
+ * One call of a database method. `Rows` is the engine's representation of rows. For example, SQLite uses packed rows
+ * (`databases/sqlite/methods/packed-rows.ts`).
+ */
 export type MethodCall<Rows = readonly Row[]> = SqlCall | TableCall<Rows>
 
 export interface SqlCall extends Template<SqlParameter> {
   readonly method: 'sql'
 }
 
-/** With `returning`, an engine answers rows as `returning.ts` says. */
+/**
+ * The options that an engine receives for an insert. If `returning` is set, the engine must return rows in the format
+ * that `returning.ts` describes.
+ */
 export type InternalInsertOptions = InsertOptions & Partial<ReturningOptions> & SetsIdentity
 export type InternalUpsertOptions = UpsertOptions & Partial<ReturningOptions> & SetsIdentity
 
-/** `setsIdentity`: in PostgreSQL, the rows may give a value for a column that is `generated always as identity`. */
+/** If `setsIdentity` is true, the rows may provide a value for a PostgreSQL column that is `generated always as identity`. */
 type SetsIdentity = { readonly setsIdentity?: boolean }
 
 export type TableCall<Rows = readonly Row[]> = { readonly table: string } & (
@@ -43,19 +49,20 @@ export type TableCall<Rows = readonly Row[]> = { readonly table: string } & (
   | { readonly method: 'upsertMany'; readonly key: readonly string[]; readonly rows: Rows; readonly options: InternalUpsertOptions }
 )
 
-/** Resolves with rows for reads, and with the number of rows changed for writes. */
+/** Runs one database call. Resolves with the rows for a read, and with the number of changed rows for a write. */
 type RunCall = (call: MethodCall) => Promise<readonly Row[] | number>
 
-/** A database that only reads. */
+/** Creates a read-only database API that passes each call to `run`. */
 export function readerOf(run: RunCall): ReadDatabase {
   return readMethodsOf(run, false)
 }
 
-/** A database inside of a transaction. */
+/** Creates the read-write database API of a transaction, which passes each call to `run`. */
 export function databaseOf(run: RunCall): Database {
   const write = (rows: readonly unknown[], call: MethodCall): Promise<number> =>
     rows.length === 0 ? Promise.resolve(0) : (allowUnawaited(run(call)) as Promise<number>)
-  // Made for each batch: a spread with further fields is slow on Node 20.
+  // This object is created for every batch. Its fields are copied explicitly, because an object spread with additional fields is
+  // slow on Node 20.
   const { sql, run: runCompiled, selectIn } = readMethodsOf(run, true)
   return {
     sql,
@@ -105,16 +112,22 @@ function readMethodsOf(run: RunCall, lock: boolean): ReadDatabase {
 
 const listOf = (key: string | readonly string[]): readonly string[] => (typeof key === 'string' ? [key] : key)
 
-/** A handler may leave a call unawaited: its failure must not end the process. The transaction is held to it all the same. */
+/**
+ * Prevents an unhandled rejection, which would terminate the process, if a handler does not await a database call. A
+ * failure of the call still fails the transaction.
+ */
 function allowUnawaited<T>(call: Promise<T>): Promise<T> {
   call.catch(() => undefined)
   return call
 }
 
-/** An engine may get other digits of it than of the bigint that it equals. */
+/**
+ * Returns true for a number outside of the safe integer range. An engine may receive different digits for such a number
+ * than for the bigint that equals it.
+ */
 const isInexact = (value: SqlValue): boolean => typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER
 
-/** Keys of several columns as rows that have no other columns, each once. */
+/** Converts composite keys into rows that contain only the key columns, and removes duplicate keys. */
 function keyRowsOf(columns: readonly string[], keys: readonly (readonly SqlValue[])[]): readonly Row[] {
   const distinct = new Map(keys.map((key) => [key.some(isInexact) ? key : keyText(key), key]))
   return [...distinct.values()].map((key) => Object.fromEntries(columns.map((column, position) => [column, key[position] as SqlValue])))

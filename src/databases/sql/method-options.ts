@@ -1,7 +1,10 @@
-/** Refuses unknown options of the verbs, the same way on every engine. */
+/** Rejects unknown options of the database methods, in the same way on every engine. */
 import { checkNames } from '../../std/options/bounds.ts'
 
-/** `internal` are the options that only Headrace passes: see `InternalSelectOptions`, `InternalInsertOptions` and `InternalUpsertOptions`. */
+/**
+ * `internal` lists the options that only Headrace itself passes. See `InternalSelectOptions`, `InternalInsertOptions`
+ * and `InternalUpsertOptions`.
+ */
 function createOptionsCheck(method: string, documented: readonly string[], internal: readonly string[]): (options: object) => void {
   const accepted = [...documented, ...internal]
   return (options) => checkNames(method, options, documented, accepted)

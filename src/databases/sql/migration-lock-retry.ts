@@ -1,30 +1,30 @@
 /**
- * A migration beside running nodes. While it waits for the lock of a table, every
- * statement on that table is queued behind it. So it waits for a moment only, lets
- * the others pass, and begins anew: a migration is safe to run again.
+ * Lets a migration run while nodes are using the database. While a migration waits for a table lock, every other
+ * statement on that table queues behind it. So the migration waits only briefly, lets the queued statements run, and
+ * then retries from the start. Migrations are safe to repeat.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { retry } from '../../std/async/retry.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 
-/** How long one try may take, in milliseconds: a large table may be rebuilt. */
+/** The timeout of one migration attempt, in milliseconds. It is long because a migration may rebuild a large table. */
 export const migrationMsMax = 600_000
 
 export interface MigrationRetryOptions {
-  /** How the database is called in messages, such as PostgreSQL 'stock'. */
+  /** The label of the database in error messages, such as PostgreSQL 'stock'. */
   readonly database: string
   readonly lifetime: Lifetime
-  /** How long the engine lets one try wait for a lock, in milliseconds. */
+  /** How long the engine lets one attempt wait for a lock, in milliseconds. */
   readonly lockWaitMs: number
-  /** No try begins after this time, in milliseconds. */
+  /** No new attempt starts after this many milliseconds have elapsed. */
   readonly maxElapsedMs: number
 }
 
-/** The errors of a statement whose table another transaction has. */
+/** The error codes which indicate that another transaction has locked the statement's table. */
 export const lockErrorCodes: ReadonlySet<string> = new Set(['sql-busy', 'row-locked', 'sql-conflict'])
 const isLockError = (error: unknown): error is HeadraceError => HeadraceError.is(error) && lockErrorCodes.has(error.code)
 
-/** Runs `migrate`, and again while other transactions have its tables. */
+/** Runs `migrate`, and retries it while other transactions hold locks on its tables. */
 export async function retryWhileLocked(
   migrate: () => Promise<void>,
   { database, lifetime, lockWaitMs, maxElapsedMs }: MigrationRetryOptions,

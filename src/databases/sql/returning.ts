@@ -1,14 +1,21 @@
 /**
- * What `returning` hands back. An engine answers each row that it has written once, in
- * any order, and names the given rows that it belongs to. Nothing is matched by its position.
+ * Matches the rows that the `returning` option produces to the input rows. An engine returns each written row once, in
+ * any order, and labels it with the positions of the input rows that it belongs to. The order of the returned rows is
+ * never relied on.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Row } from '../contract.ts'
 
-/** The column that names the given rows: their places from 1, with commas between them. */
+/**
+ * The name of the result column that lists the input rows that a returned row belongs to. Its value is a
+ * comma-separated list of 1-based positions.
+ */
 export const positionsColumn = 'headrace_places'
 
-/** One for each of `count` given rows, in their order; null for a row without an answer. */
+/**
+ * Returns one entry for each of the `count` input rows, in input order. An entry is null if the engine returned no row
+ * for that input row.
+ */
 export function inInputOrder(returnedRows: readonly Row[], count: number, table: string): (Row | null)[] {
   const rows = new Array<Row | null>(count).fill(null)
   for (const { [positionsColumn]: positions, ...row } of returnedRows) {
@@ -20,7 +27,10 @@ export function inInputOrder(returnedRows: readonly Row[], count: number, table:
   return rows
 }
 
-/** For an engine to call where a failure fails its branch. Throws 'sql-failed'. */
+/**
+ * Throws 'sql-failed' if no row was returned for one of the input `positions`. An engine must call this function at a
+ * point where an error also fails the transaction.
+ */
 export function assertAllReturned(returnedRows: readonly Row[], positions: readonly number[], table: string): void {
   const found = new Set(returnedRows.flatMap((row) => String(row[positionsColumn]).split(',').map(Number)))
   const missing = positions.find((position) => !found.has(position))

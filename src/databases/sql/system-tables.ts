@@ -1,12 +1,11 @@
 /**
- * The tables that Headrace keeps in a database, the same on every SQL engine:
+ * Defines the tables that Headrace creates in a database. They are the same on every SQL engine:
  *
- * - headrace_branch: the marker of a branch. The branch writes it itself; whoever
- *   refuses the branch for good writes it as not committed.
- * - headrace_decision: the decision about a transaction whose home is here.
- *   Whoever inserts it first decides.
- * - headrace_epoch: the highest epoch seen of each partition. An older owner is
- *   refused.
+ * - headrace_branch: the commit marker of each branch, that is, of this database's part of a transaction. A branch
+ *   writes its own marker. A process that permanently aborts the branch writes the marker as not committed.
+ * - headrace_decision: the commit or abort decision of each transaction whose home is this database. The first process
+ *   to insert the row decides.
+ * - headrace_epoch: the highest known epoch of each partition. An owner with an older epoch is refused.
  * - headrace_meta: the version of these tables.
  */
 import type { VersionRecord } from '../../connections/migration-steps.ts'
@@ -14,7 +13,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Row } from '../contract.ts'
 import { type BranchEnd, type Decision, gidPattern, type Participant, type PartitionEpoch } from '../participant-contract.ts'
 
-/** What the account of the app needs on each table; `headrace migrate` needs the right to create tables. */
+/** The privileges that the app's account needs on each table. `headrace migrate` needs the privilege to create tables. */
 export const tablePrivileges = {
   headrace_branch: ['select', 'insert', 'delete'],
   headrace_decision: ['select', 'insert', 'delete'],
@@ -25,23 +24,23 @@ export const tablePrivileges = {
 export type SystemTable = keyof typeof tablePrivileges
 export const systemTableNames = Object.keys(tablePrivileges) as SystemTable[]
 
-/** How an engine writes the types of these tables. */
+/** The engine-specific SQL for the column types and options of Headrace's tables. */
 export interface SystemColumnTypes {
-  /** A short text that is compared byte by byte, and may be a key. */
+  /** Returns the type of a short string that is compared byte by byte, and can be used in a key. */
   name(lengthMax: number): string
   readonly text: string
-  /** A whole number of 64 bits. */
+  /** The type of a 64-bit integer. */
   readonly integer: string
   readonly flag: string
-  /** The time of the insert. */
+  /** The type and default of a column that records when the row was inserted. */
   readonly now: string
-  /** What follows the bracket of a table. */
+  /** The table options that follow the closing parenthesis of CREATE TABLE. */
   readonly options: string
-  /** More columns of the marker. */
+  /** Additional column definitions for `headrace_branch`, the table of commit markers. */
   readonly marker?: string
 }
 
-/** Step 1 on every engine (`connections/migration-steps.ts`). Further steps are in `tables.ts` of each. */
+/** Builds migration step 1, which all engines share (`connections/migration-steps.ts`). Later steps are in each engine's `tables.ts`. */
 export function systemTablesSql({ name, text, integer, flag, now, options, marker = '' }: SystemColumnTypes): string {
   return `create table if not exists headrace_meta (
   name ${name(32)} not null,
@@ -77,7 +76,7 @@ create table if not exists headrace_epoch (
 `
 }
 
-/** Where PostgreSQL and SQLite keep the version. */
+/** Stores the version of the tables in `headrace_meta`. PostgreSQL and SQLite use this record. */
 export const versionInMeta: VersionRecord = {
   table: 'headrace_meta',
   read: "(select value from headrace_meta where name = 'tables')",
@@ -85,14 +84,17 @@ export const versionInMeta: VersionRecord = {
     `insert into headrace_meta (name, value) values ('tables', ${version}) on conflict (name) do update set value = excluded.value;`,
 }
 
-/** The schema of the app as it follows Headrace's own tables. */
+/** Appends the app's schema SQL, if any, to the SQL for Headrace's own tables. */
 export function withAppSchema(systemSql: string, schema: string | null | undefined): string {
   return schema === null || schema === undefined
     ? systemSql
     : `${systemSql}\n-- The tables of the app.\n${schema.trim().replace(/;?$/, ';')}\n`
 }
 
-/** Throws 'option-invalid': a gid is pasted into statements that take no parameters. */
+/**
+ * Throws 'option-invalid' unless `gid` is a valid global transaction id. The check is needed because gids are inserted
+ * directly into statements that cannot take parameters.
+ */
 export function checkGid(gid: unknown): asserts gid is string {
   if (typeof gid === 'string' && gidPattern.test(gid)) return
   throw new HeadraceError(
@@ -101,7 +103,7 @@ export function checkGid(gid: unknown): asserts gid is string {
   )
 }
 
-/** What a marker says; null when there is none. */
+/** Converts a commit marker row to 'committed' or 'aborted'. Returns null if there is no row. */
 export function branchEndOf(row: Row | undefined): BranchEnd | null {
   if (row === undefined) return null
   return row['committed'] === true || row['committed'] === 1 ? 'committed' : 'aborted'
@@ -116,13 +118,13 @@ export function decisionOf(row: Row): Decision {
   return {
     gid: String(row['gid']),
     verdict: row['verdict'] === 'commit' ? 'commit' : 'abort',
-    // The first layout in PostgreSQL has commas between the names, and nothing around them.
+    // The first release stored the names in PostgreSQL as a plain comma-separated list, and not as a JSON array.
     participants: names.startsWith('[') ? (JSON.parse(names) as string[]) : names.split(',').filter((name) => name !== ''),
     decidedAt: Number(row['decided_at']),
   }
 }
 
-/** `highest`: what the database has seen, if it is known. */
+/** Creates the error for an owner whose epoch is outdated. `highest` is the highest epoch that the database has stored, if known. */
 export function epochOutdatedError(database: string, { deployment, partition, epoch }: PartitionEpoch, highest?: number): HeadraceError {
   const seen = highest === undefined ? 'a higher epoch' : `epoch ${highest}`
   return new HeadraceError(

@@ -1,4 +1,4 @@
-/** The part of a table's description that is the same on every engine. */
+/** Contains the engine-independent code for describing a table's schema. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ReadDatabase, Row, SqlValue } from '../contract.ts'
 import { type ColumnSchema, type Predicted, unknown, type ValueType } from '../table-contract.ts'
@@ -7,14 +7,15 @@ export interface ColumnMetadata {
   readonly name: string
   readonly type: ValueType
   readonly isNotNull: boolean
-  /** The default as SQL, or null if there is none. */
+  /** The column's default value as an SQL expression, or null if the column has no default. */
   readonly defaultSql: string | null
   readonly isComputed: boolean
 }
 
 /**
- * `checks` is the SQL of checks, generated columns and indexes on expressions. `relations` is the SQL of unique indexes
- * and foreign keys, or the names of their columns. A column counts as part of each text that contains its name.
+ * Builds the schema of each column. `checks` contains the SQL of check constraints, generated columns and expression
+ * indexes. `relations` contains the SQL of unique indexes and foreign keys, or the names of their columns. A column is
+ * assumed to be used by every SQL text that contains its name.
  */
 export function columnSchemasOf(
   metadata: readonly ColumnMetadata[],
@@ -52,7 +53,7 @@ export function columnSchemasOf(
 function mentionedIn(texts: readonly string[]): (column: string) => boolean {
   const all = texts.join(' ').toLowerCase()
   const words = new Set(all.split(/[^\w$]+/))
-  // An expression may take the whole row.
+  // An expression that contains `.*` refers to the whole row, and so uses every column.
   return (column) => words.has(column.toLowerCase()) || all.includes('.*')
 }
 

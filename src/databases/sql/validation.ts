@@ -1,22 +1,29 @@
 /**
- * What an app may name and send, on every SQL engine. Names are identifiers,
- * never input of a user: they are quoted, and refused when they are not plain.
+ * Validates the identifiers, statements and rows that an app passes to any SQL engine. Table and column names are
+ * identifiers from the app's code, never end-user input. They are always quoted, and are refused unless they are plain
+ * identifiers.
  */
 import type { Row, UpsertOptions } from '../contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
-/** In what engines differ. */
+/** The identifier rules that differ between engines. */
 export interface IdentifierRules {
   readonly quote: '"' | '`'
   readonly lengthMax: number
-  /** False: `billing.invoice` is the name of one table, so that it can stand in for that of a server. Default: true. */
+  /**
+   * If false, a dotted name such as `billing.invoice` is quoted as a single table name. An engine without schemas can
+   * then substitute for a database server that has schemas. Default: true.
+   */
   readonly hasSchemas?: boolean
 }
 
 const plainName = /^[A-Za-z_][A-Za-z0-9_$]*$/
 
-/** Quotes the names that an app gives for one database. Throws 'sql-failed' and 'statement-refused'. */
+/**
+ * Validates and quotes the table and column names that an app uses in one database. Throws 'sql-failed' for an invalid
+ * name, and 'statement-refused' for one of Headrace's own tables.
+ */
 export class IdentifierQuoter {
   readonly #database: string
   readonly #rules: IdentifierRules
@@ -58,12 +65,12 @@ export function splitTableName(name: string): [schema: string | null, table: str
   return dot < 0 ? [null, name] : [name.slice(0, dot), name.slice(dot + 1)]
 }
 
-/** Throws 'statement-refused' when a text names a table of Headrace. */
+/** Throws 'statement-refused' if the text mentions one of Headrace's own tables. */
 export function refuseSystemTables(text: string, database: string): void {
   if (/headrace_/i.test(text)) throw new HeadraceError('statement-refused', `The tables headrace_… of '${database}' belong to Headrace.`)
 }
 
-/** For a statement that begins or ends a transaction, or changes the schema. */
+/** Creates the error for a statement that an app may not run, because it begins or ends a transaction, or changes the schema. */
 export function statementRefusedError(word: string, database: string): HeadraceError {
   return new HeadraceError(
     'statement-refused',
@@ -71,7 +78,7 @@ export function statementRefusedError(word: string, database: string): HeadraceE
   )
 }
 
-/** The columns of rows, which must all have the same. */
+/** Returns the column names of the rows. Throws 'sql-failed' unless all rows have the same columns. */
 export function columnsOf(rows: readonly Row[], table: string, database: string): string[] {
   const columns = Object.keys(rows[0] ?? {})
   if (columns.length === 0) throw new HeadraceError('sql-failed', `A row for '${table}' on '${database}' has no columns.`)
@@ -82,7 +89,7 @@ export function columnsOf(rows: readonly Row[], table: string, database: string)
   return columns
 }
 
-/** The columns beside the key, which must be among them. */
+/** Returns the columns that are not part of the key. Throws 'sql-failed' if a key column is missing from `columns`. */
 export function nonKeyColumns(key: readonly string[], columns: readonly string[], database: string): string[] {
   if (key.length === 0) throw new HeadraceError('sql-failed', `No key column is specified for the rows on '${database}'.`)
   const missing = key.find((column) => !columns.includes(column))
@@ -90,7 +97,7 @@ export function nonKeyColumns(key: readonly string[], columns: readonly string[]
   return columns.filter((column) => !key.includes(column))
 }
 
-/** The columns that an upsert changes in a row that exists. `others`: the given ones beside its `key`. */
+/** Returns the columns that an upsert updates in an existing row. `others` lists the input columns that are not part of `key`. */
 export function changedColumns(
   key: readonly string[],
   others: readonly string[],
@@ -98,7 +105,7 @@ export function changedColumns(
   isPrimary: (column: string) => boolean,
 ): string[] {
   for (const column of insertOnly ?? []) {
-    // A name with a typing error would let the column that was meant be overwritten.
+    // Refuse unknown column names. If a misspelled name were ignored, the intended column would be overwritten.
     if (!others.includes(column) && !key.includes(column))
       throw new HeadraceError(
         'sql-failed',
@@ -110,7 +117,10 @@ export function changedColumns(
   return others.filter((column) => add?.includes(column) || !(insertOnly?.includes(column) || isPrimary(column)))
 }
 
-/** For a value that no database can keep: undefined, NaN, a list … `where` is a column or a parameter. */
+/**
+ * Creates the error for a value that no database can store, such as undefined, NaN or a list. `where` names the column
+ * or the parameter.
+ */
 export function valueRefusedError(value: unknown, where: string): HeadraceError {
   const [kind, remedy] =
     value === undefined || typeof value === 'number'

@@ -1,4 +1,7 @@
-/** The types of columns that the engines share. Each type predicts only the plain cases, and returns `unknown` for the rest. */
+/**
+ * Defines the column types that the engines have in common. Each type predicts the value that the database will store.
+ * It does so only in simple cases, and returns `unknown` otherwise.
+ */
 import { isDate } from '../../std/date.ts'
 import { isStorable } from '../../std/text/storable-text.ts'
 import { type NonNull, unknown, type ValueType } from '../table-contract.ts'
@@ -10,7 +13,7 @@ const passThroughType = (isPlain: (value: NonNull) => boolean): ValueType => ({
   fold: String,
 })
 
-/** Integers beyond 2^53 are read as bigint, and all others as numbers. */
+/** Converts an integer to the type that a read returns: bigint beyond 2^53, and number otherwise. */
 const narrowInteger = (integerValue: bigint): number | bigint =>
   Number.isSafeInteger(Number(integerValue)) ? Number(integerValue) : integerValue
 
@@ -40,7 +43,10 @@ function decimalText(units: bigint, places: number): string {
   return `${units < 0n ? '-' : ''}${places === 0 ? digits : `${digits.slice(0, -places)}.${digits.slice(-places)}`}`
 }
 
-/** A decimal that is read as text. Without a scale, it keeps the places that it is given. */
+/**
+ * Creates the type of a decimal column, whose values are read as strings. If `scale` is omitted, each value keeps its
+ * own number of decimal places.
+ */
 export function decimal(precision = 100, scale?: number): ValueType {
   const limit = 10n ** BigInt(precision)
   const store: ValueType['store'] = (value) => {
@@ -62,7 +68,7 @@ export function decimal(precision = 100, scale?: number): ValueType {
 export function text(lengthMax: number, fold: (stored: string) => string | null = (stored) => stored): ValueType {
   return {
     store(value) {
-      // Engines differ in how they spell larger numbers.
+      // Predict the text only for 32-bit integers, because engines format other numbers differently.
       const stored = typeof value === 'number' && value === (value | 0) ? String(value) : value
       return typeof stored === 'string' && stored.length <= lengthMax && isStorable(stored) ? stored : unknown
     },
@@ -75,10 +81,10 @@ export function bytes(lengthMin: number, lengthMax: number): ValueType {
   return { store, fold: (stored) => Buffer.from(stored as Uint8Array).toString('hex') }
 }
 
-/** The end of the range that every type of timestamp can hold. */
+/** The upper limit of the range that the timestamp types of all engines can store. */
 const timestampMsMax = Date.UTC(2038, 0, 1)
 
-/** A point in time, with so many digits after the second. */
+/** Creates the type of a timestamp column with `places` digits of fractional seconds. */
 export function timestamp(places: number, msMax = timestampMsMax): ValueType {
   const stepMs = 10 ** Math.max(0, 3 - places)
   const { store } = passThroughType(
@@ -101,7 +107,7 @@ export const double = passThroughType(
 )
 export const oneOf = (labels: readonly string[]): ValueType => passThroughType((value) => labels.includes(value as string))
 
-/** The same type for an engine that converts some values before it sends them. */
+/** Wraps a column type so that `convert` is applied to each value first, for an engine that converts some values before sending them. */
 export const withConversion = (type: ValueType, convert: (value: NonNull) => NonNull): ValueType => ({
   ...type,
   store: (value) => type.store(convert(value)),

@@ -1,16 +1,15 @@
 /**
- * A branch: the part of a transaction that runs in one SQLite file.
+ * Implements a branch: the part of a transaction that runs in one SQLite file.
  *
- * States: open → committed or aborted. Beside `open` it may have *failed*: a
- * statement ended with an error, and until the savepoint from before it is
- * rolled back nothing but `abort` is taken.
+ * States: open → committed or aborted. An open branch has *failed* if one of its statements raised an error. A failed
+ * branch accepts only `abort`, or a rollback to a savepoint from before the error.
  *
- * It has the file to itself from its begin to its end, and every statement runs
- * when it is called: nothing is ever under way.
+ * A branch is the file's only writer from start to end. Every statement runs synchronously when it is called, so no
+ * statement is ever in flight.
  *
- * What must hold: nothing runs outside of its transaction. SQLite undoes the
- * whole transaction on some errors (`on conflict rollback`, a full disk), and a
- * statement after that would be true at once, and alone.
+ * Invariant: no statement runs outside of the branch's transaction. SQLite rolls back the whole transaction on some
+ * errors (`on conflict rollback`, a full disk). A later statement would then run in autocommit mode, and be committed
+ * without the rest of the transaction.
  */
 import type { Database } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -26,10 +25,10 @@ const clientMethods: ClientMethods = {
   sends: new Set(['exec', 'prepare', 'createTagStore', 'applyChangeset', 'run', 'get', 'all', 'iterate']),
   releases: new Set(['close', Symbol.dispose]),
 }
-/** The branch that has the file, by the connection that writes. */
+/** Maps each writer connection to the branch that is currently open on it. */
 const openBranches = new WeakMap<object, SqliteBranch>()
 const savepointName = 'headrace'
-/** SELECT writes nothing in SQLite; what begins otherwise may. */
+/** Matches statements that certainly do not write. In SQLite, a SELECT never writes, but other statements may. */
 const plainRead = /^\s*(select\b|values\b|with\b(?!.*\b(insert|update|delete|replace)\b))/is
 
 export class SqliteBranch implements Branch {
@@ -39,15 +38,15 @@ export class SqliteBranch implements Branch {
   readonly #file: Connections
   readonly #transaction: WriteTransaction
   readonly #signal: AbortSignal | undefined
-  /** Takes back that the closing of the file undoes it. */
+  /** Removes the hook that rolls back this branch when the file is closed. */
   readonly #removeCloseHook: () => void
   #isOpen = true
   #wrote = false
   #hasSavepoint = false
   #client: object | null = null
-  /** The first failure since the last savepoint that was rolled back. */
+  /** The first error since the transaction began, or since the last rollback to a savepoint. */
   #failure: HeadraceError | null = null
-  /** A failure that no savepoint rescues. */
+  /** An error that a rollback to a savepoint cannot recover from. */
   #fatalError: HeadraceError | null = null
 
   constructor(file: Connections, transaction: WriteTransaction, { gid, signal }: BranchStart) {
@@ -86,7 +85,11 @@ export class SqliteBranch implements Branch {
     this.#wrote = true
   }
 
-  /** All branches write through one connection, so an app may keep a statement for the next ones: it is part of the one that is open. */
+  /**
+   * Checks that a statement prepared through the raw client may run now. All branches write through the same
+   * connection, so an app may reuse the statement in later transactions. The statement then runs as part of the branch
+   * that is currently open.
+   */
   #assertMayRun(text: string): void {
     const open = openBranches.get(this.#transaction.writer)
     const isRead = plainRead.test(text)
@@ -104,7 +107,7 @@ export class SqliteBranch implements Branch {
 
   async savepoint(): Promise<void> {
     this.#assertCanRun('a savepoint')
-    // One level: the older one goes when a newer one is set.
+    // Savepoints do not nest, so a new savepoint replaces the previous savepoint.
     if (this.#hasSavepoint) this.#control(`release ${savepointName}`)
     this.#control(`savepoint ${savepointName}`)
     this.#hasSavepoint = true
@@ -233,7 +236,7 @@ export class SqliteBranch implements Branch {
   }
 }
 
-/** The text of a prepared statement, or of one that a store of statements is given. */
+/** Returns the SQL text of a prepared statement, or of the template that is passed to a tag store (see `createTagStore`). */
 function textOf(target: object, args: readonly unknown[]): string {
   return 'sourceSQL' in target ? String(target.sourceSQL) : (args[0] as readonly string[]).join('?')
 }

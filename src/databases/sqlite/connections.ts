@@ -1,15 +1,14 @@
 /**
- * A SQLite file that a coordinator uses, with other processes if need be.
+ * Manages the connections to a SQLite file that a transaction coordinator uses. Other processes may use the same file.
  *
- * One connection writes, one only reads.
+ * There is one connection for writing, and one read-only connection.
  *
- * What must hold:
- * - every commit is on disk when it returns (WAL, synchronous=FULL);
- * - what is read was on disk before: a log that an earlier process left is
- *   brought into the file with fsync first, since a commit whose fsync failed
- *   may stand in it, and in no safe place;
- * - after a commit whose fsync failed nothing is written or answered here any
- *   more: the next process to open the file finds out what is true.
+ * Invariants:
+ * - Every commit is on disk when it returns (WAL, synchronous=FULL).
+ * - Reads return only data that is on disk. A WAL left by an earlier process may contain a commit whose fsync failed,
+ *   so the WAL is first checkpointed into the file with fsync.
+ * - After the fsync of a commit has failed, this process refuses all further reads and writes. The next process that
+ *   opens the file finds out whether the commit survived.
  */
 import { dirname } from 'node:path'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
@@ -29,11 +28,17 @@ import { stepsSetUp } from '../../connections/sqlite/migration-steps.ts'
 import { applyUserSchema, type Schema } from './user-schema.ts'
 import { DatabaseMethods } from './methods/methods.ts'
 
-/** How long the thread itself waits for another process, in milliseconds; longer waits leave the event loop free. */
+/**
+ * How long SQLite may block the thread while waiting for another process's lock, in milliseconds. Longer waits are
+ * asynchronous, and do not block the event loop.
+ */
 const busyTimeoutMs = 2
-/** The longest that opening waits for other processes, and a read for one that holds the whole file, in milliseconds. */
+/**
+ * The maximum wait for other processes, in milliseconds. Applies to opening the file, and to a read while another
+ * process has locked the whole file.
+ */
 const openWaitMs = 2_000
-/** Work in one turn of the event loop, in milliseconds; then others have theirs. */
+/** How long database calls may block the event loop before they yield to other work, in milliseconds. */
 const blockingMsMax = 4
 const cacheKiB = 16 * 1024
 
@@ -48,17 +53,20 @@ interface OpenConnections {
   readonly reader: DatabaseSyncInstance
   readonly writeMethods: DatabaseMethods
   readonly readMethods: DatabaseMethods
-  /** Over the writer, and over the reader. */
+  /**
+   * `systemTables` accesses Headrace's tables through the writer connection. `committedTables` accesses them through
+   * the read-only connection.
+   */
   readonly systemTables: SystemTables
   readonly committedTables: SystemTables
 }
 
-/** A transaction that has begun. It ends by `commit` of the connections, or by `rollback` of its writer. */
+/** An open write transaction. Finish it with `Connections.commit`, or with `writer.rollback()`. */
 export type WriteTransaction = Pick<OpenConnections, 'writer' | 'writeMethods' | 'systemTables'>
 
 export class Connections {
   readonly name: string
-  /** Over when they are closed. */
+  /** Ends when the connections are closed. */
   readonly lifetime: Lifetime
   readonly #options: ConnectionsOptions
   #connections: Promise<OpenConnections> | null = null
@@ -73,7 +81,7 @@ export class Connections {
     )
   }
 
-  /** Opens the file and makes its tables, once; what fails is tried again by the next call. */
+  /** Opens the file and creates its tables on first use. If opening fails, the next call retries. */
   async open(): Promise<OpenConnections> {
     this.lifetime.throwIfClosed()
     if (this.#connections === null) {
@@ -88,13 +96,16 @@ export class Connections {
     return opened
   }
 
-  /** Sets the tables up again, as a first opening does. */
+  /** Repeats the table setup that runs when the file is opened. */
   async migrate(): Promise<void> {
     const { writer } = await this.open()
     await this.lifetime.call(() => writer.inTurn(openWaitMs, () => this.#setUp(writer)))
   }
 
-  /** Takes the turn and the lock. Throws 'sql-busy' when either takes longer than `waitMs`, and what the signal says. */
+  /**
+   * Waits for the other writers in this process, and then acquires SQLite's write lock. Throws 'sql-busy' if the wait
+   * exceeds `waitMs`, or an abort error if the signal is aborted.
+   */
   async begin(options: TurnOptions): Promise<WriteTransaction> {
     const opened = await this.open()
     try {
@@ -105,14 +116,14 @@ export class Connections {
     return opened
   }
 
-  /** Throws what COMMIT threw; then nothing of it is true, unless that is 'transaction-unknown'. */
+  /** Commits the transaction. If this throws, nothing was committed, unless the error is 'transaction-unknown'. */
   commit({ writer }: WriteTransaction, gid: string): void {
     try {
       writer.commit()
     } catch (error) {
       const mapped = sqliteError(this.name, error)
       if (mapped.code !== 'storage-failed') throw mapped
-      // The log may hold the commit, and the disk may keep it or not.
+      // The commit may have been written to the WAL, but it is unknown whether it has reached the disk.
       writer.stop('could not write a commit to disk', mapped)
       throw new HeadraceError(
         'transaction-unknown',
@@ -122,7 +133,7 @@ export class Connections {
     }
   }
 
-  /** Runs `write` in a transaction of its own, on disk when it resolves. */
+  /** Runs `write` in a separate transaction, and resolves when the commit is on disk. */
   async write<T>(gid: string, waitMs: number, write: (systemTables: SystemTables) => T): Promise<T> {
     const transaction = await this.begin({ gid: null, waitMs })
     let result: T
@@ -138,7 +149,7 @@ export class Connections {
     return result
   }
 
-  /** Runs `read` on committed data. */
+  /** Runs `read` on the read-only connection, which sees only committed data. */
   async read<T>(read: (connections: Pick<OpenConnections, 'readMethods' | 'committedTables'>) => T): Promise<T> {
     const connections = await this.open()
     const { writer } = connections
@@ -150,19 +161,22 @@ export class Connections {
     return result
   }
 
-  /** Everything here is synchronous: lets the event loop turn when it has not for a while. */
+  /**
+   * Yields to the event loop if it has been blocked for longer than `blockingMsMax`. This is needed because all SQLite
+   * calls are synchronous.
+   */
   async yieldIfDue(): Promise<void> {
     const now = performance.now()
     if (this.#blockingSince === 0) {
       this.#blockingSince = now
-      // Runs when the loop turns by itself.
+      // Reset the measurement of blocking time as soon as the event loop runs again.
       setImmediate(() => {
         this.#blockingSince = 0
       })
     } else if (now - this.#blockingSince > blockingMsMax) await new Promise(setImmediate)
   }
 
-  /** Undoes the transaction that is open. */
+  /** Closes both connections, and rolls back the open transaction, if any. */
   close(): Promise<void> {
     return this.lifetime.close(async () => {
       await this.lifetime.settled()
@@ -207,7 +221,10 @@ export class Connections {
     }
   }
 
-  /** A file that is up to date waits for no transaction: whoever opens it may be inside of one. */
+  /**
+   * Sets up the tables when the file is opened. If the file is already up to date, this does not wait for other
+   * transactions, because the caller may itself be inside a transaction on this file.
+   */
   async #setUpOnOpen(writer: SqliteWriter): Promise<void> {
     try {
       writer.check()
@@ -230,7 +247,8 @@ export class Connections {
       },
     })
     applyUserSchema(name, database, schema)
-    // While others use the file a part may be left: then what is in the log is theirs, and known to be on disk.
+    // Checkpoint the WAL, so that its contents are on disk. The checkpoint may be incomplete while other processes use the file.
+    // In that case, the remaining WAL contents are their commits, which are known to be on disk.
     writer.checkpoint('passive')
   }
 

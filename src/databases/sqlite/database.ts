@@ -1,4 +1,7 @@
-/** `sqlite(name, …)`: a SQLite file by name, for an app or a coordinator. It is opened when it is asked to. */
+/**
+ * Defines `sqlite(name, …)`, which declares a named SQLite file for an app or a transaction coordinator. The file is
+ * opened only on demand.
+ */
 import { resolve } from 'node:path'
 import { checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -8,23 +11,30 @@ import { SqliteParticipant } from './participant.ts'
 import { tableCatalog } from './catalog/declared-tables.ts'
 
 export interface SqliteOptions {
-  /** Path of the file. Default: `<name>.sqlite` in the data directory of the app; a coordinator has none, and needs it. */
+  /**
+   * The path of the database file. Default: `<name>.sqlite` in the app's data directory. Required for a coordinator,
+   * which has no data directory.
+   */
   readonly file?: string | undefined
   /**
-   * What makes the tables. One text runs at every start: write it so that a
-   * second run changes nothing (`create table if not exists …`). Of a list, each
-   * text is a step that runs once, in a transaction of its own: add new steps at
-   * the end, and leave those that were applied as they are. In an app with
-   * several files, every table outside of its home needs a primary key.
+   * The SQL that creates the tables, as a single string or as a list of migration steps.
+   *
+   * A single string runs at every start, so it must be idempotent (`create table if not exists …`). In a list, each
+   * step runs once, in a separate transaction. Append new steps at the end, and never change a step that has been
+   * applied.
+   *
+   * If an app has several SQLite files, every table outside of the home database needs a primary key.
    */
   readonly schema?: string | readonly string[] | undefined
 }
 
 /**
- * Names a SQLite database for an app or for `createCoordinator`; the file is
- * opened when that starts. One file is for one of the two: an app decides in
- * its home, a coordinator in the file. Throws 'option-invalid' and
- * 'option-unknown'.
+ * Declares a SQLite database for an app or for `createCoordinator`. The file is opened when the app or the coordinator
+ * starts.
+ *
+ * An app and a coordinator cannot share a file, because an app stores its commit decisions in its home, while a
+ * coordinator stores them in the file itself. Throws 'option-invalid' or 'option-unknown' if the name or the options
+ * are not valid.
  */
 export function sqlite<const Name extends string>(name: Name, options: SqliteOptions = {}): ParticipantHandle<Name> {
   checkHandleOptions('SQLite', name, options, ['file', 'schema'], true)
@@ -39,7 +49,7 @@ export function sqlite<const Name extends string>(name: Name, options: SqliteOpt
     options: Object.freeze({ ...options }),
     tableCatalog,
     async connect({ branchesMax }: ConnectOptions = {}): Promise<Participant> {
-      // One branch at a time, however many are allowed.
+      // SQLite runs only one write transaction at a time, so `branchesMax` is validated but has no effect.
       if (branchesMax !== undefined) checkInteger('branchesMax', branchesMax, 1, 10_000)
       if (file === undefined || file.startsWith(':memory:') || file.startsWith('file:') || file.includes('\0'))
         throw new HeadraceError(

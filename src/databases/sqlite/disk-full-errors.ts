@@ -1,17 +1,21 @@
 /**
- * Tells the causes of SQLITE_FULL apart. A file that cannot grow is an outage for all commands. SQLite reports the
- * same code when AUTOINCREMENT has no number left, or a temporary file does not fit, and then only one statement fails.
+ * Distinguishes between the causes of SQLITE_FULL. If the database file cannot grow, all commands are affected. SQLite
+ * reports the same code when AUTOINCREMENT has run out of values, or when a temporary file does not fit on disk. In
+ * those two cases, only one statement fails.
  */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { diskUsage } from '../../std/os/machine.ts'
 
-/** A disk with less free space counts as full. */
+/** A disk with fewer free bytes than this counts as full. */
 const freeBytesMin = 64 * 1024 ** 2
 /** The lowest default of `max_page_count` in any version of SQLite. */
 const defaultPagesMax = 2 ** 30 - 1
 
-/** Whether the file has room to grow; false if that cannot be found out. SQLite does not shrink the log at a rollback, so a disk that the log has filled is still full. */
+/**
+ * Returns true if the database file has space to grow, and false if it has not or if the check fails. SQLite does not
+ * shrink the WAL on rollback, so a disk that the WAL has filled is still full when this check runs.
+ */
 export function canGrow(database: DatabaseSyncInstance): boolean {
   try {
     const path = database.location()
@@ -22,7 +26,10 @@ export function canGrow(database: DatabaseSyncInstance): boolean {
   }
 }
 
-/** Turns SQLITE_FULL into the failure of one statement. The result has no `cause`, because a 'disk-full' cause would count as a full disk. */
+/**
+ * Converts SQLITE_FULL into an error that fails only one statement. The new error has no `cause`, because an error with
+ * a 'disk-full' cause would be treated as a full disk.
+ */
 export const asStatementFailure = ({ message, details = {} }: HeadraceError): HeadraceError =>
   new HeadraceError(
     'sql-failed',

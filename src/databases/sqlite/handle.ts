@@ -1,4 +1,7 @@
-/** A SQLite database as an app sees it. Rows are packed on their way in, and made plain objects on their way out. */
+/**
+ * Creates the database API that an app uses for a SQLite file. Input rows are converted to the engine's packed format,
+ * and result rows are converted back to plain objects.
+ */
 import type { Database, ReadDatabase, Row } from '../contract.ts'
 import { databaseOf, readerOf, type MethodCall as UnpackedCall } from '../sql/method-calls.ts'
 import { type PackedRows, packRows, unpackRows } from './methods/packed-rows.ts'

@@ -1,12 +1,12 @@
 /**
- * A SQLite file as a participant of global transactions.
+ * Lets a SQLite file take part in transactions across several databases.
  *
- * SQLite has no prepare, so the file is home of every transaction that writes
- * to it: the others are prepared, and the commit of the file carries the
- * decision. A transaction may write to one such file.
+ * SQLite cannot prepare a transaction, so the file is the home of every transaction that writes to it. The other
+ * participants are prepared first, and then the file's commit stores the decision. A transaction can therefore write to
+ * only one SQLite file.
  *
- * There is nothing in doubt in the file itself: a branch that has not committed
- * is gone with its process. The marker tells others that it has.
+ * The file never contains an in-doubt transaction, because uncommitted changes disappear when their process exits. A
+ * commit marker row proves to other processes that a transaction has committed.
  */
 import type { ReadDatabase } from '../contract.ts'
 import { checkInteger } from '../../std/options/bounds.ts'
@@ -31,11 +31,14 @@ import { lastVersion } from '../../connections/migration-steps.ts'
 import { checkGid, withAppSchema } from '../sql/system-tables.ts'
 import { Connections, type ConnectionsOptions } from './connections.ts'
 
-/** How long a call outside of a branch waits for a writer, in milliseconds; then it is 'sql-busy', and worth another call. */
+/**
+ * How long a call outside of a transaction waits for the write lock, in milliseconds. The call then fails with
+ * 'sql-busy', and may be retried.
+ */
 const callWaitMs = 1_000
-/** How long epochs wait for the branches that hold the file, in milliseconds. */
+/** How long `raiseEpochs` waits for transactions that hold the write lock, in milliseconds. */
 const raiseWaitMs = 1_000
-/** Markers and decisions dropped in one commit, at most. */
+/** The maximum number of transactions whose commit markers and decisions are deleted in one commit. */
 const deleteBatchMax = 1_000
 const timeoutMsMax = 3_600_000
 
@@ -55,7 +58,7 @@ export class SqliteParticipant implements Participant {
     this.reader = readHandle((call) => this.#file.read(({ readMethods }) => readMethods.run(call)))
   }
 
-  /** Opens the file. Throws what no second try mends: a file that belongs to an app, that cannot be read, or is none of SQLite. */
+  /** Opens the file. Throws only errors that a retry cannot fix: the file belongs to an app, is unreadable, or is not a SQLite database. */
   async open(): Promise<void> {
     try {
       await this.#file.open()
@@ -95,7 +98,7 @@ export class SqliteParticipant implements Participant {
     throw this.#heuristicError(gid, 'was supposed to be rolled back, but is marked as committed')
   }
 
-  /** None, ever. */
+  /** Always returns an empty list, because SQLite cannot prepare a transaction. */
   async prepared(): Promise<PreparedBranch[]> {
     await this.#file.open()
     return []
@@ -153,7 +156,7 @@ export class SqliteParticipant implements Participant {
 
   migration(): string {
     const { schema } = this.#options
-    // Steps are applied when the file is opened, each with its number.
+    // A list of migration steps is left out of this script. Each step is applied, and recorded under its number, when the file is opened.
     return withAppSchema(sqliteScript(systemTables), typeof schema === 'string' ? schema : null)
   }
 

@@ -1,8 +1,8 @@
 /**
- * Transactions on a SQLite file of the user's own, for handlers of a queue:
- * the verbs of databases/contract.ts, one transaction at a time.
+ * Runs transactions on a user's own SQLite file, one transaction at a time. Queue handlers use this to get the database
+ * methods of `databases/contract.ts`.
  *
- * Not for a database of an app: there home decides (`src/home`).
+ * Do not use this for a database of an app, whose commits are controlled by home (`src/home`).
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
@@ -20,30 +20,43 @@ import { DatabaseMethods } from './methods/methods.ts'
 import { upgradeUserCreatedTables } from './system-tables/user-created-tables.ts'
 
 export interface SqliteTransactionsOptions {
-  /** Path of the file; it is made when it is missing, its folder is not. */
+  /** The path of the database file. A missing file is created, but its directory must already exist. */
   readonly file: string
-  /** SQL that makes the tables, run at the start: write it so that a second run changes nothing. */
+  /** The SQL that creates the tables. It runs every time the file is opened, so it must be idempotent. */
   readonly schema?: string | undefined
-  /** Longest wait for others that write to the file, and of a nested `transact` for the outer one, in milliseconds. Default: 5000. */
+  /**
+   * The maximum wait for other writers of the file, in milliseconds. Also limits how long a nested `transact` call
+   * waits for the outer transaction. Default: 5000.
+   */
   readonly timeoutMs?: number | undefined
 }
 
 export interface SqliteTransactions {
   /**
-   * Runs one transaction and commits it with `synchronous=FULL`; rolls back when `run`, or a statement in it, fails.
-   * A call from inside another transaction of this object runs after that transaction. It rejects with 'transaction-nested'
-   * if that transaction is still open after `timeoutMs`, whether or not the call is awaited there. An awaited call always does.
-   * Rejects with 'sql-busy' after it has waited ten minutes for its turn.
+   * Runs `run` in a transaction, and commits with `synchronous=FULL`. Rolls back if `run` or any of its statements
+   * fails.
+   *
+   * A call from inside another transaction of this object runs after that outer transaction. The nested call rejects
+   * with 'transaction-nested' if the outer transaction is still open after `timeoutMs`, whether or not the call is
+   * awaited. So a nested call that the outer transaction awaits always rejects.
+   *
+   * Rejects with 'sql-busy' after waiting ten minutes for earlier transactions.
    */
   transact<T>(run: (database: Database) => Promise<T>): Promise<T>
-  /** Undoes the transaction that is open. That one, those that wait and later ones fail with 'sql-failed'. */
+  /**
+   * Closes the file and rolls back the open transaction. The open transaction, all waiting transactions and all later
+   * calls fail with 'sql-failed'.
+   */
   close(): void
 }
 
-/** The longest wait behind the transactions of the same object. `timeoutMs` does not apply there, because handlers may take long. */
+/**
+ * The maximum wait for earlier transactions of the same `SqliteTransactions` object. `timeoutMs` does not apply to this
+ * wait, because handlers may run for a long time.
+ */
 const queueWaitMsMax = 600_000
 
-/** Opens a file for transactions. Throws 'data-unreadable' and 'sql-failed'. */
+/** Opens a SQLite file for running transactions. Throws 'data-unreadable' or 'sql-failed' if the file cannot be opened or set up. */
 export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTransactions {
   checkNames('sqliteTransactions', options, ['file', 'schema', 'timeoutMs'])
   const { file, schema, timeoutMs = 5_000 } = options
@@ -56,7 +69,10 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
   const writer = new SqliteWriter(file, file, { synchronous: 'full', define, lifetime })
   const methods = new DatabaseMethods(file, writer.database)
   const mutex = new Semaphore(1)
-  /** The end of the transaction that the running code is inside of. It slows every promise, so it is disabled between transactions. */
+  /**
+   * Detects nested calls. Inside a transaction, the store holds a promise that resolves when that transaction ends.
+   * `AsyncLocalStorage` slows down every promise, so it is disabled between transactions.
+   */
   const enclosing = new AsyncLocalStorage<Promise<void>>()
   const wait = { gid: null, waitMs: timeoutMs }
   lifetime.onClose(() => writer.close())
@@ -77,7 +93,7 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
     const outerEnd = enclosing.getStore()
     const acquired = mutex.acquire()
     try {
-      // A nested call is not refused at once, because it succeeds if the outer transaction ends in time.
+      // A nested call is not refused immediately, because it can succeed if the outer transaction ends in time.
       if (outerEnd !== undefined) await withTimeout(lifetime.untilClosed(outerEnd), timeoutMs, refuseNested)
       await withTimeout(lifetime.untilClosed(acquired), queueWaitMsMax, throwQueueTimeout)
     } catch (error) {
@@ -97,7 +113,8 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
         const handle = writeHandle(async (call) => {
           if (hasEnded) throw new HeadraceError('transaction-closed')
           writer.check()
-          // SQLite undoes the whole transaction on some errors: a statement after that would be true at once, and alone.
+          // SQLite rolls back the whole transaction on some errors. A later statement would then run in autocommit mode, and be
+          // committed without the rest of the transaction.
           if (!writer.database.isTransaction) throw failure
           try {
             return methods.run(call)

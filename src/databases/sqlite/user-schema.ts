@@ -1,6 +1,6 @@
 /**
- * The tables of the user in a SQLite file: one text that runs at every start, or
- * a list of steps, each of which runs once, in one transaction with its number.
+ * Applies the user's schema to a SQLite file. The schema is either a single SQL string that runs at every start, or a
+ * list of migration steps. Each step runs once, in the same transaction that records its step number.
  */
 import { constants, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import { type SetUp, setUpFile } from '../../connections/sqlite/file.ts'
@@ -13,7 +13,10 @@ export type Schema = string | readonly string[]
 
 const stepTable = 'create table if not exists headrace_schema (step integer primary key, digest text not null)'
 
-/** Leaves no transaction open, whatever happens. Throws 'sql-busy' while others write, 'sql-failed', 'schema-differs', 'tables-outdated'. */
+/**
+ * Applies the user's schema, and never leaves a transaction open. Throws 'sql-busy' if another connection is writing.
+ * May also throw 'sql-failed', 'schema-differs' or 'tables-outdated'.
+ */
 export function applyUserSchema(name: string, database: DatabaseSyncInstance, schema: Schema | null): void {
   let text: string | undefined
   try {
@@ -46,7 +49,7 @@ function applySteps(name: string, database: DatabaseSyncInstance, steps: readonl
     },
   }
   while (nextStep.isDue(database)) {
-    // A step may build a table anew: to drop the old one would delete what refers to it.
+    // Disable foreign keys, because a step may rebuild a table. Dropping the old table would otherwise delete the rows that reference it.
     database.exec('pragma foreign_keys = off')
     try {
       setUpFile(database, nextStep)
@@ -66,7 +69,10 @@ function checkForeignKeys(name: string, database: DatabaseSyncInstance, number: 
   )
 }
 
-/** Returns the number of the first step that the file lacks, and changes nothing. Throws 'schema-differs' when it has others than these. */
+/**
+ * Returns the number of the first migration step that has not been applied to the file. Does not modify the file.
+ * Throws 'schema-differs' if the applied steps do not match `steps`.
+ */
 export function checkSteps(name: string, database: DatabaseSyncInstance, steps: readonly string[]): number {
   const hasStepTable = database.prepare("select 1 from sqlite_master where name = 'headrace_schema'").get() !== undefined
   const applied = hasStepTable ? (database.prepare('select step, digest from headrace_schema order by step').all() as AppliedStep[]) : []
@@ -90,7 +96,10 @@ interface AppliedStep {
   readonly digest: string
 }
 
-/** A commit inside of a step would make a part of it true alone. */
+/**
+ * Runs a migration step, and refuses statements such as BEGIN and COMMIT. A COMMIT inside a step could leave the step
+ * partially applied.
+ */
 function execWithoutTransactionControl(name: string, database: DatabaseSyncInstance, step: string): void {
   let refused = false
   database.setAuthorizer((action) => {
@@ -107,7 +116,10 @@ function execWithoutTransactionControl(name: string, database: DatabaseSyncInsta
   }
 }
 
-/** Not of how it is laid out: a formatter may have been at work. */
+/**
+ * Returns the digest of a migration step. Whitespace is normalized first, because a code formatter may have changed the
+ * layout of the SQL.
+ */
 function digestOfStep(step: string): string {
   return digestOf(step.trim().replace(/\s+/g, ' '))
 }

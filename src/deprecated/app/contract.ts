@@ -1,4 +1,4 @@
-/** The old members of an app, and their types. `src/deprecated/node` serves them. */
+/** The deprecated members of an app object, and their types. `src/deprecated/process/app.ts` implements them. */
 import type { AnyCommand } from '../../app/command.ts'
 import type { ResolvedOptions } from '../../app/options.ts'
 import type { AnyQuery } from '../../app/query.ts'
@@ -22,22 +22,22 @@ export interface AppStatus extends OwnerStatus {
 }
 
 export interface InPartition {
-  /** @deprecated Home has no partitions. This is the partition of the key in a queue of commands. */
+  /** @deprecated Home has no partitions. This value is the partition that the key would have in a command queue. */
   readonly partition: number
 }
 
 /** @deprecated Use `Enqueued`. */
 export interface Receipt extends InPartition {
   readonly id: string
-  /** @deprecated Call `key` of the command. */
+  /** @deprecated Call the `key` function of the command's definition instead. */
   readonly key: string
-  /** @deprecated `enqueue` returns when the command is durable. */
+  /** @deprecated This call is unnecessary, because `enqueue` resolves only after the command is durable. */
   durable(): Promise<void>
-  /** The stored outcome. Deprecated as a promise: call `outcome()`. */
+  /** The command's stored outcome. Awaiting this property as a promise is deprecated. Call `outcome()` instead. */
   readonly outcome: Promise<Settled>
 }
 
-/** @deprecated Use what `app.link.outcome` returns. */
+/** @deprecated Use the result type of `app.link.outcome`. */
 export type OutcomeState = LinkOutcomeState
 
 /** @deprecated Use `app.link`. */
@@ -51,7 +51,7 @@ export interface Gateway {
   ): Promise<Receipt>
   outcomeState(command: string, tenant: string, id: string): Promise<OutcomeState>
   waitForOutcome(command: string, tenant: string, id: string, signal: AbortSignal): Promise<OutcomeState>
-  /** The answer as JSON text. */
+  /** Runs a query, and returns its result as JSON text. */
   ask(query: string, input: unknown, signal?: AbortSignal): Promise<string>
 }
 

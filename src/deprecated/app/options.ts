@@ -1,4 +1,4 @@
-/** The old options of an app. */
+/** The deprecated options of an app. */
 import type { OldOptions } from '../../std/options/deprecation.ts'
 
 export interface OldLimits {
@@ -12,9 +12,9 @@ export interface OldLimits {
   readonly windowBytesMax: number
   /** @deprecated Use `memoryCommandsMax`. */
   readonly windowCommandsMax: number
-  /** @deprecated Use `queuePartitions` in an app with a queue. Without a queue it does nothing. */
+  /** @deprecated Use `queuePartitions` if the app has a command queue. Without a command queue, this option has no effect. */
   readonly partitions: number
-  /** @deprecated Does nothing: one loop applies all batches. */
+  /** @deprecated This option has no effect, because a single loop applies all batches. */
   readonly lanes: number
 }
 
@@ -31,7 +31,7 @@ export const oldLimits = {
   lanes: { idle: 'one loop applies all batches' },
 } as const satisfies OldOptions & Record<keyof OldLimits, unknown>
 
-/** The same options as environment variables or as flags. */
+/** Converts the names in a table of deprecated options to their environment variable or flag form, using `spell`. */
 export function respellOptions(old: OldOptions, spell: (name: string) => string): OldOptions {
   return Object.fromEntries(
     Object.entries(old).map(([name, option]) => {

@@ -1,8 +1,8 @@
-/** The hot keys of a cache, kept as one entry of its store. */
+/** Saves and loads the list of a cache's hot keys. The list is stored as a single entry in the cache's store. */
 import type { HotKey } from '../../cache/hot-keys.ts'
 import type { Tiers } from '../../cache/tiers.ts'
 
-/** No namespace has a space in its name, so this is the key of no value. */
+/** This key cannot collide with the key of a cached value, because namespace names never contain a space. */
 const key = 'hot keys'
 const keepMs = 7 * 86_400_000
 

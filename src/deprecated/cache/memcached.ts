@@ -1,8 +1,8 @@
-/** The old way to name a Memcached server. */
+/** Supports the deprecated `server` option, which specifies the address of a Memcached server. */
 import { renameOldOptionsWithWarning } from '../../std/options/deprecation.ts'
 
 export interface OldMemcachedOptions {
-  /** @deprecated Use `url`: `memcached://host:port`. */
+  /** @deprecated Use `url`, in the form `memcached://host:port`. */
   readonly server?: string | undefined
 }
 

@@ -1,29 +1,33 @@
-/** Today's model of a run, with the old arguments, and with the room that the policy of the plan gives. */
+/**
+ * Adapts the current model of cache hits in a load run to the deprecated arguments. The eviction policy of the
+ * `CachePlan` determines how much of the time each key stays in the cache.
+ */
 import * as models from '../../models/cache.ts'
 import { type CachePlan, checkRange, residencyOf, type Rank } from './model.ts'
 
-/** @deprecated As the function that uses it. */
+/** @deprecated This type is used only by `predictCacheRun`, which is deprecated. */
 export type DrawnKey = models.DrawnKey
 
-/** @deprecated As the function that uses it. */
+/** @deprecated This type is used only by `predictCacheRun`, which is deprecated. */
 export interface CacheRun {
   readonly keys: readonly DrawnKey[]
   readonly seconds: number
-  /** Mean time of a load, in milliseconds. Default: 0. */
+  /** The mean time to load a value after a cache miss, in milliseconds. Default: 0. */
   readonly loadMs?: number | undefined
-  /** Share of the keys that are there when the run begins. Default: 0. */
+  /** The fraction of the keys that are already cached when the run begins. Default: 0. */
   readonly warmShare?: number | undefined
 }
 
-/** @deprecated As the function that uses it. */
+/** @deprecated This type is used only by `predictCacheRun`, which is deprecated. */
 export interface CacheRunPrediction extends models.CachePrediction {}
 
-/** Groups of keys for the room that they have: by how often they were read, ever wider. */
+/** Keys are grouped by their read count to estimate how long they stay cached. The read counts of adjacent groups differ by this factor. */
 const groupGrowth = 1.02
 
 /**
- * Predicts what a cache hits in a run. Throws 'option-invalid'.
- * @deprecated `headrace load --query` prints the model beside what was measured, and `cache.stats()` measures.
+ * Predicts the hit ratio of a cache during a load run. Throws 'option-invalid' if an argument is out of range.
+ * @deprecated Use `headrace load --query`, which prints the prediction next to the measurement, or measure with
+ * `cache.stats()`.
  */
 export function predictCacheRun(run: CacheRun, plan: CachePlan): CacheRunPrediction {
   const { seconds, loadMs = 0, warmShare = 0 } = run
@@ -35,7 +39,7 @@ export function predictCacheRun(run: CacheRun, plan: CachePlan): CacheRunPredict
   return models.predictCache({ ...run, ...plan, loadMs, warmShare }, (requested) => residencyByReads(requested, plan))
 }
 
-/** How much of the time a key has room, by how often it was read. */
+/** Returns a function that maps a key's read count to the fraction of time that the key stays in the cache, considering only eviction. */
 function residencyByReads(keys: readonly DrawnKey[], plan: CachePlan): (reads: number) => number {
   if (plan.capacity >= keys.length) return () => 1
   const groupOf = (reads: number): number => Math.round(Math.log(reads) / Math.log(groupGrowth))

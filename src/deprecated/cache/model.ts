@@ -1,63 +1,61 @@
 /**
- * What a cache should hit, by formula: to plan with, and to put beside what is
- * measured.
+ * An analytical model of a cache's hit ratio, for capacity planning and for comparison with measurements.
  *
- * Requests are taken as independent draws, key i with probability p(i). Time is
- * counted in requests.
+ * Requests are assumed to be independent, and each request is for key i with probability p(i). Time is measured in
+ * requests. The residency of a key is the fraction of time that the key is in the cache.
  *
- * LRU (Che, Tung and Wang, 2002): a key stays for one characteristic time T
- * after its last request, so it is there with probability 1 - e^(-pT), and T is
- * where these sum up to the capacity.
+ * LRU (Che, Tung and Wang, 2002): a key stays cached for a characteristic time T after its last request. The key is
+ * therefore cached with probability 1 - e^(-pT). T is chosen so that these probabilities sum to the capacity.
  *
- * S3-FIFO, in the same manner: each key goes round a chain of states, and stays
+ * S3-FIFO is modelled in the same way. Each key cycles through these states, and stays in each state for the time
+ * shown:
  *
- *   outside  1/p requests on average, or
- *   small    T_s; asked for again it moves to main, else it is a ghost
- *   ghost    at most T_g; asked for, it goes to main at once, else outside
- *   main     laps of T_m; a lap takes off one of its (at most 3) hits, or ends it
+ *   outside  1/p requests on average
+ *   small    T_s; the key moves to main if it is requested again, otherwise to ghost
+ *   ghost    at most T_g; a request moves the key to main at once, otherwise it moves outside
+ *   main     laps of T_m; each lap decrements the key's hit counter (at most 3), or evicts the key at 0
  *
- * with T_s and T_m where the shares of time in small and main sum up to their
- * parts of the capacity, and T_g the time in which as many entries pass through
- * the ghosts as there are in main.
+ * T_s and T_m are chosen so that the residencies in the small queue and the main queue sum to the capacities of these
+ * queues. T_g is the time in which as many entries pass through the ghost queue as the main queue holds.
  *
- * With a time to live, or floors that rise, a key is also lost at a rate: it is
- * then there for the share p / (p + r) of the time that it would be there.
+ * Expiry and invalidation (a rising version floor) also remove a key, at a rate r. This multiplies the key's residency
+ * by p / (p + r).
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 
-/** @deprecated As the function that uses it. */
+/** @deprecated This type is used only by `predictCache`, which is deprecated. */
 export interface Workload {
-  /** How many different keys are asked for. */
+  /** The number of distinct keys that are requested. */
   readonly keys: number
-  /** Skew: key i has a weight of 1 / i^exponent; 0 is even, 0.99 is usual. */
+  /** The Zipf exponent: key i has a weight of 1 / i^exponent. 0 is a uniform distribution, and 0.99 is typical. */
   readonly exponent: number
   readonly requestsPerSecond: number
-  /** How often a key's value falls by a write, per second, on average over requests. Default: 0. */
+  /** How many times per second a write invalidates a key's cached value, averaged over all requests. Default: 0. */
   readonly invalidationsPerSecond?: number | undefined
 }
 
-/** @deprecated As the function that uses it. */
+/** @deprecated This type is used only by `predictCache` and `predictCacheRun`, which are deprecated. */
 export interface CachePlan {
-  /** Entries that fit. */
+  /** The number of entries that fit into the cache. */
   readonly capacity: number
-  /** Time to live, in milliseconds. */
+  /** The time to live of a cache entry, in milliseconds. */
   readonly ttlMs: number
   readonly policy?: 's3-fifo' | 'lru' | undefined
 }
 
-/** @deprecated As the function that uses it. */
+/** @deprecated This type is used only by `predictCache`, which is deprecated. */
 export interface CachePrediction {
-  /** From 0 to 1. */
+  /** The fraction of requests that are cache hits, from 0 to 1. */
   readonly hitRatio: number
-  /** Without times to live and invalidations: what the room alone allows. */
+  /** The hit ratio if only the capacity limited the cache, and entries never expired or were invalidated. */
   readonly hitRatioOfRoom: number
-  /** Loads that reach the database, per second, when each miss is one load. */
+  /** The number of database reads per second, assuming that each cache miss causes one read. */
   readonly loadsPerSecond: number
-  /** Loads that the cache spares the database, per second. */
+  /** The number of database reads per second that cache hits avoid. */
   readonly loadsAvoidedPerSecond: number
 }
 
-/** A group of keys that are asked for about as often; the probabilities of all keys sum up to 1. */
+/** A group of keys that have about the same request probability. The probabilities of all keys in all groups sum to 1. */
 export interface Rank {
   readonly probability: number
   readonly keys: number
@@ -68,8 +66,10 @@ const stepsMax = 200
 const smallShare = 0.1
 
 /**
- * Predicts what a cache hits and what it leaves to the database. Throws 'option-invalid'.
- * @deprecated `headrace load --query` prints the model beside what was measured, and `cache.stats()` measures.
+ * Predicts the hit ratio of a cache, and the remaining load on the database. Throws 'option-invalid' if an argument is
+ * out of range.
+ * @deprecated Use `headrace load --query`, which prints the prediction next to the measurement, or measure with
+ * `cache.stats()`.
  */
 export function predictCache(workload: Workload, plan: CachePlan): CachePrediction {
   const { keys, exponent, requestsPerSecond, invalidationsPerSecond = 0 } = workload
@@ -97,16 +97,19 @@ export function predictCache(workload: Workload, plan: CachePlan): CachePredicti
   }
 }
 
-/** The share of time that a key of each rank has room, by room alone. */
+/**
+ * Returns, for each group of keys, the fraction of time that a key is in the cache. Considers only eviction, and
+ * ignores expiry and invalidation.
+ */
 export function residencyOf(ranks: readonly Rank[], keys: number, { capacity, policy }: Pick<CachePlan, 'capacity' | 'policy'>): number[] {
   if (capacity >= keys) return ranks.map(() => 1)
   return policy === 'lru' ? lruResidency(ranks, capacity) : s3FifoResidency(ranks, capacity)
 }
 
-/** Of the requests of a key that has room, the share that finds it neither over its time nor fallen. */
+/** Returns the fraction of requests that find a key neither expired nor invalidated, assuming that the key is never evicted. */
 function survival(perSecond: number, ttlSeconds: number, invalidationsPerSecond: number): number {
   if (perSecond === 0) return 0
-  // One miss, then hits for the time to live; a fall ends that time early.
+  // Each miss is followed by hits until the time to live expires, or until an invalidation removes the entry earlier.
   const validSeconds =
     invalidationsPerSecond === 0 ? ttlSeconds : -Math.expm1(-invalidationsPerSecond * ttlSeconds) / invalidationsPerSecond
   const hits = perSecond * validSeconds
@@ -123,9 +126,10 @@ function s3FifoResidency(ranks: readonly Rank[], capacity: number): number[] {
   const main = capacity - small
   let ghostTime = capacity
   let shares = { small: [] as number[], main: [] as number[] }
-  // The ghosts' time depends on the others, and hardly changes after a few turns.
+  // The time in the ghost queue depends on the times in the small and main queues, so iterate. The value converges after a few iterations.
   for (let turn = 0; turn < 12; turn++) {
-    // For each time in main, the time in small that fills small; then the time in main that fills main.
+    // Solve two nested equations. For a given time in the main queue, find the time in the small queue that fills the small
+    // queue. Then find the time in the main queue that fills the main queue.
     const smallTimeFor = (mainTime: number): number => solve((time) => count(ranks, chain(ranks, time, ghostTime, mainTime).small), small)
     const mainTime = solve((time) => count(ranks, chain(ranks, smallTimeFor(time), ghostTime, time).main), main)
     const smallTime = smallTimeFor(mainTime)
@@ -137,7 +141,10 @@ function s3FifoResidency(ranks: readonly Rank[], capacity: number): number[] {
   return ranks.map((_, index) => (shares.small[index] as number) + (shares.main[index] as number))
 }
 
-/** Shares of time that a key of each rank spends in small and in main, and how often it becomes a ghost, per request of all. */
+/**
+ * Returns, for each group of keys, the fractions of time that a key spends in the small and main queues of S3-FIFO.
+ * Also returns how often the key enters the ghost queue, per request to the whole cache.
+ */
 function chain(
   ranks: readonly Rank[],
   smallTime: number,
@@ -149,11 +156,11 @@ function chain(
   const ghostRate: number[] = []
   for (const { probability } of ranks) {
     const inSmall = probability * smallTime
-    // Not asked for again while in small.
+    // The probability that the key is not requested again while it is in the small queue.
     const toGhost = Math.exp(-inSmall)
     const fromGhost = -Math.expm1(-probability * ghostTime)
     const mainStay = mainLaps(probability * mainTime) * mainTime
-    // One round begins with a request of a key that is outside, and enters small.
+    // A cycle begins when a key that is not cached is requested, and enters the small queue.
     const toMain = 1 - toGhost + toGhost * fromGhost
     const ghostStay = toGhost * (fromGhost / probability)
     const round = 1 / probability + smallTime + ghostStay + toMain * mainStay
@@ -164,29 +171,34 @@ function chain(
   return { small, main, ghostRate }
 }
 
-/** How many laps of main a key makes on average before it is pushed out, when it is asked for `hits` times a lap. */
+/**
+ * Returns the mean number of passes (laps) that a key makes through the main queue before it is evicted. `hits` is the
+ * mean number of requests for the key per lap.
+ */
 function mainLaps(hits: number): number {
-  // Counter 0 to 3: a lap adds its hits, up to 3; at its end, 0 is out, more takes one off.
+  // Each key has a counter from 0 to 3, and each hit increments it. At the end of a lap through the main queue, the key is
+  // evicted if the counter is 0. Otherwise the counter is decremented.
   const none = Math.exp(-hits)
   const one = none * hits
   const two = (one * hits) / 2
   if (none < 1e-12) return 1e12
-  // laps(c) for c hits left at the start of a lap; a lap with no hits at c = 0 is the last.
-  // laps(0) = 1 + one·laps(0) + two·laps(1) + more·laps(2), and so on; solved from the top.
+  // Let laps(c) be the expected number of remaining laps if the hit counter is c at the start of a lap. A lap that starts with c
+  // = 0 and has no hits is the last. So laps(0) = 1 + one·laps(0) + two·laps(1) + more·laps(2), and similarly for c = 1 and c =
+  // 2. The matrix below holds these three equations.
   const more = 1 - none - one - two
   const a = [
     [1 - one, -two, -more],
     [-none, 1 - one, -(1 - none - one)],
     [0, -none, 1 - (1 - none)],
   ] as const
-  // Cramer's rule for laps(0) with right-hand sides of 1.
+  // Solve the linear system for laps(0) with Cramer's rule. The right-hand side of each equation is 1.
   const [[a00, a01, a02], [a10, a11, a12], [a20, a21, a22]] = a
   const determinant = a00 * (a11 * a22 - a12 * a21) - a01 * (a10 * a22 - a12 * a20) + a02 * (a10 * a21 - a11 * a20)
   const first = a11 * a22 - a12 * a21 - a01 * (a22 - a12) + a02 * (a21 - a11)
   return Math.min(first / determinant, 1e12)
 }
 
-/** Where a sum that grows with time reaches its target, by halving the logarithm of time. */
+/** Returns the time at which the increasing function `sum` reaches `target`. Uses bisection on the logarithm of the time. */
 function solve(sum: (time: number) => number, target: number): number {
   let low = -3
   let high = 16
@@ -204,7 +216,10 @@ function count(ranks: readonly Rank[], shares: readonly number[]): number {
   return sum
 }
 
-/** Zipf in few groups: the first keys one by one, then ever wider ranges of keys that are nearly as likely. */
+/**
+ * Approximates a Zipf distribution with a small number of groups. Each of the most popular keys is a separate group.
+ * The remaining keys form increasingly large groups with nearly equal probabilities.
+ */
 function zipfRanks(keys: number, exponent: number): Rank[] {
   const weights: { weight: number; keys: number }[] = []
   let total = 0

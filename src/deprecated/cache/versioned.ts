@@ -1,4 +1,4 @@
-/** The old way for a load to say its version. */
+/** The deprecated API with which a cache loader reports the version of the value that it loaded. */
 import { Cached } from '../../cache/loading/load-context.ts'
 import { checkLoadMetadata } from '../../cache/options.ts'
 

@@ -1,4 +1,4 @@
-/** The flags of `headrace start` that were made from old options. The help does not list them. */
+/** The flags of `headrace start` that correspond to deprecated options. The help does not list them. */
 import { type Command, Option } from 'commander'
 import { environmentName, flagName } from '../../app/options.ts'
 import { renameOldOptions, renameOldOptionsWithWarning } from '../../std/options/deprecation.ts'
@@ -7,7 +7,7 @@ import { oldEdgeOptions } from '../edge/options.ts'
 
 const old = { ...oldLimits, ...oldEdgeOptions }
 
-/** The old name of HEADRACE_NO_FAST_PATH. */
+/** The deprecated name of the environment variable HEADRACE_NO_FAST_PATH. */
 export const oldFastPathVariable = 'HEADRACE_NO_SHORT_WAY'
 
 export function addOldFlags(command: Command, parse: (text: string) => number): void {
@@ -15,7 +15,10 @@ export function addOldFlags(command: Command, parse: (text: string) => number): 
   command.addOption(new Option('--no-short-way').implies({ fastPath: false }).hideHelp())
 }
 
-/** The flags under today's names. A flag weighs more than the environment, so it takes the old variable of its limit away. Throws 'option-invalid'. */
+/**
+ * Returns the flags with deprecated names replaced by the current names. A flag takes precedence over the environment,
+ * so if a flag sets a limit, that limit's deprecated variable is deleted from `environment`. Throws 'option-invalid'.
+ */
 export function withoutOldFlags<Flags extends object>(parsedFlags: Flags, environment: NodeJS.ProcessEnv): Flags {
   const asTyped = Object.fromEntries(Object.entries(parsedFlags).map(([name, value]) => [flagName(name), value]))
   renameOldOptionsWithWarning('of headrace start', asTyped, respellOptions(old, flagName))

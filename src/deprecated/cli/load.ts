@@ -1,4 +1,4 @@
-/** The old flags of `headrace load`, and its old templates. The help does not list them. */
+/** Supports the deprecated flags and input templates of `headrace load`. The help does not list them. */
 import { type Command, Option } from 'commander'
 import { warnDeprecated } from '../../std/options/deprecation.ts'
 import { templateAsExpression } from './template.ts'
@@ -18,7 +18,7 @@ export function addOldLoadFlags(command: Command): void {
   for (const flags of ['--prefer <value>', '--tenant <name>']) command.addOption(new Option(flags).hideHelp())
 }
 
-/** The flags as they are written today. */
+/** Converts deprecated flags and input templates to their current form, and emits a deprecation warning for each. */
 export function withoutOldLoadFlags<Flags extends ReplacedFlags>(parsedFlags: Flags): Flags {
   const flags = { ...parsedFlags }
   if (parsedFlags.prefer !== undefined) {

@@ -1,12 +1,18 @@
 /**
- * The old templates of `headrace load`, translated into today's JavaScript: JSON in whose texts `{ … }` is replaced.
+ * Translates the deprecated input templates of `headrace load` into JavaScript expressions. A template is JSON whose
+ * strings contain `{ … }` placeholders:
  *
  *   { "sku": "s{zipf(10)}", "buyer": "b{i % 1000}", "quantity": "{random(1, 5)}" }
  *
- * A text that is one expression and nothing else becomes its value. `{{` and `}}` stand for braces. `/` rounds down.
+ * A string that consists of a single placeholder is replaced by the placeholder's value. `{{` and `}}` are literal
+ * braces. The operator `/` rounds down.
  */
 
-/** Null unless the text is JSON, all of its `{ … }` are expressions, and one of them varies: other JSON means itself. */
+/**
+ * Returns the JavaScript expression for a template, or null if the text is not a template. A template is valid JSON in
+ * which every `{ … }` placeholder is a valid expression, and at least one placeholder varies between requests. Any
+ * other JSON is a literal input.
+ */
 export function templateAsExpression(template: string): string | null {
   const sources: string[] = []
   const translate = (source: string): string => {
@@ -40,11 +46,15 @@ export function templateAsExpression(template: string): string | null {
 const calls: Readonly<Record<string, (values: readonly string[]) => string>> = {
   random: (values) => `random.between(${values.join(', ')})`,
   zipf: (values) => `random.zipf(${values.join(', ')})`,
-  // Only the value that is picked may draw, or a seed would give other inputs than it did.
+  // Evaluate only the picked value. If the other values also consumed random numbers, a seed would generate different inputs than
+  // in earlier releases.
   pick: (values) => `random.pick([${values.map((value) => `() => ${value}`).join(', ')}])()`,
 }
 
-/** Throws a SyntaxError for what is not arithmetic over `i`, numbers, 'texts' and `calls`. */
+/**
+ * Translates one template placeholder into JavaScript. Throws a SyntaxError unless the placeholder is arithmetic on
+ * `i`, numbers, single-quoted strings and the functions in `calls`.
+ */
 function expressionOf(source: string): string {
   const tokens: string[] = source.match(/\d+(?:\.\d+)?|'[^']*'|[A-Za-z]+|\S/g) ?? []
   const take = (...operators: string[]): string | undefined => (operators.includes(tokens[0] ?? '') ? tokens.shift() : undefined)

@@ -1,8 +1,8 @@
-/** The old options of the routes. */
+/** The deprecated options of the HTTP routes. */
 import type { OldOptions } from '../../std/options/deprecation.ts'
 
 export interface OldEdgeOptions {
-  /** @deprecated Does nothing: a line of a bulk request waits for room until `bulkMsMax`. */
+  /** @deprecated This option has no effect. Each line of a bulk request waits for capacity until `bulkMsMax` has passed. */
   readonly bulkRetryMs?: number | undefined
 }
 

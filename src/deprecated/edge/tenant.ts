@@ -1,13 +1,15 @@
 /**
- * `Headrace-Tenant`, and `tenant` in a line of a bulk request, by which a client named its own tenant, and so could read the outcomes of any other.
+ * Refuses the deprecated `Headrace-Tenant` header and the `tenant` field in a line of a bulk request. With these, a
+ * client could choose its own tenant, and so read the outcomes of any other tenant.
  *
- * An app with `identify` decides by itself what the header is worth. In an app without it all callers are one tenant:
- * to pass over the header would take the ids of two tenants for one, and answer one with the outcome of the other.
+ * An app with `identify` decides for itself whether to trust the header. In an app without `identify`, all callers
+ * belong to one tenant. Ignoring the header there would be unsafe: if two tenants used the same command id, one tenant
+ * would receive the other's outcome.
  */
 import type { Link } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
-/** Throws 'tenant-invalid'. */
+/** Throws 'tenant-invalid' if the client named a tenant other than 'default' and the app has no `identify`. */
 export function refuseNamedTenant(named: unknown, link: Pick<Link, 'identity'>): void {
   if (named === undefined || named === 'default' || link.identity !== null) return
   throw new HeadraceError(

@@ -1,4 +1,4 @@
-/** The old names of metrics: an alert on a name that is gone would stay silent for ever. */
+/** Exports metrics under their deprecated names too. An alert on a metric name that no longer exists would never fire. */
 import { Gauge, type Registry } from 'prom-client'
 
 const renamed = {

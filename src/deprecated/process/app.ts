@@ -1,4 +1,4 @@
-/** The old members of an app object, over its link. */
+/** Implements the deprecated members of an app object, using the app's link to the owner. */
 import { randomUUID } from 'node:crypto'
 import type { Enqueued } from '../../app/contract.ts'
 import type { Definition } from '../../app/definition.ts'
@@ -28,7 +28,10 @@ export function inPartition<Keyed extends { readonly key: string }>(keyed: Keyed
   return withOldFields(keyed, { partition: partitionOf(keyed.key, options.queuePartitions) })
 }
 
-/** What `enqueue` returns. Its `outcome` can be awaited as well as called; nothing is asked or computed until somebody wants it. */
+/**
+ * The return value of `enqueue`. Its `outcome` can be called as a function, or awaited as a promise (deprecated). The
+ * outcome and the key are only fetched or computed when they are used.
+ */
 export class EnqueuedReceipt<Result, Code extends string> {
   readonly id: string
   readonly outcome: Enqueued<Result, Code>['outcome'] & Promise<Settled>
@@ -47,7 +50,8 @@ export class EnqueuedReceipt<Result, Code extends string> {
     const { command, input, tenant, caller } = this.#message
     const checked = validateCommand(commands, options, this.#message)
     if (!(checked instanceof Promise)) return checked.key
-    // A getter cannot wait for a schema that takes time. The input has passed that schema, and stands in for its output.
+    // A getter cannot await an asynchronous schema. The input has already passed validation, so compute the key from the raw
+    // input instead of the schema's output.
     checked.catch(() => undefined)
     return keyOf(requireCommand(commands, command), JSON.parse(input), { tenant, caller: caller === '' ? undefined : JSON.parse(caller) })
   }
@@ -59,10 +63,10 @@ export class EnqueuedReceipt<Result, Code extends string> {
   async durable(): Promise<void> {}
 }
 
-/** An owner in this process answers with more than this. */
+/** Keeps only the status and the body of an outcome. An owner that runs in the same process returns additional fields. */
 const toStoredOutcome = ({ status, body }: Settled): Settled => ({ status, body })
 
-/** The promise of an outcome that is asked for when it is first awaited. */
+/** Returns a lazy promise that calls `load` to fetch the outcome when the promise is first awaited. */
 function lazyOutcome(load: () => Promise<Settled>): Promise<Settled> {
   let loading: Promise<Settled> | undefined
   const promise = (): Promise<Settled> => (loading ??= load().then(toStoredOutcome))
@@ -100,7 +104,10 @@ export function gatewayOf(definition: Definition, link: Link): Gateway {
   }
 }
 
-/** Rejects with what the owner refuses at once. What it refuses later rejects `outcome` and `durable()`. */
+/**
+ * Submits a command and returns its receipt. Rejects if the owner refuses the command immediately. If the owner refuses
+ * the command later, the receipt's `outcome` and `durable()` reject instead.
+ */
 async function receiptOf(message: CommandMessage, definition: Definition, link: Link): Promise<Receipt> {
   const { key } = await validateCommand(definition.commands, definition.options, message)
   const result = deferred<Settled | null>()

@@ -1,18 +1,21 @@
-/** The old capabilities of a queue engine. */
+/** The deprecated capability flags of a queue engine. */
 import { withOldFields } from '../../std/options/deprecation.ts'
 
 export interface OldCapabilities {
-  /** @deprecated Every engine makes its own epochs. */
+  /** @deprecated Always true. Every engine leases partitions and generates their epochs itself. */
   readonly leases?: boolean
-  /** @deprecated Every engine holds delayed messages. */
+  /** @deprecated Always true. Every engine supports delayed messages. */
   readonly delays?: boolean
-  /** @deprecated Every engine acknowledges around what is not done. */
+  /** @deprecated Always true. Every engine can acknowledge a message while earlier messages are still unfinished. */
   readonly gaps?: boolean
-  /** @deprecated Tell messages apart by their ids. */
+  /** @deprecated Identify messages by their ids, not by their positions. */
   readonly stablePositions?: boolean
 }
 
-/** The engines that keep the position of a message are those that know its id. */
+/**
+ * Adds the deprecated capability flags. `stablePositions` equals `dedupes`, because the engines that keep a message's
+ * position are the engines that deduplicate by message id.
+ */
 export function withOldCapabilities<Now extends { readonly dedupes: boolean }>(now: Now): Now & OldCapabilities {
   return Object.freeze(withOldFields(now, { leases: true, delays: true, gaps: true, stablePositions: now.dedupes }))
 }

@@ -1,8 +1,12 @@
-/** A companion takes no new messages. The delayed ones that it still holds go to their topic when they are due, under their ids. */
+/**
+ * Drains a companion, which is a deprecated second queue that stores delayed messages. A companion receives no new
+ * messages. When the delay of a remaining message expires, the message is published to its topic in the main queue with
+ * its original id.
+ */
 import type { Delivery, PublishOptions } from '../../queue/message.ts'
 import { consumerLimitTable } from '../../queue/options.ts'
 
-/** What is used of a queue. */
+/** The subset of the queue API that `Companion` uses. */
 interface Queue {
   readonly producer: { publish(topic: string, message: unknown, options: PublishOptions): Promise<unknown> }
   readonly consumer: {
@@ -22,7 +26,10 @@ export class Companion {
     this.#queue = queue
   }
 
-  /** After the call before it, which may have looked before the topic was there. */
+  /**
+   * Starts forwarding the topic's messages from the companion, unless forwarding is already running. Waits for the
+   * previous call and then checks again, because the topic may not have existed during that call.
+   */
   async relay(topic: string): Promise<void> {
     const previous = this.#relays.get(topic)?.catch(() => false) ?? Promise.resolve(false)
     const started = previous.then(async (isRunning) => isRunning || this.#start(topic))
@@ -30,7 +37,7 @@ export class Companion {
     await started
   }
 
-  /** False when the companion has no such topic. */
+  /** Starts the consumer that forwards the topic's messages. Returns false if the companion has no such topic. */
   async #start(topic: string): Promise<boolean> {
     if (!(await this.#companion.topics()).includes(topic)) return false
     const forward = ({ value, key, id, headers }: Delivery): unknown => this.#queue.producer.publish(topic, value, { key, id, headers })

@@ -1,57 +1,63 @@
 /**
- * What a queue will do: depth and wait from the rates of arrival and service.
+ * Predicts the depth and the waiting time of a queue from its arrival rate and its service rate.
  *
- * Messages arrive at λ per second. One handler serves μ = 1 / s per second, and
- * c of them work side by side, so the load is ρ = λ / (c·μ). For ρ ≥ 1 the queue
- * grows by λ − c·μ each second. Below that the wait is that of an M/G/c queue:
- * Erlang's C for c servers (A. K. Erlang, 1917), times (1 + v²) / 2 for service
- * times that vary by v, their standard deviation over their mean (the
- * approximation of Lee and Longton, 1959). The depth follows by Little's law:
- * L = λ·W (J. D. C. Little, 1961).
+ * Messages arrive at a rate of λ per second. A handler takes s seconds per message, so it serves μ = 1 / s messages per
+ * second. With c concurrent handlers, the load is ρ = λ / (c·μ).
+ *
+ * If ρ ≥ 1, the queue grows by λ − c·μ messages per second. Otherwise the waiting time is that of an M/G/c queue: the
+ * waiting time from the Erlang C formula for c servers (A. K. Erlang, 1917), multiplied by (1 + v²) / 2 (the
+ * approximation of Lee and Longton, 1959). Here v is the standard deviation of the service time divided by its mean.
+ * The depth follows from Little's law, L = λ·W (J. D. C. Little, 1961).
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 
-/** @deprecated As the function that uses it. */
+/** @deprecated This type is used only by `predictQueue`, which is deprecated. */
 export interface QueueModelInput {
-  /** Messages that arrive, per second. */
+  /** The number of messages that arrive per second. */
   readonly arrivalPerSecond: number
-  /** Mean time of one message in a handler, in milliseconds; of a batch handler, its time divided by the messages. */
+  /**
+   * The mean time that a handler needs for one message, in milliseconds. For a batch handler, divide the time per batch
+   * by the number of messages in the batch.
+   */
   readonly serviceMs: number
-  /** Handlers that work side by side: the concurrency, or the number of busy keys if that is less. */
+  /** The number of handlers that run concurrently. Use the consumer's concurrency, or the number of active keys if that is smaller. */
   readonly concurrency: number
-  /** Standard deviation of the service time over its mean: 0 for constant, 1 for exponential times. Default: 1. */
+  /**
+   * The standard deviation of the service time divided by its mean. Use 0 for constant times, and 1 for exponentially
+   * distributed times. Default: 1.
+   */
   readonly variation?: number | undefined
-  /** Time from published to handed out in an idle queue, in milliseconds. Default: 0. */
+  /** The time from publishing a message to its delivery when the queue is idle, in milliseconds. Default: 0. */
   readonly transitMs?: number | undefined
-  /** Messages that wait already. Default: 0. */
+  /** The number of messages that are already waiting. Default: 0. */
   readonly backlog?: number | undefined
 }
 
-/** @deprecated As the function that uses it. */
+/** @deprecated This type is used only by `predictQueue`, which is deprecated. */
 export interface QueuePrediction {
-  /** Share of the time that handlers are busy; 1 or more does not last. */
+  /** The fraction of time that the handlers are busy. A value of 1 or more is not sustainable. */
   readonly load: number
-  /** Most messages per second that the handlers can do. */
+  /** The maximum number of messages per second that the handlers can process. */
   readonly capacityPerSecond: number
-  /** False when more arrives than can be done. */
+  /** True if messages arrive more slowly than the handlers can process them. */
   readonly stable: boolean
-  /** Mean wait until a handler begins, in milliseconds, once the backlog is gone; Infinity when it is not stable. */
+  /** The mean time that a message waits for a handler once the backlog is cleared, in milliseconds. Infinity if the queue is not stable. */
   readonly waitMs: number
-  /** Mean time from published to done, in milliseconds. */
+  /** The mean time from publishing a message until its handler finishes, in milliseconds. */
   readonly totalMs: number
-  /** Messages that wait, on average. */
+  /** The mean number of waiting messages. */
   readonly depth: number
-  /** Messages that are waiting, on their way, or being handled, on average. */
+  /** The mean number of messages that are waiting, in transit or being handled. */
   readonly inSystem: number
-  /** How fast the depth grows, per second; 0 when it is stable. */
+  /** The number of messages by which the queue grows per second. 0 if the queue is stable. */
   readonly growthPerSecond: number
-  /** Seconds until the backlog is worked off; Infinity when it is not stable. */
+  /** The number of seconds until the backlog is cleared. Infinity if there is a backlog and the queue is not stable. */
   readonly drainSeconds: number
 }
 
 /**
- * Depth and wait of a queue. Throws 'option-invalid'.
- * @deprecated `queue.counts()` and `headrace queue ls` measure depth, age and rates.
+ * Predicts the depth and the waiting time of a queue. Throws 'option-invalid' if an input is out of range.
+ * @deprecated Use `queue.counts()` or `headrace queue ls`, which measure depth, age and rates.
  */
 export function predictQueue(input: QueueModelInput): QueuePrediction {
   const { arrivalPerSecond, serviceMs, concurrency, variation = 1, transitMs = 0, backlog = 0 } = input
@@ -96,7 +102,11 @@ export function predictQueue(input: QueueModelInput): QueuePrediction {
   }
 }
 
-/** The share of arrivals that find all of c servers busy, with `offered` = λ/μ of them busy on average. By Erlang's B, which stays within numbers for any c. */
+/**
+ * Returns the probability that an arriving message finds all servers busy (Erlang C). `offered` is λ/μ, the mean number
+ * of busy servers. The result is derived from the Erlang B recurrence, which does not overflow for any number of
+ * servers.
+ */
 function erlangC(servers: number, offered: number): number {
   if (offered === 0) return 0
   let b = 1

@@ -1,8 +1,8 @@
-/** The old options and fields of a queue. */
+/** The deprecated options and fields of a queue. */
 import type { GroupCounts, PartitionCounts, QueueEngine } from '../../queue/contract.ts'
 import { type OldOptions, withOldFields } from '../../std/options/deprecation.ts'
 
-/** @deprecated Every engine makes its own epochs. */
+/** @deprecated Partition locks are not needed, because every queue engine generates the epochs of its partition leases itself. */
 export interface PartitionLocks {
   tryAcquire(
     key: string,
@@ -11,9 +11,12 @@ export interface PartitionLocks {
 }
 
 export interface OldQueueOptions {
-  /** @deprecated Does nothing: every engine makes its own epochs. */
+  /** @deprecated This option has no effect, because every queue engine generates the epochs of its partition leases itself. */
   readonly locks?: PartitionLocks | undefined
-  /** @deprecated Every engine holds delayed messages. Those that still wait in the companion are published when they are due. */
+  /**
+   * @deprecated Every engine stores delayed messages itself. Messages that remain in this companion queue are published
+   * when their delay expires.
+   */
   readonly companion?: QueueEngine | undefined
 }
 
@@ -27,9 +30,9 @@ export const oldQueueOptions: OldOptions = {
 export interface OldRunOptions {
   /** @deprecated Use `shareEveryMs`. */
   readonly leaseRetryMs?: number | undefined
-  /** @deprecated Does nothing: the consumers of a group share its partitions evenly. */
+  /** @deprecated This option has no effect. The consumers of a group share the partitions evenly. */
   readonly partitionsMax?: number | undefined
-  /** @deprecated Does nothing: `prefetchMax` and `parkedMax` bound what a consumer holds. */
+  /** @deprecated This option has no effect. `prefetchMax` and `parkedMax` limit how many messages a consumer holds. */
   readonly unacknowledgedMax?: number | undefined
 }
 

@@ -1,4 +1,7 @@
-/** What `headrace/testing` exports only for older programs: tools of Headrace's own tests, and the suites of the contracts that have not changed. */
+/**
+ * The deprecated exports of `headrace/testing`, which exist only for backward compatibility. They are tools from
+ * Headrace's own tests, and the conformance suites of the engine contracts that have not changed.
+ */
 export {
   /** @deprecated */ type LockHarness,
   /** @deprecated */ lockConformance,

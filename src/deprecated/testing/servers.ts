@@ -1,4 +1,7 @@
-/** `headrace/testing/servers`: the servers of Headrace's own tests. Start those of your tests yourself, or use `createTestApp`. */
+/**
+ * The deprecated entry point `headrace/testing/servers`, which exports the servers that Headrace's own tests use. In
+ * your tests, start the servers yourself or use `createTestApp`.
+ */
 export {
   /** @deprecated */ findProgram,
   /** @deprecated */ type ServerKind,

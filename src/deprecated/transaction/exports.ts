@@ -1,4 +1,7 @@
-/** What `headrace/transaction` exports only for older programs. In place of one of the types, take that of the call which uses it. */
+/**
+ * The deprecated exports of `headrace/transaction`, which exist only for backward compatibility. To replace a
+ * deprecated type, derive the type from the signature of the function that uses it.
+ */
 export {
   /** @deprecated Use `coordinator.doubts()`. */ listDoubts,
   /** @deprecated Use `coordinator.doubts()`. */ showDoubt,
@@ -24,8 +27,8 @@ export {
   /** @deprecated */ type Protocol,
 } from '../../transaction/coordinator/planner.ts'
 export {
-  /** @deprecated A `Doubt` has the parts of its gid. */ homeTag,
-  /** @deprecated A `Doubt` has the parts of its gid. */ parseGid,
+  /** @deprecated Use the fields of a `Doubt` (an in-doubt transaction), which contain the parts of its global transaction id. */ homeTag,
+  /** @deprecated Use the fields of a `Doubt` (an in-doubt transaction), which contain the parts of its global transaction id. */ parseGid,
   /** @deprecated */ type GidParts,
 } from '../../transaction/coordinator/gid.ts'
 export {

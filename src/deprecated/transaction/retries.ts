@@ -1,9 +1,10 @@
-/** The inverse of `successWithRetries`. */
+/** Computes the number of retries that a target success probability requires. This is the inverse of `successWithRetries`. */
 import { successOfTry } from '../../models/transaction-success.ts'
 
 /**
- * Retries until the success of a transaction reaches `goal`; Infinity when they never do.
- * @deprecated `coordinator.stats()` has the predicted success beside the measured one.
+ * Returns the number of retries that a transaction needs to succeed with probability `goal`. Returns Infinity if no
+ * number of retries is enough.
+ * @deprecated Use `coordinator.stats()`, which reports both the predicted and the measured success rate.
  */
 export function retriesFor(probabilities: readonly number[], goal: number): number {
   const once = successOfTry(probabilities)

@@ -1,4 +1,4 @@
-/** A deployment under its old name, and the old name of an option of its transactions. */
+/** Supports two deprecated names: `Site` for `Deployment`, and `fences` for the transaction option `epochs`. */
 import type { ConnectOptions, PartitionEpoch } from '../../databases/participant-contract.ts'
 import type { OldOptions } from '../../std/options/deprecation.ts'
 import { type Deployment, type DeploymentOptions, openDeployment } from '../../transaction/coordinator/deployment.ts'

@@ -1,11 +1,10 @@
 /**
- * What is found out before the body of a command is read: who sends it, and that its
- * name is one. So a stranger leaves nothing in memory; Node.js drops the body that
- * follows a refusal.
+ * Authenticates the caller and checks the command name before the body of a command is read. An untrusted client
+ * therefore cannot occupy memory, because Node.js discards the body of a refused request.
  *
- * The server around may have code that runs after the door would: a later hook, or a
- * wrapper around the handler. That may be what tells who is calling, and what it would
- * correct must not be believed. There the door is behind it, and behind the body.
+ * The enclosing server may have code that runs after this early check, such as a later hook or a wrapper around the
+ * handler. That code may be the code that identifies the caller, or it may correct request data that cannot be trusted
+ * before then. On such a server, authentication is deferred until that code has run and the body has been read.
  */
 import type { IncomingMessage } from 'node:http'
 import { Readable } from 'node:stream'
@@ -22,21 +21,24 @@ type Send = (edge: Edge, request: NamedRequest, reply: Reply, sender: Sender) =>
 const senderKey = Symbol('headrace.sender')
 type AuthenticatedRequest = CommandRequest & { [senderKey]: Sender | null }
 
-/** Calls `send` once the door has let the request in; `knownSender` where it has done so before. Throws what it does not wait for. */
+/**
+ * Authenticates the request, and then calls `send`. Pass `knownSender` if the request has already been authenticated.
+ * Synchronous errors are thrown, and asynchronous errors are sent as the response.
+ */
 export function authenticate(edge: Edge, request: NamedRequest, reply: Reply, send: Send, knownSender: Sender | null = null): void {
   const sender = knownSender ?? identifySender(edge, request)
   if (sender instanceof Promise) sender.then((found) => send(edge, request, reply, found)).catch((error: Error) => reply.send(error))
   else send(edge, request, reply, sender)
 }
 
-/** Adds a route whose requests pass the door on their way to `send`. */
+/** Adds a POST route that authenticates each request and then passes it to `send`. */
 export function addAuthenticatedPost(fastify: FastifyInstance, url: string, edge: Edge, send: Send): void {
   const handler = (request: CommandRequest, reply: FastifyReply): void =>
     authenticate(edge, request, reply, send, (request as AuthenticatedRequest)[senderKey])
   fastify.decorateRequest(senderKey, null)
   let isWrapped = false
   let mustDefer: boolean | undefined
-  // It runs after those of the server.
+  // This hook runs after the `onRoute` hooks of the enclosing server, so it can see whether they have wrapped the handler.
   fastify.addHook('onRoute', (route) => {
     if (route.method === 'POST') isWrapped = route.handler !== handler
   })
@@ -48,7 +50,7 @@ export function addAuthenticatedPost(fastify: FastifyInstance, url: string, edge
       const request = rawRequest as AuthenticatedRequest
       edge.requests += 1
       mustDefer ??= isWrapped || hasLateHooks(request)
-      // A body that somebody reads already would flow away while the door waits.
+      // Also defer authentication if other code is already reading the body. Otherwise the body's data would be lost while this hook waits.
       if (mustDefer || request.raw.readableFlowing === true) return done()
       const sender = identifySender(edge, request)
       if (!(sender instanceof Promise)) {
@@ -63,23 +65,33 @@ export function addAuthenticatedPost(fastify: FastifyInstance, url: string, edge
   })
 }
 
-/** The body of one command that came whole before its client went: Node.js has it still, but lets it flow no more. */
+/**
+ * Returns a new stream with the body of a single command that arrived completely before its client disconnected.
+ * Node.js still has such a body in its buffer, but the destroyed request stream does not emit it.
+ */
 function recoverBufferedBody(raw: IncomingMessage): Readable | undefined {
   if (!raw.destroyed || !raw.complete || raw.headers['content-type']?.toLowerCase().includes(ndjsonMediaType) === true) return undefined
   return Readable.from([(raw.read() as Buffer | null) ?? Buffer.alloc(0)], { objectMode: false })
 }
 
-/** Throws, or rejects with, 'command-unknown' and what `IdentityCache` does. */
+/**
+ * Authenticates the caller and checks that the command name is well-formed. Throws, or rejects with, 'command-unknown'
+ * or an error from `IdentityCache`.
+ */
 function identifySender(edge: Edge, request: NamedRequest): Sender | Promise<Sender> {
   const { name } = request.params
   const sender = edge.identities.identify(request)
-  // Of a well-formed name only the owner knows: it may have a newer version of the app.
+  // Refuse only malformed names here. Only the owner knows whether a well-formed name exists, because the owner may run a newer
+  // version of the app.
   return isName(name)
     ? sender
     : Promise.resolve(sender).then(async (knownSender) => edge.checkCommand(name, knownSender).then(() => knownSender))
 }
 
-/** Fastify tells the hooks of a route only in its context. Where that is not found, there may be some. */
+/**
+ * Returns true if the route may have hooks that run after its own `preParsing` hook. Fastify exposes a route's hooks
+ * only in its internal context. If that context is not found, the function assumes that such hooks exist.
+ */
 function hasLateHooks(request: FastifyRequest): boolean {
   const symbol = Object.getOwnPropertySymbols(request).find(({ description }) => description === 'fastify.context')
   const context = symbol === undefined ? undefined : (Reflect.get(request, symbol) as Readonly<Record<string, unknown>> | undefined)

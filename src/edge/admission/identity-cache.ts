@@ -1,41 +1,45 @@
 /**
- * Who sends a request: what `identify` of the app says, the same for every route.
+ * Identifies the sender of a request with the app's `identify`, in the same way for all routes.
  *
- * An app in this process is asked for each request, since it sees the whole
- * request. An app in another process sees the header fields that it asked for,
- * and its answer is kept for the same fields, for at most `identityMs`. Only
- * callers are kept: who is refused now may have signed in a moment later.
+ * An app in this process is called for every request, because its check can inspect the whole request. An app in
+ * another process receives only the headers that it has listed, so its result is cached by the values of these headers
+ * for at most `identityMs`.
+ *
+ * Refusals are not cached, because a refused user may log in a moment later.
  */
 import type { IncomingHttpHeaders } from 'node:http'
 import type { IdentityRule, Link, Sender } from '../../link/contract.ts'
 import { digestOf } from '../../std/hash.ts'
 import type { Request } from '../routes/request-reply.ts'
 
-/** Answers that are kept at once, and calls that are under way; the oldest goes first. */
+/** The maximum number of cached identities, including lookups in flight. The oldest entry is evicted first. */
 const entriesMax = 20_000
 
-/** Everybody, to an app that does not ask who is calling. */
+/** The identity of every caller if the app has no `identify`. */
 const anonymous: Sender = Object.freeze({ tenant: 'default', caller: '' })
 
 interface CacheEntry {
   sender: Sender | Promise<Sender>
-  /** On the monotonic clock. */
+  /** The time at which the entry expires, on the monotonic clock. */
   expiresAt: number
 }
 
 export class IdentityCache {
   readonly #link: Link
   readonly #isOutOfProcess: boolean
-  /** By the digest of the header fields: a token is kept nowhere. */
+  /** The cached identities, keyed by a digest of the header values so that no token is stored. */
   readonly #entries = new Map<string, CacheEntry>()
 
-  /** `isOutOfProcess` says that the app is in another process. */
+  /** `isOutOfProcess` is true if the app runs in another process. */
   constructor(link: Link, isOutOfProcess: boolean) {
     this.#link = link
     this.#isOutOfProcess = isOutOfProcess
   }
 
-  /** A promise only when the app has to be asked. Throws 'not-ready'; rejects with 'caller-unknown', 'caller-refused', 'identify-failed' and 'overloaded'. */
+  /**
+   * Returns the sender of a request. Returns a promise only if the app has to be called. Throws 'not-ready'. Rejects
+   * with 'caller-unknown', 'caller-refused', 'identify-failed' or 'overloaded'.
+   */
   identify(request: Request): Sender | Promise<Sender> {
     const rule = this.#link.identity
     if (rule === null) return anonymous
@@ -47,7 +51,7 @@ export class IdentityCache {
     return this.#load(key, headers, rule)
   }
 
-  /** Requests that come meanwhile with the same fields wait for the same answer. */
+  /** Requests an identity from the app and caches the promise, so that concurrent requests with the same headers share one lookup. */
   #load(key: string, headers: IncomingHttpHeaders, rule: IdentityRule): Promise<Sender> {
     const sender = this.#link.identify(pickHeaders(headers, rule))
     const entry: CacheEntry = { sender, expiresAt: performance.now() + rule.keepMs }

@@ -1,25 +1,27 @@
 /**
- * The places for long answers of one kind, shared among tenants as the room in a
- * batch is (`owner/admission/load-shedder.ts`): a tenant may have all that nobody else wants, and
- * nobody is refused who asks for less than a fair share.
+ * Limits the number of open streams of one kind, either bulk requests or event streams. Tenants share the slots in the
+ * same way as the capacity of a batch (see `owner/admission/load-shedder.ts`). A tenant may use all slots that no other
+ * tenant needs, and a tenant with less than its fair share is never refused.
  *
- * When all are taken, a newcomer gets the newest place of the tenant that has the
- * most, if that tenant then still has as many as the newcomer's. The stream there
- * ends in order. Its client decides how long that takes, so of streams that are
- * leaving there are at most as many as places: past that the first is cut.
+ * If all slots are in use, a new stream evicts the newest stream of the tenant with the most slots. This happens only
+ * if that tenant then still has at least as many slots as the tenant of the new stream.
+ *
+ * An evicted stream ends gracefully, and its client determines how long that takes. So the number of evicted streams
+ * that are still open is limited to the number of slots. Above that limit, the stream that was evicted first is
+ * destroyed.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 
-/** A long answer. */
+/** A long-running response: a bulk response or an event stream. */
 export interface Stream {
-  /** Takes nothing more, and comes to its end. */
+  /** Stops accepting input, and ends the stream gracefully. */
   drain(reason: HeadraceError): void
   destroy(): void
 }
 
 export class StreamSlots {
   readonly #max: number
-  /** In the order in which they came. */
+  /** The streams of each tenant, oldest first. */
   readonly #byTenant = new Map<string, Stream[]>()
   readonly #tenants = new Map<Stream, string>()
   readonly #draining = new Set<Stream>()
@@ -28,12 +30,15 @@ export class StreamSlots {
     this.#max = max
   }
 
-  /** Streams that are open. */
+  /** The number of open streams, including evicted streams that have not ended yet. */
   get size(): number {
     return this.#tenants.size + this.#draining.size
   }
 
-  /** Calls `open` when the tenant gets a place. Whoever ends gives it back by `release`. Throws 'streams-full'. */
+  /**
+   * Acquires a slot for the tenant, and calls `open` to create the stream. The stream must call `release` when it ends.
+   * Throws 'streams-full' if the tenant cannot get a slot.
+   */
   acquire<Opened extends Stream>(tenant: string, open: () => Opened): Opened {
     if (this.#tenants.size >= this.#max) this.#evictForFairShare(this.#byTenant.get(tenant)?.length ?? 0)
     const stream = open()
@@ -54,7 +59,7 @@ export class StreamSlots {
     if (tenantStreams.length === 0) this.#byTenant.delete(tenant)
   }
 
-  /** Brings all to their end. */
+  /** Ends all streams gracefully. */
   drain(reason: HeadraceError): void {
     for (const stream of [...this.#tenants.keys()]) stream.drain(reason)
   }

@@ -1,19 +1,20 @@
 /**
- * What the owner would refuse, an edge refuses by itself: most of it, for next to
- * nothing, while the owner does what it has accepted.
+ * Lets an edge refuse most of the commands that an overloaded owner would refuse. A refusal at the edge is very cheap,
+ * and leaves the owner free to apply the commands that it has accepted.
  *
- * Once the owner has refused a command, the edge keeps a credit for all like it.
- * To send one on takes one, and each that the owner has taken brings back a little
- * more. So the owner sees little more than it takes; when it takes more again, its
- * answers tell. Nobody has to tell edges anything, on whatever node they are.
- * (Adaptive throttling, from chapter 21 of Site Reliability Engineering, with a
- * credit in place of chance.)
+ * After the owner refuses a command, the edge tracks a credit balance for similar commands. Forwarding a command costs
+ * one credit, and each command that the owner accepts earns slightly more than one credit. So the owner receives only
+ * slightly more commands than it accepts. When the owner accepts more again, its responses raise the balance. The edges
+ * need no other coordination, even on different nodes.
  *
- * There is one credit for the commands of one name, and one for those of each of
- * its tenants: the first holds back many tenants with one command each, the
- * second holds back a greedy one, and leaves the others alone.
+ * This is adaptive throttling from chapter 21 of Site Reliability Engineering, with a credit balance instead of a
+ * probability.
  *
- * An edge looks up no ids. All of its refusals are retryable, and say nothing about earlier attempts.
+ * There is one balance per command name, and one per tenant and command name. The first throttles many tenants that
+ * each send one command. The second throttles a single heavy tenant without affecting the other tenants.
+ *
+ * An edge does not look up ids. All of its refusals are retryable, and say nothing about earlier attempts of the same
+ * command.
  */
 import type { Registry } from 'prom-client'
 import { Counters } from '../../observe/series.ts'
@@ -21,42 +22,54 @@ import type { ErrorCode } from '../../std/errors/error-table.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import { type Problem, problemOf } from '../routes/problem-document.ts'
 
-/** What each that the owner has taken brings back. */
+/** The credit that is earned for each command that the owner accepts. */
 const creditPerAccepted = 1.2
-/** What comes back by itself in a millisecond: else an owner that takes nothing for a while would never be asked again. */
+/**
+ * The credit that is added per millisecond. Without this refill, an owner that accepts nothing for a while would never
+ * be sent a command again.
+ */
 const creditPerMs = 0.02
-/** What all tenants of a command have together when one of them is refused first: the others are not held back for a greedy one before it is itself. */
+/**
+ * The initial credit that all tenants of a command name share after the first refusal. It is high enough that a heavy
+ * tenant is throttled by its own balance before the other tenants are affected.
+ */
 const initialCommandCredit = 100
-/** The first credit of a tenant after a refusal that may last for hours. Only the owner can recognize a resent command, so only a flood is held back. */
+/**
+ * A tenant's initial credit after a refusal whose cause may last for hours. Only the owner can recognize a resent
+ * command, so the edge keeps forwarding commands unless the tenant sends a flood of them.
+ */
 const creditBeforeFlood = 100
-/** Who has saved up as much is held back no more. */
+/** When a credit balance reaches this value, the balance is deleted and its commands are no longer throttled. */
 const creditMax = 1_000
-/** Credits that are kept at once; past it the first is forgotten. */
+/** The maximum number of credit balances. Above this limit, the oldest balance is deleted. */
 const entriesMax = 10_000
 
-/** Refusals that speak of more than one command. */
+/** The error codes which indicate that the owner would also refuse similar commands. */
 const overloadCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 'queue-full', 'queue-slow', 'rate-limited'])
-/** Values of `details.of` for limits that say nothing about other commands: that of one key, and that of the lookups for invalid commands. */
+/**
+ * The values of `details.of` for limits that do not predict the refusal of other commands: the limit of a single key,
+ * and the limit on id lookups for invalid commands.
+ */
 const narrowLimits: ReadonlySet<unknown> = new Set(['key', 'lookups'])
 
-/** A refusal that is sent again and again. */
+/** A refusal from the owner, which the edge reuses as the response to the commands that it throttles. */
 export interface Refusal {
   readonly problem: Problem
-  /** The same as JSON. */
+  /** The problem document, serialized as JSON. */
   readonly text: string
 }
 
 interface Credit {
   refusal: Refusal
   balance: number
-  /** When `balance` was right, on the monotonic clock. */
+  /** The time at which `balance` was last refilled, on the monotonic clock. */
   refilledAt: number
 }
 
 export class Throttle {
   readonly #now: () => number
   readonly #refusals: Counters
-  /** By command, and by tenant and command. */
+  /** The credit balances, keyed by `command` or by `tenant/command`. */
   readonly #credits = new Map<string, Credit>()
 
   /** `now` is a monotonic clock, in milliseconds. */
@@ -70,7 +83,10 @@ export class Throttle {
     )
   }
 
-  /** The answer to a command that is not to be sent on; null when it is. */
+  /**
+   * Returns the refusal to send if the command is throttled. Otherwise spends one credit and returns null, and the
+   * command should be forwarded to the owner.
+   */
   checkRefusal(command: string, tenant: string): Refusal | null {
     if (this.#credits.size === 0) return null
     const now = this.#now()
@@ -84,7 +100,7 @@ export class Throttle {
     return null
   }
 
-  /** What the owner has answered to a command: null when it has taken it. */
+  /** Updates the credit balances from the owner's response to a command. `error` is null if the owner accepted the command. */
   recordResult(command: string, tenant: string, error: HeadraceError | null): void {
     if (error === null || !overloadCodes.has(error.code) || narrowLimits.has(error.details?.['of'])) {
       if (this.#credits.size === 0) return
@@ -123,5 +139,8 @@ export class Throttle {
   }
 }
 
-/** Of the credit of a command, and of that of its tenant. Neither name has a slash: `authenticate.ts` has checked that of the command. */
+/**
+ * Returns the keys of the command name's balance and of the tenant's balance. The keys cannot collide, because neither
+ * a tenant nor a command name contains a slash. `authenticate.ts` has already checked the command name.
+ */
 const creditKeys = (command: string, tenant: string): [string, string] => [command, `${tenant}/${command}`]

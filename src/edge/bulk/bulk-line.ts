@@ -1,11 +1,14 @@
-/** One line of a bulk request: `{"id": "…", "input": …}`. */
+/** Parses one line of a bulk request, which has the form `{"id": "…", "input": …}`. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { parseBody } from '../../std/json/json-body.ts'
 import { checkId } from '../routes/headers.ts'
 
 const severalRemedy = 'Put each command on its own line, and end all lines in the same way.'
 
-/** `depthMax` bounds the input. Throws as `parseBody` does, and 'parameter-invalid', 'id-missing', 'id-invalid' and 'body-missing'. */
+/**
+ * Parses and validates a line. `depthMax` limits the nesting depth of the input. Throws the errors of `parseBody`, or
+ * 'parameter-invalid', 'id-missing', 'id-invalid' or 'body-missing'.
+ */
 export function readLine(text: Buffer, line: number, depthMax: number): { id: string; input: unknown; tenant?: unknown } {
   const value = parseBody(text, depthMax + 1, { name: 'The line', line, severalRemedy })
   if (typeof value !== 'object' || value === null || Array.isArray(value)) {

@@ -1,24 +1,27 @@
 /**
- * POST /commands/:name with application/x-ndjson: many commands in one
- * request, answered line by line in the same order, while they still arrive.
+ * Handles bulk requests: POST /commands/:name with application/x-ndjson. The request has one command per line. The
+ * response has one line per command, in the same order, and is streamed while the request is still arriving.
  *
- * An input line is `{"id": "…", "input": …}`. Its answer is the
- * stored outcome document, byte for byte; or `{"id","command","status":"pending"}`
- * when the wait is over and the command is durable; or a problem document with
- * the number of the line, which then failed alone. Blank lines are counted,
- * and get no answer. A body of another form (`format-detection.ts`) is refused as a
- * whole: with 400, or with a last problem if lines before it have failed.
+ * A request line is `{"id": "…", "input": …}`. Its response line is one of:
  *
- * Lines are sent on in their order, and lines of one key keep it even when the
- * node is overloaded: they wait for room at the owner. Reading
- * stops while too many lines or bytes are in flight, and while the client does
- * not read its answers: the limits are the back-pressure.
+ * - The stored outcome document, byte for byte.
+ * - `{"id","command","status":"pending"}`, if the wait for the outcome has expired and the command is durable.
+ * - A problem document with the line number. Only that line has failed.
  *
- * When the request is given up (too large, too slow, the node stops, another
- * tenant gets its place), the answer ends with a problem for the first line that
- * was not taken; lines after it were not taken either, and all before it have
- * their answers. When the client has gone, the lines that were taken go on as if
- * it had asked for no outcomes.
+ * Blank lines count toward the line numbers, but get no response. A body in another format (see `format-detection.ts`)
+ * is refused as a whole. The response is then a 400, or ends with a problem document if earlier lines have already
+ * failed.
+ *
+ * Lines are forwarded in order. Lines with the same key keep their order even if the node is overloaded, because they
+ * wait at the owner for capacity. For back-pressure, reading pauses while too many lines or bytes are in flight, and
+ * while the client does not read the response.
+ *
+ * The server ends a request early if the request is too large or too slow, if the node stops, or if another tenant gets
+ * the request's slot. The response then ends with a problem document for the first line that was not accepted. No later
+ * line was accepted, and all earlier lines have their responses.
+ *
+ * If the client disconnects, the accepted lines are processed as if the client had not asked to wait for their
+ * outcomes.
  */
 import { Readable } from 'node:stream'
 import type { Caller, Sender, Settled, Taken } from '../../link/contract.ts'
@@ -44,17 +47,21 @@ import { asHeadraceError, reportProblem } from '../routes/problem-document.ts'
 
 export interface BulkRequest {
   readonly command: string
-  /** Who sends the request, and so every line. */
+  /** The authenticated sender of the request, which applies to every line. */
   readonly sender: Sender
   readonly preference: Preference
 }
 
-/** Answers that are ready go out together, in writes of about this size. */
+/** Response lines that are ready are combined into writes of about this many bytes. */
 const writeBytes = 64 * 1024
 
-/** Starts a bulk answer, and resolves at its first line. Rejects with 'stopping', 'streams-full', 'overloaded', 'body-too-large' and 'body-not-json'. */
+/**
+ * Starts a bulk response, and resolves once the first line has been accepted or refused. Rejects with 'stopping',
+ * 'streams-full', 'overloaded', 'body-too-large' or 'body-not-json'.
+ */
 export async function startBulkResponse(edge: Edge, body: BulkBody, reply: Reply, request: BulkRequest): Promise<Readable> {
-  // Streams that are open were drained while this one waited for the app.
+  // The edge may have drained its open streams while this request was waiting for the app. A stream that is opened after that
+  // would never be drained.
   edge.refuseWhenDraining()
   const { headers } = reply.request.raw
   if (Number(headers['content-length']) > edge.limits.bulkBytesMax) {
@@ -72,7 +79,11 @@ export async function startBulkResponse(edge: Edge, body: BulkBody, reply: Reply
   return response
 }
 
-/** An abandoned request gives its slot back at once, but its lines wait while the owner is full. They get as much room again as all slots have. */
+/**
+ * Throws 'overloaded' if too many lines from disconnected clients are pending. An abandoned request releases its slot
+ * immediately, but its lines keep waiting while the owner has no capacity. These lines have a separate limit, which
+ * equals the in-flight limit of all slots together.
+ */
 function checkAbandoned({ abandoned, limits: { bulkRequestsMax, bulkInFlightMax, bulkInFlightBytesMax } }: Edge): void {
   if (abandoned.lines < bulkRequestsMax * bulkInFlightMax && abandoned.bytes < bulkRequestsMax * bulkInFlightBytesMax) return
   throw new HeadraceError(
@@ -82,7 +93,7 @@ function checkAbandoned({ abandoned, limits: { bulkRequestsMax, bulkInFlightMax,
   )
 }
 
-/** A line that the owner has, or whose answer waits for the lines before it. */
+/** A line of a bulk request that is in flight at the owner, or whose response is waiting for the responses of earlier lines. */
 class Line implements Caller {
   readonly number: number
   readonly id: string | undefined
@@ -91,7 +102,10 @@ class Line implements Caller {
   handle: Taken | undefined
   text: string | null = null
   bytes: number
-  /** When its wait was over: since then it is asked for no more than that it is kept. */
+  /**
+   * The time at which the wait for this line's outcome expired, or null. After that time, the edge waits only for the
+   * owner to persist the command.
+   */
   expiredAt: number | null = null
   /** The client disconnected before this line had a response, so the line counts in the edge's `abandoned`. */
   isAbandoned = false
@@ -128,16 +142,19 @@ class BulkResponse extends Readable {
   readonly #traceparent: string | undefined
   readonly #tickMs: number
   readonly #lifetime = new Lifetime()
-  /** Of the reading loop, which waits for bytes or for room. */
+  /** Wakes the loop that reads the body, which waits either for more bytes or for in-flight capacity. */
   readonly #wakeup = new Wakeup()
-  /** Null once a line is accepted; the refusal while the rest of a body of another form is read and dropped. */
+  /**
+   * The format detector, until the first line is accepted, and null after that. If the body turns out not to be NDJSON,
+   * this field holds the error while the rest of the body is read and discarded.
+   */
   #formatCheck: FormatDetector | HeadraceError | null = new FormatDetector('The body')
   #hasRefusedLine = false
   #tickedAt = performance.now()
   #inFlightBytes = 0
   #lineNumber = 0
   #receivedBytes = 0
-  /** No line is taken any more. */
+  /** True if no further lines are accepted. */
   #isInputStopped = false
   #isInputDone = false
   #wantsOutput = false
@@ -156,7 +173,7 @@ class BulkResponse extends Readable {
     this.#splitter = new LineSplitter(edge.limits.lineBytesMax)
     this.#tickMs = Math.max(5, Math.min(250, edge.limits.bulkIdleMs / 4))
     body.open(this, reply)
-    // In the turn after the timer, what came while the process stood still has been read.
+    // Check the timeouts in `setImmediate`, so that data that arrived while the process was paused is read first.
     this.#lifetime.every(this.#tickMs, 'busy', () => setImmediate(() => this.#tick()))
     detach(this.#pump())
   }
@@ -165,7 +182,7 @@ class BulkResponse extends Readable {
     this.#wakeup.wake()
   }
 
-  /** No line is read any more, and the taken ones get their answers. */
+  /** Stops reading lines. The lines that were already accepted still get their responses. */
   drain(reason: HeadraceError): void {
     this.isEvicted = reason.code === 'streams-full'
     this.#stop(reason)
@@ -188,7 +205,10 @@ class BulkResponse extends Readable {
     callback(error)
   }
 
-  /** Nothing else ends the wait of this line now, and the owner counts it as a caller until its wait has ended. */
+  /**
+   * Ends the wait for a line's outcome after its client has disconnected. No timer is left to end the wait, and the
+   * owner counts the line as a waiting caller until the wait has ended.
+   */
   #abandon(line: Line): void {
     line.isAbandoned = true
     this.#countAbandoned(line, 1)
@@ -239,7 +259,7 @@ class BulkResponse extends Readable {
     }
   }
 
-  /** The next bytes of the body; null when there are no more. */
+  /** Returns the next chunk of the request body, or null if there are no more chunks to read. */
   async #readChunk(): Promise<Buffer | null> {
     for (;;) {
       const chunk = this.#body.read()
@@ -297,7 +317,8 @@ class BulkResponse extends Readable {
         },
         line,
       )
-      // The outcome is not asked for: what nobody waits for need not stay in memory.
+      // The client does not wait for outcomes. Ask the owner to persist the command immediately, so that the command does not
+      // have to stay in memory.
       if (this.#request.preference.waitMs === 0) this.#expire(line, line.submittedAt)
     } catch (error) {
       const refusal = this.#formatCheck instanceof FormatDetector ? this.#formatCheck.refusal(text, this.#lineNumber, isComplete) : null
@@ -306,7 +327,10 @@ class BulkResponse extends Readable {
     }
   }
 
-  /** The rest of the body is read and dropped, within its limits: a client that is cut off while it sends may never read the reason. */
+  /**
+   * Refuses the whole body. The rest of the body is still read and discarded, within the usual limits, because a client
+   * that is disconnected while it is sending may never read the error.
+   */
   #refuseBody(refusal: HeadraceError): void {
     this.#formatCheck = refusal
     if (this.#hasRefusedLine) this.#refuseLine(this.#lineNumber, undefined, refusal)
@@ -317,7 +341,7 @@ class BulkResponse extends Readable {
     line.handle?.keep()
   }
 
-  /** Answers a line that was not taken. */
+  /** Queues an error response for a line that was not accepted. */
   #refuseLine(number: number, id: string | undefined, error: HeadraceError): void {
     const line = new Line(this, number, id, 0)
     this.#lines.push(line)
@@ -344,7 +368,10 @@ class BulkResponse extends Readable {
     if (this.#lines.peek() === line) this.#scheduleFlush()
   }
 
-  /** Writes what is ready after the rest of this turn, in which the other lines of its batch settle. */
+  /**
+   * Writes the finished response lines after the current turn of the event loop, because the other lines of the same
+   * batch get their outcomes in this turn.
+   */
   #scheduleFlush(): void {
     if (this.#flushing) return
     this.#flushing = true
@@ -381,10 +408,11 @@ class BulkResponse extends Readable {
   }
 
   #tick(): void {
-    // It may have ended between the timer and its turn.
+    // The response may have been destroyed between the timer and this `setImmediate` callback.
     if (this.destroyed) return
     const now = performance.now()
-    // While this process stood still, its client may have done so, too: with the machine of both.
+    // Time during which this process was paused does not count toward the client's idle timeout. The client may have been paused
+    // too, if it runs on the same machine.
     const pausedMs = Math.max(0, now - this.#tickedAt - 2 * this.#tickMs)
     this.#tickedAt = now
     this.#progressAt = Math.min(now, this.#progressAt + pausedMs)

@@ -1,10 +1,10 @@
 /**
- * Tells a file that is not NDJSON at all from one with a wrong line.
+ * Distinguishes a file that is not NDJSON at all from an NDJSON file with an invalid line.
  *
- * Some lines of an array, or of a fenced block, are right by chance. If wrong
- * lines failed alone there, a part of the file would be applied. So the reader
- * shows each line that fails here, until it has accepted one; a line that shows
- * another form refuses the whole file, of which nothing is applied by then.
+ * Some lines of a JSON array or of a Markdown code block happen to be valid NDJSON lines. If only the invalid lines of
+ * such a file failed, the file would be partially applied. So the code that reads the file passes each failed line to
+ * the detector, until a line has been accepted. If a failed line indicates another format, the whole file is refused.
+ * No line has been applied at that point.
  */
 import { signatureFault } from '../../std/json/encoding.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -15,20 +15,23 @@ const prettyPrinted = {
   remedy: 'Write each object on one line, for example with: jq -c .',
 }
 
-/** The end of a line in which a comma and a comment behind its object are looked for. */
+/** The number of characters at the end of a line that are searched for a trailing comma and comment after the object. */
 const endCharactersMax = 200
 
 export class FormatDetector {
   readonly #name: string
-  /** The last line, when it was JSON that had not ended. */
+  /** The previous line, if it was an incomplete JSON value. Otherwise null. */
   #unfinished: string | null = null
 
-  /** `name` begins the message: 'The body'. */
+  /** `name` is the subject of the error message, such as 'The body'. */
   constructor(name: string) {
     this.#name = name
   }
 
-  /** The refusal of the whole file; null when the line fails alone. `isComplete` is false for the first bytes of a line that is too long. */
+  /**
+   * Inspects a line that has failed. Returns an error if the whole file must be refused, or null if only this line
+   * fails. `isComplete` is false if `line` has only the first bytes of a line that is too long.
+   */
   refusal(line: Buffer, number: number, isComplete = true): HeadraceError | null {
     const found = this.#detect(line, isComplete)
     if (found === null) return null
@@ -45,7 +48,7 @@ export class FormatDetector {
     if (/^(?:```|~~~)|^[^{].*```\w*$/.test(text)) return { what: 'a Markdown fence surrounds the lines', remedy: 'Remove the fence lines.' }
     if (/^\[\s*(?:[{\]#]|\/[/*]|$)/.test(text) || /^\{\s*"(?!input")[^"]*"\s*:\s*\[\s*\{.*\},$/.test(text))
       return { what: 'a JSON array begins', remedy: "Write each element on one line, for example with: jq -c '.[]'" }
-    // Carriage returns inside brackets end no line, so such a file comes as one line.
+    // A carriage return inside brackets does not end a line. So a pretty-printed file with CR line endings arrives as a single line.
     if (text.startsWith('{\r')) return prettyPrinted
     if (!isComplete) return null
     if (previousLine !== null && (findJsonSyntaxError(`${previousLine}\n${text}`)?.kind ?? 'unfinished') === 'unfinished')
@@ -54,10 +57,10 @@ export class FormatDetector {
     const comma = end.search(/(?<=\}) *, *(?:(?:\/\/|#).*)?$/)
     if (comma >= 0 && findJsonSyntaxError(text.slice(0, comma - end.length)) === null)
       return { what: 'a comma follows the object, as in a JSON array', remedy: 'Remove the commas between the lines.' }
-    // With the line feed, a line that ends inside a string or a word is wrong, not unfinished.
+    // Append a line feed, so that a line that ends inside a string or a literal counts as invalid instead of incomplete.
     if (findJsonSyntaxError(`${text}\n`)?.kind !== 'unfinished') return null
     if (text === '{' || text.endsWith('[')) return prettyPrinted
-    // Cut off, or continued: the next line tells.
+    // The line is either truncated or continued on the next line. The next line shows which.
     this.#unfinished = text
     return null
   }

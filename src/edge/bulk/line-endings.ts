@@ -1,14 +1,14 @@
 /**
- * Turns the line ends of a stream into line feeds, wherever its chunks are cut.
+ * Converts the line endings of a byte stream to line feeds (LF), regardless of where the stream is split into chunks.
  *
- * JSON allows a carriage return as white space inside a line, so not every one
- * ends a line. The first line with text decides:
+ * JSON allows a carriage return (CR) as whitespace inside a line, so a CR does not always end a line. The first line
+ * that contains text determines the style:
  *
- *   undecided  -- a line feed, also after one or two of them ->  lf
- *   undecided  -- a carriage return inside brackets ---------->  lf
- *   undecided  -- any other carriage return ------------------>  cr
+ *   undecided  -- LF, CR LF or CR CR LF -->  lf
+ *   undecided  -- CR inside brackets ----->  lf
+ *   undecided  -- any other CR ----------->  cr
  *
- * With lf, chunks pass untouched. With cr, each of CR, LF and CRLF ends a line.
+ * In the style 'lf', chunks are passed on unchanged. In the style 'cr', each of CR, LF and CRLF ends a line.
  */
 const lineFeed = 0x0a
 const carriageReturn = 0x0d
@@ -16,7 +16,10 @@ const carriageReturn = 0x0d
 export class LineEndingNormalizer {
   #style: 'undecided' | 'lf' | 'cr' = 'undecided'
   #afterReturn = false
-  /** A second carriage return waits for the next byte: a text mode writes CRLF as CR CR LF. */
+  /**
+   * True if a second consecutive carriage return is held back until the next byte arrives. A program that writes CRLF
+   * in text mode produces CR CR LF, which is a single line ending.
+   */
   #hasPendingReturn = false
   #hasText = false
   #depth = 0
@@ -63,7 +66,7 @@ export class LineEndingNormalizer {
   }
 
   #trackJson(byte: number): void {
-    // The bytes of a byte order mark are no text.
+    // Only visible ASCII characters count as text, so that a byte order mark does not count.
     if (byte > 0x20 && byte < 0x80) this.#hasText = true
     if (this.#escaped) this.#escaped = false
     else if (byte === 0x22) this.#inString = !this.#inString
@@ -73,7 +76,10 @@ export class LineEndingNormalizer {
   }
 }
 
-/** The usual request, which needs no copy: an object, and a line feed before any carriage return. */
+/**
+ * Returns true if the chunk starts with `{` and has a line feed before any carriage return. This is the common case, in
+ * which the chunk does not have to be copied.
+ */
 function beginsWithPlainLine(chunk: Buffer): boolean {
   const lineFeedAt = chunk[0] === 0x7b ? chunk.indexOf(lineFeed) : -1
   return lineFeedAt > 0 && !chunk.subarray(0, lineFeedAt).includes(carriageReturn)

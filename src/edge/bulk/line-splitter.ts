@@ -1,20 +1,24 @@
 /**
- * Cuts a stream of bytes into lines without copying what arrived whole.
+ * Splits a byte stream into lines. A line that lies within a single chunk is not copied.
  *
- * The stream is UTF-8, or UTF-16 with a byte order mark; lines are UTF-8.
- * `line-endings.ts` says what ends a line; the last one may end with the stream. A
- * line longer than `bytesMax` is reported once and skipped: no more than
- * `bytesMax` bytes of it are ever held.
+ * The stream is UTF-8, or UTF-16 with a byte order mark. The lines are always UTF-8. `line-endings.ts` defines the line
+ * endings, and the last line does not need one.
+ *
+ * A line longer than `bytesMax` is reported once and then skipped. At most `bytesMax` bytes of such a line are ever
+ * buffered.
  */
 import { skipByteOrderMarks, Utf8Stream } from '../../std/json/encoding.ts'
 import { LineEndingNormalizer } from './line-endings.ts'
 
 const lineFeed = 0x0a
-/** What is kept of a line that is too long: enough to tell what kind of text it is. */
+/** The number of bytes that are retained from the start of a line that is too long. They are enough to detect the file's format. */
 const headBytesMax = 64
 
 export class LineSplitter {
-  /** After `next` or `finish` gave 'line': where it is. After 'too-long': where its first bytes are. */
+  /**
+   * After `next` or `finish` has returned 'line', the line is the range from `start` to `end` in this buffer. After
+   * 'too-long', the range holds only the first bytes of the line.
+   */
   bytes: Buffer = Buffer.alloc(0)
   start = 0
   end = 0
@@ -31,7 +35,7 @@ export class LineSplitter {
     this.#bytesMax = bytesMax
   }
 
-  /** Gives the next bytes; only after `next` gave 'more'. */
+  /** Adds the next chunk of the stream. The previous chunk must be used up, which is the case when `next` has returned 'more'. */
   feed(chunk: Buffer): void {
     this.#chunk = this.#lineEndings.feed(this.#utf8.feed(chunk))
     this.#offset = 0
@@ -56,7 +60,7 @@ export class LineSplitter {
     }
   }
 
-  /** What is left when the stream has ended. */
+  /** Ends the stream. Returns 'line' if a last line without a line ending remains, and 'more' otherwise. */
   finish(): 'line' | 'more' {
     const rest = this.#utf8.finish()
     if (this.#skipping || this.#carryBytes + rest.length === 0) return 'more'
@@ -66,7 +70,10 @@ export class LineSplitter {
     return 'line'
   }
 
-  /** The line without white space at its end, and without a byte order mark: each of several joined files may have one. */
+  /**
+   * Returns the current line without trailing whitespace and without leading byte order marks. Any line can start with
+   * a byte order mark if the stream consists of several concatenated files.
+   */
   text(): Buffer {
     const { bytes } = this
     const start = skipByteOrderMarks(bytes, this.start, this.end)
@@ -75,7 +82,7 @@ export class LineSplitter {
     return bytes.subarray(start, end)
   }
 
-  /** Keeps the part of a line that the next chunk goes on with. */
+  /** Buffers the incomplete line at the end of the current chunk, so that the next chunk can complete it. */
   #carryOver(): 'too-long' | 'more' {
     const part = this.#chunk.subarray(this.#offset)
     this.#offset = this.#chunk.length

@@ -1,4 +1,4 @@
-/** The body of a bulk request: one that still arrives, or one that came whole with its head. */
+/** The body of a bulk request. The body is either still streaming in, or arrived complete together with the request headers. */
 import type { IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Readable } from 'node:stream'
@@ -8,19 +8,19 @@ import { lingeringClose } from '../server/lingering-close.ts'
 export const ndjsonMediaType = 'application/x-ndjson'
 
 interface BulkBodyReader {
-  /** There are more bytes, or none will come. */
+  /** Called when more bytes are available, or when the body has ended or broken off. */
   wake(): void
-  /** Its place went to another tenant, through no fault of its client. */
+  /** True if the request lost its stream slot to another tenant. The client did nothing wrong. */
   readonly isEvicted: boolean
 }
 
 export abstract class BulkBody {
-  /** The next bytes; null when there are none now. */
+  /** Returns the next bytes of the body, or null if no bytes are available at the moment. */
   abstract read(): Buffer | null
-  /** 'read' once all bytes were given; 'broken' when the client went before that. */
+  /** 'read' after all bytes have been read, or 'broken' if the client disconnected before that. */
   abstract readonly state: 'open' | 'read' | 'broken'
   open(_reader: BulkBodyReader, _reply: Reply): void {}
-  /** Nobody reads it any more. */
+  /** Called when the reader has stopped reading the body. */
   close(): void {}
 }
 
@@ -29,7 +29,7 @@ export class StreamingBulkBody extends BulkBody {
   readonly #message: IncomingMessage
   readonly #bulkSockets: WeakSet<Socket>
 
-  /** `stream` is the message itself, unless a hook has put another one in its place. */
+  /** `stream` is the same object as `message`, unless a Fastify hook has replaced the body stream. */
   constructor(stream: Readable, message: IncomingMessage, bulkSockets: WeakSet<Socket>) {
     super()
     this.#stream = stream
@@ -50,8 +50,8 @@ export class StreamingBulkBody extends BulkBody {
     this.#bulkSockets.add(message.socket)
     for (const event of ['readable', 'end', 'close', 'error']) this.#stream.on(event, () => reader.wake())
     reply.raw?.once('finish', () => {
-      // The answer is complete and the request is not: nobody will read the rest of it.
-      // One that was made by `inject` has no connection, and never calls itself complete.
+      // If the response finishes before the request is complete, the rest of the request will never be read, so close the
+      // connection. A request from Fastify's `inject` has no connection, and never sets `complete`.
       if (message.complete !== false) return
       if (reader.isEvicted) lingeringClose(message)
       else message.socket.destroySoon()

@@ -1,56 +1,61 @@
 /**
- * A connection on the short way, one request at a time:
+ * A client connection on the fast path. The connection serves one request at a time, and accepts only plain requests
+ * (see `request-parser.ts`):
  *
  *   new ──plain──> busy <──plain── resting
- *                    └───answered────┘
+ *                    └───responded───┘
  *
- * Any other piece gives it to Node, at once and for good. So does a piece that comes
- * before the last answer has left: Node knows how to take many requests together, and
- * how to hold back a client that does not read.
+ * Any other chunk of data hands the connection over to Node's HTTP server, immediately and permanently. The same
+ * happens if a chunk arrives before the previous response has been sent, because Node already handles pipelined
+ * requests and applies backpressure to a client that does not read.
  *
- * Node first reads a request that stands in for those before. So it knows that the
- * connection is not new, and keeps its own answers behind the one that is under way.
+ * If the connection has served a request before the handover, Node first reads a placeholder request that represents
+ * the earlier requests. Node then knows that the connection is not new, and queues its own responses behind the
+ * response that is in progress.
  *
- * The time limits are those that Node has for the same state.
+ * Each state has the same timeout as in Node's HTTP server.
  */
 import type { ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import type { PlainRequest } from './request-parser.ts'
 
-/** What a connection asks of the way that it is on. */
+/** The operations that a connection needs from the fast path. */
 export interface ConnectionHandler {
-  /** Longest silence of a connection in each state, in milliseconds. */
+  /** How long a connection may be inactive in each state, in milliseconds. */
   readonly inactivityMsMax: Readonly<Record<State, number>>
-  /** Null for a piece that is Node's. */
+  /** Parses a chunk as a plain request. Returns null if Node's HTTP server must handle the chunk. */
   parse(chunk: Buffer): PlainRequest | null
-  /** Ends in `endResponse` of the connection, or in its destruction. */
+  /** Responds to the request. Must eventually call the connection's `endResponse`, or destroy the socket. */
   respond(request: PlainRequest, connection: FastPathConnection): void
-  /** Ends a connection that never sent a byte. */
+  /** Closes a connection that timed out without ever sending a byte. */
   timeOutUnused(socket: Socket): void
-  /** Has Node read the piece and all that follows; with `standIn`, the connection is then told `setPlaceholder`. */
+  /**
+   * Passes the chunk and all later data to Node's HTTP server. If `needsPlaceholder` is true, Node first reads a
+   * placeholder request, and its response object is passed to the connection's `setPlaceholder`.
+   */
   handOverToNode(connection: FastPathConnection, chunk: Buffer, needsPlaceholder: boolean): void
 }
 
 type State = 'new' | 'busy' | 'resting'
 
 const ignore = (): void => {}
-/** Nothing is written through a stand-in: by this event Node goes on to its next answer. */
+/** Nothing is written to a placeholder response. Its 'finish' event makes Node proceed to the next queued response. */
 const finish = (placeholder: ServerResponse): void => void placeholder.emit('finish')
 
 export class FastPathConnection {
   readonly socket: Socket
   readonly #handler: ConnectionHandler
   #state: State = 'new'
-  /** Holds the place of the answer that is under way, once Node has the connection. */
+  /** After the handover to Node, this placeholder represents the unfinished fast-path response in Node's queue of responses. */
   #placeholder: ServerResponse | null = null
-  /** For how long it was silent when its timer was set last; 0 while the timer has its shortest time. */
+  /** How long the connection had been inactive when its timer was last set. 0 while the timer is set to the shortest timeout. */
   #inactiveMs = 0
 
   constructor(socket: Socket, handler: ConnectionHandler) {
     this.socket = socket
     this.#handler = handler
     this.#resetTimeout()
-    // An error has destroyed the socket already.
+    // Errors can be ignored, because the socket is already destroyed when 'error' is emitted.
     socket.on('data', this.#onData).on('end', this.#onEnd).on('timeout', this.#onTimeout).on('error', ignore)
   }
 
@@ -58,20 +63,20 @@ export class FastPathConnection {
     return this.#state === 'busy'
   }
 
-  /** Writes a part of the answer. False when the rest should wait for 'drain' of the socket. */
+  /** Writes a part of the response. Returns false if the caller should wait for the socket's 'drain' event before writing more. */
   write(text: string): boolean {
     if (this.#inactiveMs > 0) this.#resetTimeout()
     return this.socket.writable && this.socket.write(text)
   }
 
-  /** All of the answer is written. */
+  /** Called after the whole response has been written. */
   endResponse(closes: boolean): void {
     if (closes) {
       this.socket.destroySoon()
       return
     }
     this.#state = 'resting'
-    // As after an answer of Node: a tick later, and not on a connection that has ended.
+    // Finish the placeholder as Node finishes its own responses: on the next tick, and only if the connection is still writable.
     if (this.#placeholder !== null && this.socket.writable) process.nextTick(finish, this.#placeholder)
   }
 
@@ -96,12 +101,15 @@ export class FastPathConnection {
     this.#handler.respond(request, this)
   }
 
-  /** As Node does: who says that nothing more comes is not answered any more. */
+  /** If the client closes its side of the connection, it gets no further response. Node's HTTP server behaves the same way. */
   readonly #onEnd = (): void => {
     this.socket.end()
   }
 
-  /** One timer for all states, which each byte puts off: to set it anew would cost each request twice. */
+  /**
+   * All states share one timer, which any traffic on the socket postpones. A timeout per state would have to be set
+   * twice for every request.
+   */
   #resetTimeout(): void {
     this.#inactiveMs = 0
     this.socket.setTimeout(Math.min(...Object.values(this.#handler.inactivityMsMax)))

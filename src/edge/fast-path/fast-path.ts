@@ -1,14 +1,13 @@
 /**
- * The short way: plain requests (`request-parser.ts`) go from the bytes of their socket to the
- * code of their route, past Node's HTTP and Fastify, which are 40% of what an order
- * costs an edge. Whatever is not plain goes to Node with its connection, so that this
- * folder never decides what a strange request means. Queries are read for that reason:
- * they come on the same connections as commands.
+ * The fast path passes plain requests (defined in `request-parser.ts`) from the socket directly to the route code. It
+ * bypasses Node's HTTP server and Fastify, which account for 40% of the edge's cost per command. Any other request is
+ * handed to Node together with its connection, so this folder never has to interpret an unusual request. The fast path
+ * also serves queries, because they arrive on the same connections as commands and would otherwise cause a handover.
  *
- * Callers cannot tell the ways apart; `test/http/fast-path` compares them. Hooks of a server
- * do not see these requests, so it is for `headrace start` alone.
+ * Clients cannot distinguish the fast path from the normal path. The tests in `test/http/fast-path` compare the two.
+ * Server hooks do not see fast-path requests, so only `headrace start` uses the fast path.
  *
- * `npm run bench -- embedded` measures both ways. When this one no longer pays, it goes.
+ * `npm run bench -- embedded` measures both paths. Remove the fast path if it stops being worth its cost.
  */
 import { hasSubscribers } from 'node:diagnostics_channel'
 import { EventEmitter } from 'node:events'
@@ -25,9 +24,9 @@ import { FastPathConnection, type ConnectionHandler } from './connection.ts'
 import { type PlainRequest, parsePlainRequest } from './request-parser.ts'
 import { FastPathReply } from './reply.ts'
 
-/** How much longer than it announces Node lets a connection rest, in milliseconds. */
+/** Node keeps an idle connection open this much longer than the keep-alive timeout that it announces, in milliseconds. */
 const idleSlackMs = 1_000
-/** For an expectation that it does not know, Node asks no route. */
+/** This request reaches no route, because Node does not route a request with an unknown `Expect` header. */
 const placeholderRequest = Buffer.from('GET / HTTP/1.1\r\nHost: fast-path\r\nExpect: stand-in\r\n\r\n')
 
 export class FastPath implements ConnectionHandler {
@@ -39,10 +38,10 @@ export class FastPath implements ConnectionHandler {
   readonly #query: ReturnType<typeof getQuery>
   readonly #keepAliveHeaders: string
   readonly #connections = new Set<FastPathConnection>()
-  /** The one whose stand-in Node reads at this moment. */
+  /** The connection whose placeholder request Node is currently parsing. */
   #handingOver: FastPathConnection | null = null
 
-  /** Takes the connections of a server that does not listen yet. */
+  /** Takes over the incoming connections of `server`, which must not be listening yet. */
   constructor(server: Server, edge: Edge, options: ResolvedServerOptions) {
     const { headersTimeoutMs, socketTimeoutMs, idleTimeoutMs } = options
     this.inactivityMsMax = { new: Math.min(headersTimeoutMs, socketTimeoutMs), busy: socketTimeoutMs, resting: idleTimeoutMs + idleSlackMs }
@@ -51,14 +50,14 @@ export class FastPath implements ConnectionHandler {
     this.#options = options
     this.#query = getQuery(edge)
     this.#keepAliveHeaders = `Connection: keep-alive\r\nKeep-Alive: timeout=${Math.floor(idleTimeoutMs / 1_000)}\r\n`
-    // The first is the server's own.
+    // The first 'connection' listener is the one that Node's HTTP server registered itself.
     const nodeListener = server.listeners('connection')[0] as (socket: Socket) => void
     this.#nodeListener = nodeListener.bind(server)
     server.off('connection', nodeListener).on('connection', (socket: Socket) => this.#accept(socket))
     server.on('checkExpectation', (_request, response) => this.#onExpectation(response))
   }
 
-  /** Closes the connections that have no request under way, as Node closes its own. */
+  /** Closes the connections that have no request in progress, as Node does with its own idle connections. */
   closeIdle(): void {
     for (const connection of this.#connections) if (!connection.isBusy) connection.socket.destroy()
   }
@@ -74,7 +73,7 @@ export class FastPath implements ConnectionHandler {
   }
 
   parse(chunk: Buffer): PlainRequest | null {
-    // Fastify has its own answers while it closes.
+    // During shutdown, leave all requests to Fastify, which sends special responses while it closes.
     return this.#edge.draining ? null : parsePlainRequest(chunk, this.#options)
   }
 
@@ -111,8 +110,9 @@ export class FastPath implements ConnectionHandler {
   handOverToNode(connection: FastPathConnection, chunk: Buffer, needsPlaceholder: boolean): void {
     const { socket } = connection
     this.#connections.delete(connection)
-    // Node's parser reads past the stream of the socket. The stream must have asked for more already, and is not
-    // paused and resumed: it would start the reading later, behind the back of a parser that has stopped it.
+    // Node's HTTP parser reads directly from the socket's handle and bypasses the stream. So the stream must already have
+    // requested more data, and must not be paused and resumed. Otherwise the stream could later restart reading after the parser
+    // has stopped it.
     socket.read(0)
     this.#nodeListener(socket)
     this.#handingOver = needsPlaceholder ? connection : null
@@ -123,13 +123,16 @@ export class FastPath implements ConnectionHandler {
   #onExpectation(response: ServerResponse): void {
     const connection = this.#handingOver
     this.#handingOver = null
-    // 417 is what Node answers when nobody listens.
+    // Respond with 417 to a real client, as Node does when 'checkExpectation' has no listener.
     if (connection === null) response.writeHead(417).end()
     else connection.setPlaceholder(response)
   }
 }
 
-/** Agents that trace or count requests wrap `emit` of servers, or listen on a channel of Node or Fastify. They are to see all. */
+/**
+ * Detects tracing and monitoring agents, which must see every request. Such agents wrap the server's `emit`, or
+ * subscribe to a diagnostics channel of Node or Fastify.
+ */
 function isInstrumented(server: Server): boolean {
   return server.emit !== EventEmitter.prototype.emit || instrumentationChannels.some(hasSubscribers)
 }

@@ -1,4 +1,4 @@
-/** A reply on the short way: the bytes that Fastify and Node would write, as one text. */
+/** A reply on the fast path. It writes the same bytes as Fastify and Node would, joined into one string. */
 import { STATUS_CODES } from 'node:http'
 import { Readable } from 'node:stream'
 import type { Reply, Request } from '../routes/request-reply.ts'
@@ -13,7 +13,7 @@ export class FastPathReply implements Reply {
   #headerLines = ''
   #closesConnection = false
 
-  /** `keepAliveHeaders` has the fields of an answer after which the connection stays. */
+  /** `keepAliveHeaders` contains the header lines for a response that leaves the connection open. */
   constructor(request: Request, connection: FastPathConnection, keepAliveHeaders: string) {
     this.request = request
     this.#connection = connection
@@ -60,7 +60,7 @@ export class FastPathReply implements Reply {
     source.on('data', (chunk: Buffer) => {
       const head = hasBegun ? '' : `${this.#head()}Transfer-Encoding: chunked\r\n\r\n`
       hasBegun = true
-      // The end of the answer mostly comes in this turn: one write for both saves a tenth.
+      // The end of the response usually follows in the same event loop turn. Sending the chunk and the end in one write saves about 10%.
       if (socket.writableCorked === 0) {
         socket.cork()
         setImmediate(() => socket.uncork())
@@ -79,7 +79,7 @@ export class FastPathReply implements Reply {
 
 let date = { second: 0, field: '' }
 
-/** Made once a second. */
+/** Returns the `Date` header line. The line is cached, and rebuilt once per second. */
 function dateHeader(): string {
   const second = Math.floor(Date.now() / 1_000)
   if (second !== date.second) date = { second, field: `Date: ${new Date(second * 1_000).toUTCString()}\r\n` }

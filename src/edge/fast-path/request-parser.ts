@@ -1,21 +1,20 @@
 /**
- * Reads a plain request: one command, the lines of a bulk request or a query, whole and
- * alone in one piece, with nothing in its head that two readers could understand
- * differently.
+ * Parses a plain request. A request is plain if it is a command, a bulk request or a query, if it fills exactly one
+ * chunk of data, and if its request line and headers contain nothing that two HTTP parsers could interpret differently.
  *
- * It refuses nothing and repairs nothing. All else is "not plain", and Node's own
- * parser says what it means. So when in doubt, make less plain.
+ * This parser never refuses or repairs a request. It reports every other input as not plain, and Node's own parser
+ * interprets that input. When in doubt, treat fewer requests as plain.
  */
 import type { IncomingHttpHeaders } from 'node:http'
 
 export interface PlainRequest {
   readonly kind: 'command' | 'lines' | 'query'
   readonly url: string
-  /** Of the command or the query. */
+  /** The name of the command or query. */
   readonly name: string
   readonly headers: IncomingHttpHeaders
   readonly body: Buffer
-  /** Of a query. */
+  /** The URL parameters of a query. Null for a command or a bulk request. */
   readonly parameters: Readonly<Record<string, string>> | null
 }
 
@@ -25,14 +24,17 @@ export interface PlainLimits {
 }
 
 const headEnd = Buffer.from('\r\n\r\n')
-/** No other line ends, no folded lines, no tabs, no bytes past ASCII, and fewer fields than Node would drop. */
+/**
+ * Allows only CRLF line endings, no folded lines, no tabs and no non-ASCII bytes. The number of headers stays below the
+ * count at which Node starts to drop headers.
+ */
 const plainHead =
   /^(?:POST \/commands\/\w[\w.-]{0,63}|GET \/queries\/\w[\w.-]{0,63}(?:\?[\w.~*+%=&$,-]+)?) HTTP\/1\.1\r\n(?:[\w-]+:[\x20-\x7e]*\r\n){1,100}$/
 const plainParameter = /^(\$?\w+)=([^=]*)$/
 const plainLength = /^[1-9]\d{0,8}$/
 const plainType = /^application\/(json|x-ndjson)(?:; ?charset=utf-8)?$/i
 
-/** Null for all that is not plain. */
+/** Returns null unless the chunk is exactly one plain request. */
 export function parsePlainRequest(chunk: Buffer, { headerBytesMax, bodyBytesMax }: PlainLimits): PlainRequest | null {
   const bodyAt = chunk.indexOf(headEnd) + headEnd.length
   if (bodyAt < headEnd.length || bodyAt > headerBytesMax) return null
@@ -51,7 +53,7 @@ export function parsePlainRequest(chunk: Buffer, { headerBytesMax, bodyBytesMax 
   return { kind: subtype === 'json' ? 'command' : 'lines', url, name: url.slice('/commands/'.length), headers, body, parameters: null }
 }
 
-/** Null when a field is repeated, or has a meaning for the connection. */
+/** Returns null if a header is repeated, or if a header affects how the connection is handled. */
 function parseHeaders(head: string): IncomingHttpHeaders | null {
   const fields: Record<string, string> = {}
   for (let at = head.indexOf('\n') + 1; at < head.length; ) {
@@ -59,7 +61,7 @@ function parseHeaders(head: string): IncomingHttpHeaders | null {
     const end = head.indexOf('\r', colon)
     const name = head.slice(at, colon).toLowerCase()
     const value = head.slice(colon + 1, end).trim()
-    // With those that every object has, such as `__proto__`.
+    // The `in` check also rejects names that every object inherits, such as `__proto__`.
     if (name in fields || affectsTransport(name, value)) return null
     fields[name] = value
     at = end + 2
@@ -67,7 +69,7 @@ function parseHeaders(head: string): IncomingHttpHeaders | null {
   return fields
 }
 
-/** Whether a field changes how the rest is read, or what becomes of the connection. */
+/** Returns true if the header changes how the rest of the request is read, or what happens to the connection. */
 function affectsTransport(name: string, value: string): boolean {
   switch (name) {
     case 'connection':
@@ -85,7 +87,7 @@ function affectsTransport(name: string, value: string): boolean {
   }
 }
 
-/** Null unless each parameter has a name of its own, and a value whose escapes are UTF-8. */
+/** Returns null unless every parameter has a unique name, and a value whose percent-escapes are valid UTF-8. */
 function parseQuery(url: string, headers: IncomingHttpHeaders, body: Buffer): PlainRequest | null {
   const [path = '', search] = url.split('?')
   const parameters: Record<string, string> = {}

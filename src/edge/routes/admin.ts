@@ -1,15 +1,15 @@
 /**
- * Routes for whoever operates the node: dead letters, blocked keys, status.
+ * Routes for the operators of a node: dead letters, blocked keys and status.
  *
  *   await fastify.register(adminRoutes, { link, prefix: '/admin' })
  *
  *   GET  /admin/status
- *   GET  /admin/doctor                              what is wrong now, cause first; 200 also then
+ *   GET  /admin/doctor                              current problems, causes first; 200 even if there are problems
  *   GET  /admin/dead-letters?after=0&limit=100
  *   GET  /admin/dead-letters/:position
- *   POST /admin/dead-letters/:position/redrive      drops it, and says so, when its id was used again
+ *   POST /admin/dead-letters/:position/redrive      if the id was reused, drops the letter and reports that
  *   POST /admin/dead-letters/:position/drop
- *   POST /admin/dead-letters/redrive                many at once: redrive-route.ts
+ *   POST /admin/dead-letters/redrive                redrives many dead letters (see redrive-route.ts)
  *   GET  /admin/dead-events?after=0&limit=100       events that were set aside
  *   POST /admin/dead-events/:position/redrive
  *   POST /admin/dead-events/:position/drop
@@ -18,7 +18,7 @@
  *   POST /admin/nodes/:name/drain
  *   POST /admin/nodes/:name/resume
  *
- * `admin/access-control.ts` says who is let in.
+ * `admin/access-control.ts` decides which requests may use these routes.
  */
 import { maxHeaderSize, type Server } from 'node:http'
 import type { FastifyPluginAsync } from 'fastify'
@@ -34,16 +34,22 @@ import { redriveRoute } from './redrive-route.ts'
 
 export interface AdminOptions extends GuardOptions {
   readonly link: Link
-  /** Inside the server of a user: the prefix of the app's routes there. By it a balancer knows which nodes serve the same. */
+  /**
+   * The prefix of the app's routes, if they are registered in the user's own server. A load balancer uses the prefix to
+   * determine which nodes serve the same routes.
+   */
   readonly pluginPrefix?: string
-  /** The server of the callers, whose limit of header fields a balancer must let through. Default: the one that has these routes. */
+  /**
+   * The server that receives the clients' requests. A load balancer must allow headers up to this server's size limit.
+   * Default: the server that serves the admin routes.
+   */
   readonly callers?: Server | undefined
 }
 
-/** Dead letters in one answer. */
+/** The maximum number of dead letters in one response. */
 const listMax = 1_000
 
-/** Throws 'option-invalid' for a token that is too short. */
+/** Registers the admin routes. Throws 'option-invalid' if the token is too short. */
 export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { link, pluginPrefix, callers = fastify.server, token }) => {
   fastify.addHook('onRequest', async (_request, reply) => void reply.header('cache-control', 'no-store'))
   guardAdminRoutes(fastify, { token })
@@ -53,7 +59,7 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
 
   fastify.get('/status', async () => {
     const [{ name, dataDir }, status] = await Promise.all([link.describe(), link.operations.status()])
-    // `queued` and `queuedBytes` are the deprecated names.
+    // `queued` and `queuedBytes` are deprecated aliases of `waiting` and `waitingBytes`.
     const counts = { ...status.counts, queued: status.counts.waiting, queuedBytes: status.counts.waitingBytes }
     return { app: name, pid: process.pid, node: process.version, dataDir, ...status, counts }
   })
@@ -64,7 +70,8 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
     const bound =
       query['bytes'] === undefined ? null : { bytesMax: Math.max(1, parseWholeNumber('bytes', query['bytes'], Number.MAX_SAFE_INTEGER)) }
     const found = await link.operations.deadLetters({ ...page, ...bound })
-    // The owner does not tell whether bytes have ended the page.
+    // The owner does not report whether the byte limit cut the page short. So with a byte limit, any non-empty page may be
+    // followed by more.
     return { deadLetters: found.map(deadLetterDocument), more: bound === null ? found.length === page.limit : found.length > 0 }
   })
   fastify.get<{ Params: { position: string } }>('/dead-letters/:position', async ({ params }) =>
@@ -105,7 +112,7 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
   }
 }
 
-/** Why a dead letter was dropped that was to be tried again. */
+/** Messages that explain why a dead letter was dropped instead of redriven. */
 const idReusedMessages = {
   decided:
     'A command with the same id was resent and already has an outcome. An id is applied only once, so the dead letter was dropped instead of redriven.',
@@ -113,15 +120,15 @@ const idReusedMessages = {
     'A command with the same id was resent and is still queued. An id is applied only once, so the dead letter was dropped instead of redriven.',
 }
 
-/** A dead letter as operators get it: under the id that its caller knows, with caller and input as JSON. */
+/** A dead letter in the form that operators receive. `id` is the id that the caller sent, and `caller` and `input` are parsed JSON. */
 export interface DeadLetterDocument extends Omit<DeadLetter, 'caller' | 'input'> {
-  /** Null when the app was told of none. */
+  /** The caller's identity, or null if the command had none. */
   readonly caller: unknown
   readonly input: unknown
 }
 
 export function deadLetterDocument(deadLetter: DeadLetter): DeadLetterDocument {
-  // In home an id is unique over all commands and tenants: command/tenant/id.
+  // Home stores an id as command/tenant/id, which makes it unique across all commands and tenants. Strip the first two parts.
   const id = deadLetter.id.slice(deadLetter.command.length + deadLetter.tenant.length + 2)
   const caller: unknown = deadLetter.caller === '' ? null : JSON.parse(deadLetter.caller)
   return { ...deadLetter, id, caller, input: JSON.parse(deadLetter.input) as unknown }

@@ -1,13 +1,12 @@
 /**
- * POST /commands/:name with one JSON document: sends the command on and answers
- * with its outcome, or with 202 once it would survive a crash.
+ * Handles POST /commands/:name with a single JSON document. Forwards the command to the owner, and responds with its
+ * outcome, or with 202 once the command is persisted and would survive a crash.
  *
- * The stored outcome goes out byte for byte, so a repeated Idempotency-Key
- * gets the same bytes. When the client has gone, its wait ends and it no longer
- * counts as a caller. The command goes on, and its outcome can be asked for.
+ * The stored outcome is sent byte for byte, so a request that repeats an Idempotency-Key gets an identical body. If the
+ * client disconnects, the edge stops waiting and the client no longer counts as a waiting caller. The command is still
+ * processed, and its outcome can be fetched later.
  *
- * This is the way of every write, so it is bare: one object that the owner calls
- * back, and no promise.
+ * Every write passes through this code, so it is minimal: a request needs one callback object and no promise.
  */
 import { refuseNamedTenant } from '../../deprecated/edge/tenant.ts'
 import type { Caller, CommandAddress, Sender, Settled, Taken } from '../../link/contract.ts'
@@ -24,10 +23,13 @@ import { BulkBody } from '../bulk/request-body.ts'
 import { resolvePrefix } from './prefix.ts'
 import { reportProblem, sendProblem } from './problem-document.ts'
 
-/** Refusals of a node that works as it should. */
+/** The error codes with which a healthy node refuses commands. They are not counted as command failures. */
 const expectedRefusalCodes: ReadonlySet<string> = new Set(['overloaded', 'queue-full', 'queue-slow', 'key-blocked', 'stopping'])
 
-/** How often a request that waits checks whether its client is still connected, in milliseconds. A listener would cost every request. */
+/**
+ * How often a waiting request checks whether its client is still connected, in milliseconds. An event listener would
+ * add overhead to every request.
+ */
 const connectedCheckMs = 250
 
 export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sender: Sender): void {
@@ -38,7 +40,7 @@ export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sen
   refuseNamedTenant(headers['headrace-tenant'], edge.link)
   const { body } = request
   if (body instanceof BulkBody) {
-    // One answer is better than the same problem for every line.
+    // Check the command before reading the lines. One error response is better than the same error for every line.
     edge
       .checkCommand(command, sender)
       .then(() => startBulkResponse(edge, body, reply, { command, sender, preference }))
@@ -51,7 +53,7 @@ export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sen
   const input = bodyText(body as Buffer, edge.jsonDepthMax)
   const { tenant, caller } = sender
   const prompt = preference.waitMs > 0
-  // The throttle comes last, because only the owner's response brings back the credit that a request takes.
+  // Check the throttle last. A request that passes takes a credit from the throttle, and only the owner's response returns that credit.
   const refusal = prompt ? edge.throttle.checkRefusal(command, tenant) : null
   if (refusal !== null) {
     sendProblem(reply, refusal.problem, refusal.text)
@@ -79,14 +81,17 @@ class CommandResponder implements Caller {
     this.#preference = preference
   }
 
-  /** Waits for the outcome as long as the client wants, and then for no more than that the command is kept. */
+  /** Waits for the outcome for as long as the client requested. After that, waits only until the command is persisted. */
   wait(handle: Taken): void {
     if (this.#hasResponded) return
     if (this.#preference.waitMs === 0) this.#persist(handle)
     else this.#waitFor(handle, this.#preference.waitMs)
   }
 
-  /** `endsAt` is on the monotonic clock, which is not read before the first check. */
+  /**
+   * `endsAt` is the deadline on the monotonic clock. It is undefined until the first connection check, because the
+   * clock is not read before then.
+   */
   #waitFor(handle: Taken, leftMs: number, endsAt?: number): void {
     this.#timer = setTimeout(
       () => {
@@ -123,7 +128,7 @@ class CommandResponder implements Caller {
     sendProblem(this.#reply, problem)
   }
 
-  /** False when the client has its answer: the owner comes too late. */
+  /** Returns false if the client has already received a response, which means that the owner's reply came too late. */
   #beginResponse(error: HeadraceError | null = null): boolean {
     if (this.#hasResponded) return false
     this.#hasResponded = true

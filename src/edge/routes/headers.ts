@@ -1,20 +1,20 @@
 /**
- * The request headers that mean something to Headrace:
+ * Parses the request headers that Headrace interprets:
  *
- * - `Idempotency-Key` (draft-ietf-httpapi-idempotency-key-header): a structured
- *   string, `"k1"`, or the bare characters; both name the same id. No id has a
- *   space, so ", " can only be where Node.js has joined repeated fields.
- * - `Prefer` (RFC 7240): `wait=N` and `respond-async`.
+ * - `Idempotency-Key` (draft-ietf-httpapi-idempotency-key-header). The value is a quoted structured string such as
+ *   `"k1"`, or the same characters without quotes. Both forms mean the same id. An id cannot contain a space, so ", "
+ *   appears only where Node.js has joined repeated headers.
+ * - `Prefer` (RFC 7240), with the preferences `wait=N` and `respond-async`.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 
 const idPattern = /^[\x21-\x7e]{1,128}$/
 const quotedStringPattern = /^"((?:[^"\\]|\\["\\])*)"$/
 
-/** A path cannot name '.' and '..', so they are no ids here. */
+/** '.' and '..' are not valid ids over HTTP, because they cannot be used as a segment of a URL path. */
 const isId = (id: string): boolean => idPattern.test(id) && id !== '.' && id !== '..'
 
-/** Checks an id wherever it came from. Throws 'id-invalid'. */
+/** Validates an id from any part of a request. Throws 'id-invalid'. */
 export function checkId(id: string): string {
   if (!isId(id)) {
     throw new HeadraceError('id-invalid', `The Idempotency-Key ${describeInvalidId(id)}. Use 1 to 128 visible ASCII characters.`)
@@ -30,14 +30,17 @@ function describeInvalidId(id: string): string {
   return `has ${id[at] === ' ' ? 'a space' : 'a character that is not visible ASCII'} at position ${at + 1}`
 }
 
-/** Repeated fields that name one id count as one. Throws 'id-missing' and 'id-invalid'. */
+/**
+ * Returns the id from the Idempotency-Key header. Repeated headers with the same id count as one header. Throws
+ * 'id-missing' or 'id-invalid'.
+ */
 export function readIdempotencyKey(header: string | readonly string[] | undefined): string {
   if (header === undefined) throw new HeadraceError('id-missing')
   const joined = typeof header === 'string' ? header : header.join(', ')
   if (!joined.startsWith('"') && isId(joined)) return joined
   const id = unquoted(joined)
   if (id !== joined) return checkId(id)
-  // Some proxies join without the space, which only quoted keys can show.
+  // Some proxies join repeated headers with a comma and no space. That can be detected only if the keys are quoted.
   const fields = joined.split(joined.includes(', ') || !joined.startsWith('"') ? ', ' : /(?<="),(?=")/)
   const [first = ''] = fields
   const other = fields.find((field) => unquoted(field) !== unquoted(first))
@@ -56,7 +59,7 @@ function parseIdField(field: string): string {
   return checkId(id)
 }
 
-/** The field itself, unless it is a quoted string. */
+/** Returns the content of a quoted string. Any other value is returned unchanged. */
 function unquoted(field: string): string {
   const match = quotedStringPattern.exec(field)
   if (match === null) return field
@@ -65,17 +68,16 @@ function unquoted(field: string): string {
 }
 
 export interface Preference {
-  /** Longest wait for the outcome, in milliseconds; 0 answers as soon as the command is durable. */
+  /** The maximum time to wait for the outcome, in milliseconds. With 0, the response is sent as soon as the command is durable. */
   readonly waitMs: number
-  /** What the answer says it honoured, in the words of RFC 7240; undefined when the client asked for nothing. */
+  /** The value for the `Preference-Applied` response header (RFC 7240), or undefined if the client stated no supported preference. */
   readonly applied: string | undefined
 }
 
 /**
- * Reads Prefer. Of a preference given twice the first one counts; what cannot
- * be understood is ignored, as the RFC asks. `respond-async` alone does not
- * wait; together with `wait` it answers 202 when the wait is over, as every
- * wait does.
+ * Parses the `Prefer` header. As RFC 7240 requires, the first occurrence of a repeated preference wins, and
+ * unrecognized preferences are ignored. With `respond-async` alone, the request does not wait for the outcome. With
+ * both `respond-async` and `wait`, the request gets 202 when the wait time expires, as it does with `wait` alone.
  */
 export function readPrefer(
   header: string | readonly string[] | undefined,

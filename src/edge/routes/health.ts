@@ -1,4 +1,4 @@
-/** GET /livez, /readyz and /metrics: what an orchestrator, a balancer and Prometheus ask. */
+/** GET /livez, /readyz and /metrics: the endpoints that orchestrators, load balancers and Prometheus poll. */
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Readiness } from '../../link/contract.ts'
@@ -6,7 +6,10 @@ import { jsonMediaType } from './responses.ts'
 import type { Edge } from '../edge.ts'
 import { asHeadraceError, problemOf, sendProblem } from './problem-document.ts'
 
-/** Alive as long as the event loop turns, unless only a restart can bring the app back. Nothing is asked, so that a slow disk never restarts the process. */
+/**
+ * Reports the process as alive as long as its event loop runs, unless the app has failed and needs a restart. The check
+ * queries neither the owner nor a database, so a slow disk never causes a restart.
+ */
 export function getLivez(edge: Edge) {
   return (_request: FastifyRequest, reply: FastifyReply): void => {
     reply.header('cache-control', 'no-store')
@@ -16,19 +19,19 @@ export function getLivez(edge: Edge) {
   }
 }
 
-/** Ready while a write would go through; else 503 with the reason. */
+/** Reports the node as ready if a write would succeed. Otherwise responds with 503 and the reason. */
 export function getReadyz(edge: Edge) {
   return async (_request: FastifyRequest, reply: FastifyReply): Promise<unknown> => {
     reply.header('cache-control', 'no-store')
     const error = await whyNotReady(edge)
-    // Here the reason is told, which may name databases and files: callers of other routes are only told to wait.
+    // Only this route reveals the reason, which may name databases and files. Other routes only ask the client to retry later.
     if (error !== null) return sendProblem(reply, { ...problemOf(error), detail: error.message })
     reply.header('content-type', jsonMediaType)
     return '{"status":"ready"}'
   }
 }
 
-/** Throws what is no state of the app. */
+/** Returns the reason why the node is not ready, or null if it is ready. Rethrows errors that do not describe the state of the app. */
 async function whyNotReady(edge: Edge): Promise<HeadraceError | null> {
   if (edge.leaving) return new HeadraceError('stopping')
   try {

@@ -1,4 +1,4 @@
-/** GET /outcomes/:command/:id: the stored outcome, or that the command still waits. */
+/** Handles GET /outcomes/:command/:id. Responds with the stored outcome, or reports that the command is still pending. */
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { refuseNamedTenant } from '../../deprecated/edge/tenant.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -33,7 +33,7 @@ export function getOutcome(edge: Edge) {
       return preparePendingReply(reply, command, id)
     } catch (cause) {
       const error = asHeadraceError(cause)
-      // Programs rely on the 429 past eventStreamsMax.
+      // 'streams-full' stays an HTTP error, because clients rely on getting 429 when `eventStreamsMax` is exceeded.
       if (!asEvents || !error.retryable || error.code === 'streams-full') throw error
       if (lastEventWasOutcome(headers['last-event-id'])) return reply.code(204).send()
       return retryEventBody(reply, reportProblem(error, edge.log, 'a request failed', { method: request.method, url: request.url }))

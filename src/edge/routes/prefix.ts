@@ -1,18 +1,24 @@
-/** The path that the routes lie under. In the server of a user it may have parameters, such as '/:shop'. */
+/** The path prefix of the routes. In the user's own server, the prefix may contain parameters, such as '/:shop'. */
 
-/** The prefix as a request has it, whose route has so many segments behind the prefix. */
+/**
+ * Returns the prefix as it appears in the request's URL, with its parameters filled in. `segments` is the number of
+ * path segments that the route has after the prefix.
+ */
 export function resolvePrefix(prefix: string, url: string, segments: number): string {
   if (!prefix.includes(':')) return prefix
   const [path = ''] = url.replace(/^https?:\/\/[^/]*/i, '').split(/[?#]/, 1)
   const all = path.split('/').filter((segment) => segment !== '')
-  // A backslash at its start would make a browser take the first segment for a host.
+  // Escape backslashes. If the path started with a backslash, a browser would interpret the first segment as a host name.
   return all
     .slice(0, all.length - segments)
     .map((segment) => `/${segment.replaceAll('\\', '%5C')}`)
     .join('')
 }
 
-/** The OpenAPI document for a request that lies under no prefix, so that the parameters stay open. */
+/**
+ * Turns the parameters of the prefix into server variables of the OpenAPI document. Used when the document is requested
+ * outside the prefix, where the parameter values are unknown.
+ */
 export function withServerVariables(document: string, prefix: string): string {
   const variables: Record<string, { readonly default: string }> = {}
   const url = prefix.replace(/::|:(\w+)(?:\(.*?\)(?=[/.-]|$))?/g, (_, name: string | undefined) => {

@@ -1,10 +1,10 @@
 /**
- * Errors as problem documents (RFC 9457). Every answer that is not a success
- * and not an outcome is one of these, with a stable `code` of the error table.
+ * Converts errors to problem documents (RFC 9457). Every response that is neither a success nor an outcome is a problem
+ * document, with a stable `code` from the error table.
  *
- * What a caller did wrong is told in the words of the error. What went wrong
- * on our side is told in the words of the table alone: messages of unknown
- * errors, paths and statements stay in the log, where `instance` finds them.
+ * A client error is reported with the error's own message. A server error is reported only with the generic text from
+ * the error table. Messages of unknown errors, file paths and SQL statements appear only in the log, where the
+ * document's `instance` identifies the entry.
  */
 import { randomUUID } from 'node:crypto'
 import { STATUS_CODES } from 'node:http'
@@ -14,7 +14,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { logThrown, textFieldOf } from '../../std/errors/thrown.ts'
 import type { Reply } from './request-reply.ts'
 
-/** So many commands in so many seconds; `policy` names the rate, such as `tenant` or `order.buy/key`. */
+/** A limit of `commands` commands per `seconds` seconds. `policy` is the name of the limit, such as `tenant` or `order.buy/key`. */
 interface RateLimit {
   readonly policy: string
   readonly commands: number
@@ -22,31 +22,31 @@ interface RateLimit {
 }
 
 export interface Problem {
-  /** `urn:headrace:error:` and the code. */
+  /** The error code, prefixed with `urn:headrace:error:`. */
   readonly type: string
   readonly title: string
   readonly status: number
   readonly detail: string
   readonly code: string
-  /** Names this one occurrence in the log of the node; only where the log has more to say. */
+  /** Identifies this occurrence of the error in the node's log. Set only if the log has more details. */
   readonly instance?: string
-  /** For 'input-invalid': what is wrong with which field. */
+  /** For 'input-invalid': the invalid fields of the input, and the error in each field. */
   readonly issues?: unknown
-  /** For 'caller-refused': the code that the app gave, if it gave any. */
+  /** For 'caller-refused': the code with which the app refused the caller, if the app supplied a code. */
   readonly reason?: unknown
-  /** For 'rate-limited': which rate of the app it was. */
+  /** For 'rate-limited': the app's rate limit that the request exceeded. */
   readonly rateLimit?: RateLimit
-  /** Seconds after which the same request is worth repeating; also in Retry-After. */
+  /** The number of seconds that the client should wait before retrying. Also sent in the Retry-After header. */
   readonly retryAfter?: number
-  /** In a bulk answer: the number of the line, from 1. */
+  /** In a bulk response: the number of the request line that caused the problem, starting at 1. */
   readonly line?: number
-  /** In a bulk answer: the id of the line, when it could be read. */
+  /** In a bulk response: the command id from the request line, if the id could be parsed. */
   readonly id?: string
 }
 
 export const problemMediaType = 'application/problem+json; charset=utf-8'
 
-/** Codes of 5xx that speak of the limits and the state of the node: there is nothing to look into. */
+/** The 5xx error codes that only report a limit or the state of the node. These errors need no investigation. */
 const expectedServerErrorCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'queue-full',
   'queue-slow',
@@ -57,7 +57,7 @@ const expectedServerErrorCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'outcome-unknown',
 ])
 
-/** The codes of Fastify's own errors, in ours. */
+/** Maps Fastify's error codes to Headrace's error codes. */
 const codesByFastifyCode: Readonly<Record<string, ErrorCode>> = {
   FST_ERR_CTP_BODY_TOO_LARGE: 'body-too-large',
   FST_ERR_CTP_INVALID_MEDIA_TYPE: 'media-type-unsupported',
@@ -69,21 +69,21 @@ const codesByFastifyCode: Readonly<Record<string, ErrorCode>> = {
   FST_ERR_NOT_FOUND: 'route-unknown',
 }
 
-/** An error of ours, or of Fastify in our words; undefined for errors of somebody else. */
+/** Returns a Headrace error unchanged, and converts a known Fastify error to a Headrace error. Returns undefined for any other error. */
 export function knownError(error: unknown): HeadraceError | undefined {
   if (HeadraceError.is(error)) return error
   const code = codesByFastifyCode[textFieldOf(error, 'code')]
   return code === undefined ? undefined : new HeadraceError(code)
 }
 
-/** Any error as one of ours: what is not known is 'internal', with the error as its cause. */
+/** Converts any error to a Headrace error. An unknown error becomes 'internal', with the original error as its cause. */
 export function asHeadraceError(error: unknown): HeadraceError {
   return knownError(error) ?? new HeadraceError('internal', undefined, { cause: error })
 }
 
 export function problemOf(error: HeadraceError): Problem {
   const { status, title, remedy } = errorTable[error.code]
-  // Why a node is not ready may name databases and files: /readyz tells it.
+  // The message of 'not-ready' may name databases and files, so only /readyz reveals it.
   const mayExposeMessage = status < 500 || (expectedServerErrorCodes.has(error.code) && error.code !== 'not-ready')
   const issues = error.code === 'input-invalid' ? error.details?.['issues'] : undefined
   const reason = error.code === 'caller-refused' ? error.details?.['reason'] : undefined
@@ -100,12 +100,12 @@ export function problemOf(error: HeadraceError): Problem {
   }
 }
 
-/** Retry-After counts in whole seconds, and zero would invite a storm. */
+/** Rounds up to whole seconds, the unit of Retry-After. The minimum is 1, because 0 would cause a retry storm. */
 function retryAfterSeconds(ms: number | undefined): number {
   return Math.max(1, Math.ceil((ms ?? 1_000) / 1_000))
 }
 
-/** An error that a hook or plugin of the user threw with a status of its own, such as 401. */
+/** Builds the problem document for an error that a user's hook or plugin threw with its own HTTP status, such as 401. */
 export function foreignProblem(error: { readonly statusCode: number; readonly message: string }): Problem {
   return {
     type: 'about:blank',
@@ -116,30 +116,33 @@ export function foreignProblem(error: { readonly statusCode: number; readonly me
   }
 }
 
-/** `text` is the problem as JSON, where it is at hand. */
+/** Sends a problem document. Pass `text` if the problem has already been serialized to JSON. */
 export function sendProblem(reply: Reply, problem: Problem, text: string = JSON.stringify(problem)): Reply {
   const { retryAfter, rateLimit } = problem
   if (retryAfter !== undefined) reply.header('retry-after', String(retryAfter))
   if (rateLimit !== undefined) {
-    // As draft-ietf-httpapi-ratelimit-headers-12 has them.
+    // These headers follow draft-ietf-httpapi-ratelimit-headers-12.
     const { policy, commands, seconds } = rateLimit
     reply.header('ratelimit-policy', `"${policy}";q=${commands};w=${seconds}`).header('ratelimit', `"${policy}";a=0;w=${retryAfter}`)
   }
-  // RFC 9110 wants a challenge with each 401. Browsers ask nobody for a password by this one.
+  // RFC 9110 requires a challenge with every 401. The Bearer scheme does not make browsers prompt for a password.
   if (problem.status === 401) reply.header('www-authenticate', 'Bearer')
   closeWhenStopping(reply, problem)
   return reply.code(problem.status).header('content-type', problemMediaType).send(text)
 }
 
-/** The next request of this client should find another node. (HTTP/2 has no such header.) */
+/**
+ * Closes the connection if the node is stopping, so that the client's next request can go to another node. HTTP/2 has
+ * no `Connection` header.
+ */
 export function closeWhenStopping(reply: Reply, { code }: Problem): void {
   if (code === 'stopping' && reply.request.raw.httpVersionMajor === 1) reply.header('connection', 'close')
 }
 
 /**
- * The problem for a caller, with a line in the log where the error is ours to
- * look into: what the caller did, and what a limit did, is in the answer and in
- * the metrics, and the owner tells itself of its storage.
+ * Returns the problem document for the caller, and logs the error if it needs investigation. Client errors and exceeded
+ * limits are not logged, because the response and the metrics already show them. Storage failures are not logged here
+ * either, because the owner logs them.
  */
 export function reportProblem(error: HeadraceError, log: FastifyBaseLogger, message: string, fields: object = {}): Problem {
   if (error.status < 500 || expectedServerErrorCodes.has(error.code) || error.code === 'storage-failed') return problemOf(error)

@@ -1,4 +1,4 @@
-/** GET /queries/:name?…: runs a query, whose input is in the parameters (`query-input.ts`). */
+/** Handles GET /queries/:name?…. Runs a query, and takes its input from the URL parameters (see `query-input.ts`). */
 import { jsonMediaType } from './responses.ts'
 import type { Edge } from '../edge.ts'
 import type { NamedRequest, Reply } from './request-reply.ts'

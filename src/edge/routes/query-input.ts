@@ -1,13 +1,16 @@
 /**
- * The input of a query, from the parameters of its address. A parameter is a text, and
- * a repeated one a list of texts. Three parameters are no fields, and say more:
+ * Builds the input of a query from its URL parameters. A parameter becomes a string field, and a repeated parameter
+ * becomes a list of strings. Three special parameters do not become fields:
  *
- * - `$json=a,b`: the values of these are JSON. One that is missing is null. A text that is no JSON stands as it is.
- * - `$list=a,b`: these are lists, also with one value or none.
- * - `$input=…`: as JSON what cannot be parameters: an input that is no object, or the fields with odd names.
+ * - `$json=a,b`: the values of the named parameters are JSON. A missing parameter becomes null. A value that is not
+ *   JSON stays a string.
+ * - `$list=a,b`: the named parameters are lists, even if they have one value or none.
+ * - `$input=…`: JSON for data that parameters cannot express. This is either an input that is not an object, or the
+ *   fields whose names are not valid parameter names.
  *
- * No value stands in the address twice, or elsewhere than under its name, so a hook or proxy
- * that checks a parameter has checked what the query gets. JSON is held to the rules of a body (`std/json/json-body.ts`).
+ * Each value appears in the URL only once, and only under its own name. So a hook or proxy that checks a parameter has
+ * checked the value that the query receives. JSON values must follow the same rules as a request body
+ * (`std/json/json-body.ts`).
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { jsonText } from '../../std/json/json-checks.ts'
@@ -18,7 +21,7 @@ type Parameters = Readonly<Record<string, unknown>>
 
 const invalid = (message: string): HeadraceError => new HeadraceError('parameter-invalid', message)
 
-/** The input as JSON text. Throws 'parameter-invalid', 'body-not-json', 'body-too-deep' and 'body-forbidden-key'. */
+/** Returns the query's input as JSON text. Throws 'parameter-invalid', 'body-not-json', 'body-too-deep' or 'body-forbidden-key'. */
 export function parseQueryInput(parameters: Parameters, depthMax: number): string {
   if (Object.hasOwn(parameters, '__proto__')) throw invalid('A parameter cannot be named __proto__.')
   if (parameters['$json'] === undefined && parameters['$list'] === undefined && parameters['$input'] === undefined)
@@ -51,7 +54,7 @@ export function parseQueryInput(parameters: Parameters, depthMax: number): strin
     fields.set(name, value)
   }
   const text = jsonText(Object.fromEntries(fields))
-  // The whole is deeper than its parts, and the name of a field may be a forbidden key.
+  // Validate the assembled input too. It is nested more deeply than the single values, and a field name may be a forbidden key.
   parseParameter('$json', text)
   return text
 }

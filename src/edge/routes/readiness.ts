@@ -1,9 +1,9 @@
 /**
- * Whether the app takes commands, told quickly also while its owner hangs.
+ * Reports whether the app accepts commands, and responds quickly even while the owner hangs.
  *
- * An owner in a process of its own gives no answer while it waits for a disk, or is
- * started anew. Its last answer stands until that has lasted (`std/async/health-probe.ts`). It is
- * asked all the time, so that the first check after that finds the node not ready.
+ * An owner in a separate process does not respond while it waits for a disk or restarts. Its last response stays valid
+ * until the owner has been unresponsive for some time (see `std/async/health-probe.ts`). The owner is polled
+ * continuously, so the first check after that time already reports the node as not ready.
  */
 import type { Link, Readiness } from '../../link/contract.ts'
 import { HealthProbe } from '../../std/async/health-probe.ts'
@@ -11,7 +11,10 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 
-/** Longest wait for a new answer where there is an old one, in milliseconds: half of what Kubernetes waits for its check. */
+/**
+ * How long to wait for a fresh readiness result if an earlier result is available, in milliseconds. This is half of the
+ * timeout of a Kubernetes probe.
+ */
 const refreshMsMax = 500
 
 const unresponsiveMessage = 'The owner does not respond. It is waiting for a disk, running code that does not yield, or restarting.'
@@ -20,7 +23,7 @@ export class OwnerReadiness {
   readonly #link: Link
   readonly #timeoutMs: number
   readonly #lifetime = new Lifetime()
-  /** Null for an owner in this process: when that hangs, so does the edge. */
+  /** Polls the owner. Null if the owner runs in this process, because the edge then hangs whenever the owner hangs. */
   readonly #probe: HealthProbe | null
   #pending: { readonly startedAt: number; readonly result: Promise<Readiness> } | null = null
   #last: Readiness | null = null
@@ -28,11 +31,14 @@ export class OwnerReadiness {
   constructor(link: Link, isOutOfProcess: boolean, timeoutMs: number) {
     this.#link = link
     this.#timeoutMs = timeoutMs
-    // A refusal is an answer.
+    // An error from the owner also counts as a response.
     this.#probe = isOutOfProcess ? new HealthProbe(this.#lifetime, () => this.#request().catch(() => undefined), unresponsiveMessage) : null
   }
 
-  /** Callers at the same time share one question, and none waits longer than the time limit. Rejects with 'not-ready'. */
+  /**
+   * Returns the owner's readiness. Concurrent calls share one request, and no call waits longer than the timeout.
+   * Rejects with 'not-ready'.
+   */
   async check(): Promise<Readiness> {
     if (this.#isUnresponsive) throw new HeadraceError('not-ready', unresponsiveMessage)
     const result = await withTimeout(this.#request(), this.#last === null ? this.#timeoutMs : Math.min(this.#timeoutMs, refreshMsMax))
@@ -42,7 +48,7 @@ export class OwnerReadiness {
     throw new HeadraceError('not-ready', `The app did not report its state within ${this.#timeoutMs} ms.`)
   }
 
-  /** Whether the last answer stands, and said so. */
+  /** True if the owner's last response reported it as ready, and that response is still valid. */
   get wasReady(): boolean {
     return !this.#isUnresponsive && this.#last?.state === 'ready' && this.#last.reason === null
   }

@@ -1,9 +1,11 @@
 /**
- * The admin route that redrives many dead letters in one commit: one step of `headrace dlq redrive --all`.
+ * The admin route that redrives many dead letters in one commit. `headrace dlq redrive --all` calls it once for each
+ * page of dead letters.
  *
  *   POST /admin/dead-letters/redrive    { "letters": [{ "position": 17, "diedAt": 1700000000000 }, …] }
  *
- * It names letters, and takes no filter: a node of another version cannot understand less of the request than was meant.
+ * The request lists the dead letters explicitly and has no filter, because a node of another version might understand
+ * only part of a filter.
  */
 import type { FastifyPluginAsync } from 'fastify'
 import type { Link, ListedDeadLetter, RedrivePage } from '../../link/contract.ts'
@@ -24,7 +26,7 @@ export const redriveRoute: FastifyPluginAsync<{ readonly link: Link }> = async (
   fastify.post<{ Body: string | undefined }>('/dead-letters/redrive', async ({ body }): Promise<RedrivePage> => {
     if (body === undefined) throw new HeadraceError('body-missing')
     return operations.redriveMany(parseDeadLetters(parseJson(body, { name: 'The body' }))).catch((error: unknown) => {
-      // An owner takes the name of an operation that it does not know for garbage.
+      // An owner of an earlier release treats an unknown operation name as a protocol error.
       if (!HeadraceError.is(error) || error.code !== 'link-broken' || !error.message.includes('redriveMany')) throw error
       throw new HeadraceError('route-unknown', 'The owner runs an earlier release, which redrives one dead letter at a time.')
     })

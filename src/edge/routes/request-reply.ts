@@ -1,6 +1,6 @@
 /**
- * As much of a request and of its reply as commands and queries need. Those of Fastify
- * have it, and so have those of the short way (`edge/fast-path/fast-path.ts`): one code answers both.
+ * The parts of a request and a reply that the command and query routes need. Both Fastify and the fast path
+ * (`edge/fast-path/fast-path.ts`) implement these interfaces, so the same route code serves both.
  */
 import type { IncomingHttpHeaders, ServerResponse } from 'node:http'
 import type { Readable } from 'node:stream'
@@ -12,27 +12,27 @@ export interface Request {
   readonly raw: {
     readonly headers: IncomingHttpHeaders
     readonly httpVersionMajor: number
-    /** The connection, or the stream in HTTP/2. Node removes it from a request that a pipeline has consumed. */
+    /** The connection, or the stream in HTTP/2. Node sets it to null after a stream pipeline has consumed the request. */
     readonly socket: { readonly destroyed: boolean } | null
   }
   readonly log: FastifyBaseLogger
 }
 
-/** A request that names a command or a query. */
+/** A request whose path contains the name of a command or a query. */
 export interface NamedRequest extends Request {
   readonly params: { readonly name: string }
   readonly query: unknown
-  /** The bytes of one command, or a `BulkBody`. */
+  /** The bytes of a single command, or a `BulkBody` for a bulk request. */
   readonly body: unknown
 }
 
 export interface Reply {
   readonly request: Request
-  /** Node's own, where Node has the connection. */
+  /** Node's response object. Undefined on the fast path, where Node's HTTP server does not handle the connection. */
   readonly raw?: ServerResponse
   code(status: number): Reply
-  /** Each name once, in lower case. */
+  /** Sets a response header. The name must be in lower case, and each header may be set only once. */
   header(name: string, value: string): Reply
-  /** An error is answered as one that the route has thrown. */
+  /** Sends the response. An `Error` payload is handled as if the route had thrown it. */
   send(payload: string | Readable | Error): Reply
 }

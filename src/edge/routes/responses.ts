@@ -1,15 +1,15 @@
-/** The forms of an answer about a command: its outcome, or that it waits. */
+/** Builds the two kinds of response about a command: its outcome, or the notice that the command is still pending. */
 import type { Settled } from '../../link/contract.ts'
 import type { Reply } from './request-reply.ts'
 
 export const jsonMediaType = 'application/json; charset=utf-8'
 
-/** Where the outcome of a command is found; an id is unique per tenant and command. */
+/** Returns the URL path of a command's outcome. The path includes the command name, because an id is unique only per tenant and command. */
 export function outcomePath(prefix: string, command: string, id: string): string {
   return `${prefix}/outcomes/${command}/${encodeURIComponent(id)}`
 }
 
-/** The stored document, byte for byte. */
+/** Sets the status and headers for an outcome, and returns the stored outcome unchanged as the response body. */
 export function prepareOutcomeReply(reply: Reply, outcome: Settled, httpStatus: number): string {
   reply.code(httpStatus).header('content-type', jsonMediaType).header('headrace-status', outcome.status)
   return outcome.body

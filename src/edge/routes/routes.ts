@@ -1,6 +1,6 @@
 /**
- * The table of routes, and what is the same for all of them: body parsers, the
- * form of error answers, and 405 for a method that a path does not have.
+ * Registers the HTTP routes and the behaviour that they share: body parsers, the format of error responses, and 405 for
+ * a method that a path does not support.
  */
 import type { Socket } from 'node:net'
 import type { FastifyInstance, FastifyReply, FastifyRequest, HTTPMethods, RouteHandlerMethod } from 'fastify'
@@ -24,17 +24,17 @@ import type { ServedApp } from '../contract.ts'
 export interface RouteDependencies {
   readonly served: ServedApp
   readonly limits: EdgeLimits
-  /** Sockets that a bulk request is read from, for the server's own time limits. */
+  /** The sockets from which a bulk request is being read. The server exempts them from its request timeout. */
   readonly bulkSockets: WeakSet<Socket>
-  /** Whether the root of the prefix is ours, and tells what there is. */
+  /** True if Headrace serves an index of its routes at the root of the prefix. */
   readonly index: boolean
-  /** Whether only callers are answered here, since operators have a port of their own. */
+  /** True if the operator routes are left out, because operators have a separate port. */
   readonly callersOnly: boolean
-  /** Whether unknown paths under the prefix are ours to answer. */
+  /** True if Headrace sends the 404 responses for unknown paths under the prefix. */
   readonly notFound: boolean
 }
 
-/** Registers all routes on an instance of their own. */
+/** Registers all routes. `fastify` must be an encapsulated instance that serves no other routes. */
 export function registerRoutes(
   fastify: FastifyInstance,
   { served, limits, bulkSockets, index, callersOnly, notFound }: RouteDependencies,
@@ -56,10 +56,13 @@ export function registerRoutes(
   return edge
 }
 
-/** Where operators are answered: under the prefix of the callers, on a port of their own too, or only there. */
+/**
+ * Where the operator routes are served. 'beside callers': under the same prefix as the client routes. 'apart too':
+ * additionally on a separate port. 'only apart': only on a separate port.
+ */
 type OperatorRouteMode = 'beside callers' | 'apart too' | 'only apart'
 
-/** Probes, metrics and the description. */
+/** Registers the routes for health probes, metrics and the OpenAPI document. */
 export function registerOperatorRoutes(fastify: FastifyInstance, edge: Edge, mode: OperatorRouteMode): void {
   addGetRoute(fastify, '/livez', getLivez(edge))
   addGetRoute(fastify, '/readyz', getReadyz(edge))
@@ -72,7 +75,10 @@ function addGetRoute(fastify: FastifyInstance, url: string, handler: unknown): v
   refuseOtherMethods(fastify, url, ['GET', 'HEAD'])
 }
 
-/** 404, where no parser is: Fastify would read the body of a request for an unknown path, whoever sends it. */
+/**
+ * Responds to unknown paths with 404, in a scope without body parsers. Otherwise Fastify would read the body of such a
+ * request, even from an unauthenticated client.
+ */
 export function refuseUnknownRoutes(fastify: FastifyInstance): void {
   fastify.register(async (scope) => {
     scope.removeAllContentTypeParsers()
@@ -80,7 +86,10 @@ export function refuseUnknownRoutes(fastify: FastifyInstance): void {
   })
 }
 
-/** The requests of callers are counted, commands at their door; those of operators and balancers are not. */
+/**
+ * Wraps a handler so that its requests are counted. Commands are counted during authentication instead. Requests from
+ * operators and load balancers are not counted.
+ */
 function withRequestCount(edge: Edge, handler: (request: never, reply: FastifyReply) => unknown) {
   return (request: never, reply: FastifyReply): unknown => {
     edge.requests += 1
@@ -97,7 +106,7 @@ function addBodyParsers(fastify: FastifyInstance, edge: Edge, bulkSockets: WeakS
       try {
         refuseEncoded(request)
         if (body.length === 0) throw new HeadraceError('body-missing')
-        // Read further only when the command is not refused.
+        // Pass the body on as bytes. It is parsed later, and only if the command has not been refused by then.
         done(null, body)
       } catch (error) {
         done(error as Error)
@@ -121,15 +130,18 @@ function refuseEncoded({ headers }: FastifyRequest): void {
 }
 
 function handleKnownErrors(error: unknown, request: Request, reply: Reply): void {
-  // A stream whose client went before its first byte: nothing has failed, and nobody is there to hear.
+  // The client disconnected before the first byte of a streamed response. This is not a failure, and there is no client left to respond to.
   if (fieldOf(error, 'code') === 'ERR_STREAM_PREMATURE_CLOSE' && reply.raw?.req.socket.destroyed === true) return
   const known = knownError(error)
-  // What a hook of the server around us threw is for its own error handler.
+  // Rethrow errors from the hooks of the user's server, so that the user's error handler receives them.
   if (known === undefined) throw error
   sendProblem(reply, reportProblem(known, request.log, 'a request failed', { method: request.method, url: request.url }))
 }
 
-/** The last word in a server of our own: whatever is not known is a defect, unless it carries a status for the caller. */
+/**
+ * The top-level error handler of a server that Headrace created. An unknown error is treated as a bug, unless it
+ * carries a 4xx status for the client.
+ */
 export function handleAllErrors(error: unknown, request: Request, reply: Reply | FastifyReply): void {
   const statusCode = fieldOf(error, 'statusCode')
   if (knownError(error) === undefined && typeof statusCode === 'number' && statusCode >= 400 && statusCode < 500) {
@@ -156,7 +168,10 @@ function pathOf(url: string): string {
   return query < 0 ? url : url.slice(0, query)
 }
 
-/** 405 with Allow, and an answer to OPTIONS, before any body is read. */
+/**
+ * Responds to unsupported methods with 405 and an `Allow` header, and to OPTIONS with 204. Both responses are sent
+ * before the body is read.
+ */
 function refuseOtherMethods(fastify: FastifyInstance, url: string, allowed: readonly string[]): void {
   const allow = allowed.join(', ')
   fastify.route({

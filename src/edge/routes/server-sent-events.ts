@@ -1,14 +1,14 @@
 /**
- * Waiting for an outcome by server-sent events (HTML Living Standard, 9.2).
+ * Lets a client wait for an outcome by using server-sent events (HTML Living Standard, 9.2).
  *
- *   open ── comment every heartbeatMs ──> event `outcome`, data the stored document ──> end
+ *   open ── comment every heartbeatMs ──> event `outcome` with the stored outcome as data ──> end
  *                                     └─> event `pending` after eventStreamMsMax, when the node stops,
- *                                         or when another tenant gets the place ──> end
+ *                                         or when the stream loses its slot to another tenant ──> end
  *
- * A browser opens an ended stream again by itself. With the last event's id
- * `outcome` it has what it came for, and is told to stop by 204; any other
- * Last-Event-ID changes nothing. After any status but 200 a browser gives up for
- * good, so an error that will pass is a stream, too: event `problem`, and the end.
+ * A browser automatically reconnects when a stream ends. If its Last-Event-ID is `outcome`, the browser already has the
+ * outcome, and a 204 response stops it from reconnecting. Any other Last-Event-ID is ignored. A browser never
+ * reconnects after a status other than 200. So a transient error is also sent as a stream, which contains one `problem`
+ * event and then ends.
  */
 import { finished, Readable } from 'node:stream'
 import type { FastifyReply } from 'fastify'
@@ -21,7 +21,7 @@ import type { Edge } from '../edge.ts'
 import { asHeadraceError, closeWhenStopping, type Problem, reportProblem } from './problem-document.ts'
 
 const outcomeEventId = 'outcome'
-/** How long a browser waits before it opens an ended stream again. */
+/** How long a browser waits before it reconnects to an event stream that has ended. */
 const retrySeconds = 1
 
 const streamHeaders = {
@@ -38,17 +38,21 @@ export function lastEventWasOutcome(header: string | readonly string[] | undefin
   return header !== undefined && singleValue(header) === outcomeEventId
 }
 
-/** Starts an event stream. Throws 'streams-full' and 'stopping'. */
+/** Starts an event stream. Throws 'streams-full' or 'stopping'. */
 export function openOutcomeStream(edge: Edge, reply: FastifyReply, address: CommandAddress, outcome: OutcomeState): Readable {
   edge.refuseWhenDraining()
   const events = edge.eventStreams.acquire(address.tenant, () => new OutcomeEventStream(edge, address, outcome))
-  // The server may have answered in our place, as when its time is up: Fastify then drops the stream unread.
+  // The server may already have sent another response, for example after a timeout. Fastify then discards this stream without
+  // reading it, so destroy the stream when the response finishes.
   finished(reply.raw, () => events.destroy())
   reply.headers(streamHeaders)
   return events
 }
 
-/** A whole stream that tells a browser to come again. It takes no place among the open streams. */
+/**
+ * Returns a complete event stream body that makes a browser reconnect later. This response does not count against the
+ * limit of open streams.
+ */
 export function retryEventBody(reply: FastifyReply, problem: Problem): string {
   closeWhenStopping(reply.headers(streamHeaders), problem)
   return `retry: ${(problem.retryAfter ?? retrySeconds) * 1_000}\nevent: problem\ndata: ${JSON.stringify(problem)}\n\n`
@@ -57,7 +61,7 @@ export function retryEventBody(reply: FastifyReply, problem: Problem): string {
 class OutcomeEventStream extends Readable {
   readonly #edge: Edge
   readonly #address: CommandAddress
-  /** Over with the last event, or when the client has gone. */
+  /** Closed when the last event has been sent, or when the client disconnects. */
   readonly #lifetime = new Lifetime()
 
   constructor(edge: Edge, address: CommandAddress, outcome: OutcomeState) {

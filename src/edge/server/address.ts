@@ -1,8 +1,8 @@
-/** Where a server listens, as its node tells operators and balancers. */
+/** Determines the URL on which a server listens. The node reports this URL to operators and load balancers. */
 import type { Server } from 'node:net'
 import { Server as TlsServer } from 'node:tls'
 
-/** Null for a server that does not listen on a TCP port. */
+/** Returns the server's URL, or null if the server is not listening on a TCP port. */
 export function urlOf(server: Server): string | null {
   const bound = server.address()
   if (bound === null || typeof bound === 'string') return null
@@ -11,7 +11,10 @@ export function urlOf(server: Server): string | null {
   return `${server instanceof TlsServer ? 'https' : 'http'}://${host}:${port}`
 }
 
-/** Calls `listener` whenever the server has begun to listen on a TCP port, whoever made it listen. */
+/**
+ * Calls `listener` each time the server starts listening on a TCP port, no matter which code started it. Also calls
+ * `listener` immediately if the server is already listening.
+ */
 export function onListening(server: Server, listener: (url: string) => void): void {
   const notify = (): void => {
     const url = urlOf(server)

@@ -1,7 +1,6 @@
 /**
- * Answers what never became a request: bytes that are not HTTP, headers that
- * are too large, and clients that are too slow. Requests that came whole before
- * it on the same connection get their own answers first.
+ * Responds to errors that occur before a complete request exists: data that is not HTTP, oversized headers, and clients
+ * that are too slow. Earlier complete requests on the same connection receive their responses first.
  */
 import { STATUS_CODES, type ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
@@ -14,14 +13,17 @@ const codes: Readonly<Record<string, ErrorCode>> = {
   ERR_HTTP_REQUEST_TIMEOUT: 'request-timeout',
 }
 
-/** Node's own mark on a socket: the answer whose turn it is. */
+/** Returns the response that Node is currently sending on this socket. Node stores it in a private field of the socket. */
 function currentResponseOf(socket: Socket): ServerResponse | null {
   return (socket as { _httpMessage?: ServerResponse | null })._httpMessage ?? null
 }
 
-/** The handler for 'clientError' of an HTTP server. */
+/** Creates the handler for the 'clientError' event of an HTTP server. */
 export function clientErrorHandler(bulkSockets: WeakSet<Socket>): (error: Error & { code?: string }, socket: Socket) => void {
-  /** Connections whose last answers are awaited: Node goes on to complain of each piece that arrives. */
+  /**
+   * Connections that will be closed after their pending responses are sent. Node emits another 'clientError' for every
+   * further chunk on such a connection.
+   */
   const ending = new WeakSet<Socket>()
   const refuse = (error: Error & { code?: string }, socket: Socket): void => {
     const response = currentResponseOf(socket)
@@ -30,7 +32,7 @@ export function clientErrorHandler(bulkSockets: WeakSet<Socket>): (error: Error 
       response.once('finish', () => refuse(error, socket))
       return
     }
-    // Another head in the middle of an answer would be read as its body.
+    // Don't send an error response in the middle of another response. The client would read it as part of that response's body.
     if (!socket.writable || response?.headersSent === true) {
       socket.destroy(error)
       return
@@ -43,7 +45,7 @@ export function clientErrorHandler(bulkSockets: WeakSet<Socket>): (error: Error 
     socket.destroySoon()
   }
   return (error, socket) => {
-    // A bulk request has limits of its own: bulkIdleMs and bulkMsMax.
+    // The request timeout does not apply to bulk requests, which are limited by `bulkIdleMs` and `bulkMsMax` instead.
     if (ending.has(socket) || (error.code === 'ERR_HTTP_REQUEST_TIMEOUT' && bulkSockets.has(socket))) return
     if (error.code === 'ECONNRESET') socket.destroy(error)
     else refuse(error, socket)

@@ -1,20 +1,23 @@
-/** The connections of a server, and how they end when it closes: none before its answer has left, unless the time of a server of our own is up. */
+/**
+ * Tracks a server's connections and closes them during shutdown. No connection is closed before its response has been
+ * sent, unless Headrace created the server and the shutdown timeout has expired.
+ */
 import type { Server } from 'node:http'
 import type { Socket } from 'node:net'
 import { Server as TlsServer } from 'node:tls'
 import { Lifetime } from '../../std/async/lifetime.ts'
 
-/** How often connections that came to rest are closed while the server closes, in milliseconds. */
+/** How often idle connections are closed during shutdown, in milliseconds. */
 const sweepMs = 25
-/** How long a client then has to read an answer that is complete, in milliseconds. */
+/** How long a client may take to read a complete response during shutdown, in milliseconds. */
 const unreadMsMax = 2_000
 
 export class Connections {
-  /** Has resting connections that Node does not know. */
+  /** The fast path, whose idle connections are unknown to Node's HTTP server and must be closed separately. */
   fastPath: { closeIdle(): void } | null = null
   readonly #server: Server
   readonly #sockets = new Set<Socket>()
-  /** When each was first seen with an answer that has not left, on the monotonic clock. */
+  /** For each socket, the time when it was first seen with unsent response data, on the monotonic clock. */
   readonly #sendingSince = new WeakMap<Socket, number>()
   readonly #lifetime = new Lifetime()
 
@@ -25,7 +28,8 @@ export class Connections {
       socket.on('close', () => this.#sockets.delete(socket))
     })
     server.once('close', () => this.#lifetime.end())
-    // Node calls it in `close()`, and takes a connection for idle whose answer is written and has not left yet.
+    // Node's `close()` calls `closeIdleConnections`, which treats a connection as idle even if its response is still in the write
+    // buffer. Override the method so that it waits for such responses.
     const closeIdle = server.closeIdleConnections.bind(server)
     server.closeIdleConnections = () => {
       if (this.#isSending()) return
@@ -35,8 +39,8 @@ export class Connections {
   }
 
   /**
-   * From now on closes those that come to rest, which would stay for their keep-alive
-   * time, and those that never said a word, which Node does not count as idle.
+   * Starts to close unused connections periodically. These are connections that become idle, which would otherwise stay
+   * open until their keep-alive timeout, and connections that never sent a byte, which Node does not count as idle.
    */
   startSweeping(): void {
     this.#lifetime.every(sweepMs, 'busy', () => {
@@ -45,7 +49,7 @@ export class Connections {
     })
   }
 
-  /** Cuts all, and takes no more: a hook that hangs may have kept Fastify from closing the listener. */
+  /** Destroys all connections and stops listening. A hanging hook may have prevented Fastify from closing the listener. */
   destroyAll(): void {
     this.#lifetime.end()
     if (this.#server.listening) this.#server.close()
@@ -69,11 +73,12 @@ export class Connections {
 }
 
 /**
- * For the server of a user: returns what to call before it closes. Node closes idle
- * connections once, and waits the keep-alive time for those that come to rest later.
+ * Returns a function to call before the user's own server is closed. That function keeps closing idle connections
+ * during the shutdown. Node closes idle connections only once, and waits for the keep-alive timeout of any connection
+ * that becomes idle later.
  */
 export function createIdleSweeper(server: Server, lifetime: Lifetime): () => void {
-  // A server of HTTP/2 has sessions, which Fastify closes.
+  // An HTTP/2 server has sessions instead of idle connections, and Fastify closes those sessions.
   if (typeof server.closeIdleConnections !== 'function') return () => {}
   const sockets = new Set<Socket>()
   server.on(server instanceof TlsServer ? 'secureConnection' : 'connection', (socket: Socket) => {
@@ -82,14 +87,15 @@ export function createIdleSweeper(server: Server, lifetime: Lifetime): () => voi
   })
   const sweep = (): void => {
     if (server.listening) return
-    // Node takes a connection for idle whose answer is written and has not left yet, and not one that never said a word.
+    // Node treats a connection as idle even if its response is still in the write buffer. It does not treat a connection as idle
+    // if the client never sent a byte.
     if ([...sockets].every(({ writableLength }) => writableLength === 0)) server.closeIdleConnections()
     for (const socket of sockets) if (socket.bytesRead === 0) socket.destroy()
   }
   return () => {
     if (!server.listening) return
     lifetime.every(sweepMs, 'idle', sweep)
-    // A client that asks again at once never rests when the sweep looks.
+    // Disable keep-alive during shutdown. A client that sends its next request immediately is never idle when the periodic check runs.
     server.prependListener('request', (_request, response) => {
       if (!server.listening) response.shouldKeepAlive = false
     })

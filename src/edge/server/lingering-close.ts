@@ -1,10 +1,10 @@
 /**
- * Ends a connection whose client still sends. To close it at once would reset it, and
- * the client would lose what it has not read of the answer (RFC 9112, section 9.6).
+ * Closes a connection gracefully while the client is still sending. Closing immediately would reset the connection, and
+ * the client would lose the unread part of the response (RFC 9112, section 9.6).
  */
 import type { IncomingMessage } from 'node:http'
 
-/** How long what comes is read and dropped, in milliseconds. */
+/** How long incoming data is read and discarded before the socket is destroyed, in milliseconds. */
 const lingerMsMax = 5_000
 
 export function lingeringClose(body: IncomingMessage): void {

@@ -1,16 +1,16 @@
-/** Where servers begin to listen, and what their operators hear when they cannot. */
+/** Starts listening on a port, and turns a failure into an error message that an operator can act on. */
 import type { FastifyInstance } from 'fastify'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
 export interface ListenOptions {
   readonly host: string
-  /** 0 takes a free one. */
+  /** The TCP port. 0 selects a free port. */
   readonly port: number
-  /** What the log says before the address. */
+  /** The text that precedes the address in the log message. */
   readonly text: string
 }
 
-/** Resolves with the url. Throws 'listen-failed'. */
+/** Starts listening and resolves with the server's URL. Throws 'listen-failed'. */
 export async function listen(server: Pick<FastifyInstance, 'listen'>, { host, port, text }: ListenOptions): Promise<string> {
   try {
     return await server.listen({ host, port, listenTextResolver: (address) => `${text} ${address}` })

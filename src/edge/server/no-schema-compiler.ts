@@ -6,7 +6,7 @@ function refuse(): never {
   throw new HeadraceError('internal', 'A route has a JSON Schema, but this server was created without schema compilers.')
 }
 
-/** Unless it is given compilers, Fastify loads its own, which are about 100 modules. */
+/** Supplies stub schema compilers. Without them, Fastify loads its default compilers, which consist of about 100 modules. */
 export const withoutSchemas: Pick<FastifyServerOptions, 'schemaController'> = {
   schemaController: { compilersFactory: { buildValidator: refuse, buildSerializer: refuse } },
 }

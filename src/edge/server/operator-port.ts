@@ -1,7 +1,7 @@
 /**
- * A port for operators beside that of the callers: probes, metrics, the description,
- * and what `headrace dlq` asks. No hook of a user's server stands before it, so that
- * a probe needs no session, and what is open here need not be open there.
+ * A separate port for operators. It serves the health probes, the metrics, the OpenAPI document, and the admin routes
+ * that `headrace dlq` calls. The hooks of the user's server do not run on this port, so a probe needs no login session.
+ * A route can be open on this port without being open on the client port.
  */
 import { fastify as createFastify } from 'fastify'
 import { checkBoolean, checkNames, checkInteger } from '../../std/options/bounds.ts'
@@ -15,19 +15,22 @@ import { withoutRequestLog } from './request-log.ts'
 import { handleAllErrors, refuseUnknownRoutes, registerOperatorRoutes } from '../routes/routes.ts'
 
 export interface OperationsOptions {
-  /** The TCP port; 0 takes a free one, which the log names. */
+  /** The TCP port. 0 selects a free port, which is written to the log. */
   readonly port: number
-  /** The address to listen on. Default: '127.0.0.1', this machine only. */
+  /** The address to listen on. Default: '127.0.0.1', which is reachable only from this machine. */
   readonly host?: string | undefined
-  /** What callers of /admin send as a bearer token, 16 characters or more. Default: none, and only the user who runs the node is let in. */
+  /**
+   * The bearer token that requests to /admin must send. Must have at least 16 characters. Default: no token, so only
+   * the user who runs the node has access.
+   */
   readonly token?: string | undefined
-  /** Whether /livez, /readyz, /metrics, /openapi.json and the list of routes leave the port of the callers. Default: false. */
+  /** If true, /livez, /readyz, /metrics, /openapi.json and the list of routes are not served on the client port. Default: false. */
   readonly exclusive?: boolean | undefined
 }
 
-/** Longest time for a request of an operator to arrive, in milliseconds. */
+/** The maximum time to receive a complete request from an operator, in milliseconds. */
 const requestMsMax = 10_000
-/** Connections at once; they take descriptors from those of the callers. */
+/** The maximum number of concurrent operator connections. They compete with client connections for file descriptors. */
 const connectionsMax = 1_000
 
 export interface OperatorPort {
@@ -35,14 +38,14 @@ export interface OperatorPort {
   close(): Promise<void>
 }
 
-/** Throws 'option-unknown' and 'option-invalid'. */
+/** Validates the options of the operator port. Throws 'option-unknown' or 'option-invalid'. */
 export function checkOperationsOptions(options: OperationsOptions): void {
   checkNames('operations', options, ['port', 'host', 'token', 'exclusive'])
   checkInteger('port of operations', options.port, serverTable.port.min, serverTable.port.max)
   checkBoolean('exclusive of operations', options.exclusive ?? false)
 }
 
-/** Listens. Throws 'option-invalid' and 'listen-failed'. */
+/** Starts the HTTP server for operators. Throws 'option-invalid' or 'listen-failed'. */
 export async function openOperatorPort(
   edge: Edge,
   { port, host = '127.0.0.1', token, exclusive = false }: OperationsOptions,

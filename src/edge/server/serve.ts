@@ -1,14 +1,15 @@
 /**
- * A server of our own around the routes, and its life:
+ * Creates a standalone HTTP server for the routes, and manages its lifecycle:
  *
  *   listening ──> app starts ──> ready ──close()──> draining ──> closed
  *
- * It listens before the app starts, so that /livez answers while recovery
- * runs, and /readyz says why it is not ready. On close it first says so
- * (/readyz 503, new commands refused with 'stopping'), then finishes what is in
- * flight, then stops the app, and closes what is still open; all of it within
- * `stopTimeoutMs` of the app for the requests, and as much for the app. A hook
- * of the user that throws or hangs leaves no step out.
+ * The server listens before the app starts. So /livez responds during recovery, and /readyz reports why the app is not
+ * ready.
+ *
+ * On close, the server first announces the shutdown: /readyz responds with 503, and new commands are refused with
+ * 'stopping'. It then finishes the requests in flight, stops the app, and closes the remaining connections. The
+ * requests get up to the app's `stopTimeoutMs` to finish, and the app gets the same time to stop. All steps run even if
+ * a user's hook throws or hangs.
  */
 import type { Socket } from 'node:net'
 import { fastify as createFastify, type FastifyBaseLogger, type FastifyInstance } from 'fastify'
@@ -36,24 +37,27 @@ import { type Servable, toServedApp } from './served-app.ts'
 import { FastPath } from '../fast-path/fast-path.ts'
 
 export interface CreateServerOptions extends ServerOptions {
-  /** A pino logger, or one like it. Default: JSON lines on standard output, at logLevel. */
+  /** A pino logger or a compatible logger. Default: JSON lines on standard output, at the level `logLevel`. */
   readonly logger?: FastifyBaseLogger | undefined
-  /** Registers more on the server before it listens: routes for operators, hooks that authenticate. */
+  /** Called before the server listens, to register additional routes or hooks, such as operator routes or authentication hooks. */
   readonly register?: ((fastify: FastifyInstance, link: Link) => void) | undefined
 }
 
 export interface ServeOptions extends CreateServerOptions {
-  /** Answers operators on a port of their own: /livez, /readyz, /metrics, /openapi.json and /admin. Default: no such port. */
+  /** Serves /livez, /readyz, /metrics, /openapi.json and /admin on a separate port for operators. Default: no separate port. */
   readonly operations?: OperationsOptions | undefined
 }
 
 export interface RunningServer {
-  /** Such as http://127.0.0.1:8080 */
+  /** The server's URL, such as http://127.0.0.1:8080 */
   readonly url: string
-  /** Of the port for operators, where there is one. */
+  /** The URL of the operator port, if the `operations` option is set. */
   readonly operationsUrl?: string
   readonly fastify: FastifyInstance
-  /** Closes gracefully; repeated calls share one closing. When a hook has thrown, it rejects with that, after everything is closed. */
+  /**
+   * Closes the server gracefully. Repeated calls wait for the same shutdown. If a hook throws, the promise rejects with
+   * that error after everything has been closed.
+   */
   close(): Promise<void>
 }
 
@@ -65,12 +69,12 @@ interface BuiltServer {
   readonly edge: Promise<Edge>
 }
 
-/** How much longer than its own stopTimeoutMs the app may take to stop. */
+/** The extra time that the app gets to stop, in addition to its `stopTimeoutMs`. */
 const stopSlackMs = 1_000
-/** Longest wait for the `onClose` hooks once all connections are cut, in milliseconds. */
+/** How long to wait for the `onClose` hooks after all connections have been destroyed, in milliseconds. */
 const hooksMsMax = 5_000
 
-/** A Fastify instance with the routes of the app, which does not listen yet. It neither starts nor stops the app. */
+/** Creates a Fastify instance with the app's routes. The instance is not listening yet, and it neither starts nor stops the app. */
 export function createServer(app: App, options: CreateServerOptions = {}): FastifyInstance {
   const { fastify, served } = build(app, options, false)
   onListening(fastify.server, (url) => served.listens(url))
@@ -101,7 +105,7 @@ function build(
     return503OnClosing: false,
     forceCloseConnections: 'idle',
     ...(logger === undefined ? { logger: { level: options.logLevel, hooks: escapingLogHooks } } : { loggerInstance: logger }),
-    // One logger for all requests: a child for each would cost more than the rest of a small request.
+    // All requests share one logger. Creating a child logger per request would cost more than all other work for a small request.
     childLoggerFactory: (parent) => parent,
     ...withoutRequestLog(),
     ...(hasSchemas ? {} : withoutSchemas),
@@ -110,7 +114,7 @@ function build(
   })
   fastify.server.maxConnections = options.connectionsMax
   const connections = new Connections(fastify.server)
-  // The first hook: one of the user that throws keeps those behind it from running.
+  // Register this hook first, because a user's hook that throws prevents later hooks from running.
   fastify.addHook('preClose', async () => connections.startSweeping())
   fastify.setErrorHandler(handleAllErrors)
   refuseUnknownRoutes(fastify)
@@ -129,17 +133,17 @@ function build(
 }
 
 /**
- * Listens, starts the app unless it is started already, and resolves when it
- * takes commands. Throws 'option-unknown', 'option-invalid', 'listen-failed',
- * 'app-invalid' for an app that has failed or was stopped, and whatever the start of the app throws.
+ * Serves the app over HTTP. Starts listening, starts the app if it is not running yet, and resolves when the app
+ * accepts commands. Throws 'option-unknown', 'option-invalid', 'listen-failed', or any error from starting the app.
+ * Throws 'app-invalid' if the app has failed or was stopped.
  */
 export function serve(app: Servable, options: ServeOptions = {}): Promise<RunningServer> {
   return open(app, options, false)
 }
 
 /**
- * As `serve`, with the short way, for a server to which `register` adds only Headrace's own routes. No hook sees a plain
- * command or query, and no route may have a JSON Schema.
+ * Like `serve`, but handles plain commands and queries on the fast path, where no Fastify hook sees them. `register`
+ * may add only Headrace's own routes, and no route may have a JSON Schema.
  */
 export function serveWithFastPath(app: Servable, options: ServeOptions = {}): Promise<RunningServer> {
   return open(app, options, true)
@@ -167,7 +171,7 @@ async function open(app: Servable, { operations, ...serverOptions }: ServeOption
     const close = (): Promise<void> => lifetime.close(() => shutDown(built, operatorPort))
     return { url, ...(operatorPort === undefined ? {} : { operationsUrl: operatorPort.url }), fastify, close }
   } catch (error) {
-    // The caller is to hear why it did not start.
+    // Only log errors from the cleanup, so that the caller receives the error that prevented the start.
     await closeServer(built, operatorPort, async () => {}).catch((thrown: unknown) =>
       logThrown(thrown, (err) => fastify.log.error({ err }, 'the server did not close cleanly')),
     )
@@ -187,7 +191,7 @@ async function shutDown(built: BuiltServer, operatorPort: OperatorPort | undefin
   })
 }
 
-/** Closes the server, and runs `stop` when its requests have ended, or have had half of their time. */
+/** Closes the server. Calls `stop` when all requests have finished, or after half of `stopTimeoutMs` at the latest. */
 async function closeServer(built: BuiltServer, operatorPort: OperatorPort | undefined, stop: () => Promise<void>): Promise<void> {
   const { served, connections, fastify } = built
   const { log } = fastify
@@ -203,7 +207,7 @@ async function closeServer(built: BuiltServer, operatorPort: OperatorPort | unde
     connections.destroyAll()
     isClosed = (await withTimeout(closed, hooksMsMax)) !== timedOut
     if (!isClosed) log.error('A server hook did not finish in time.')
-    // Probes are answered to the end.
+    // Close the operator port last, so that health probes get responses throughout the shutdown.
     await operatorPort?.close()
     await served.release()
   }

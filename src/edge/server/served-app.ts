@@ -1,7 +1,7 @@
 /**
- * What a server puts on HTTP: an app object, whose owner runs in this process;
- * or the file of an app, which gets processes of its own (`src/process`). A hang or
- * a crash of a command ends the first kind of server, and only delays the second.
+ * Adapts the two kinds of app that an HTTP server can serve. For an app object, the owner runs in the server's process,
+ * so a command that hangs or crashes takes the server down. For an app file, the app runs in separate processes
+ * (`src/process`), so such a command only delays requests.
  */
 import type { App } from '../../app/contract.ts'
 import type { Link } from '../../link/contract.ts'
@@ -12,7 +12,7 @@ import { NodeProcesses } from '../../process/node-processes.ts'
 import type { ServedApp } from '../contract.ts'
 import { describeApp } from '../../app/openapi/document.ts'
 
-/** An app object, the path of the file that exports one, or what a server is made of already. */
+/** An app object, the path of a file that exports an app, or an existing `ServedApp`. */
 export type Servable = App | string | ServedApp
 
 export function toServedApp(app: Servable, log: Logger): ServedApp {
@@ -20,7 +20,10 @@ export function toServedApp(app: Servable, log: Logger): ServedApp {
   return 'kind' in app ? wrapAppObject(app, log) : app
 }
 
-/** The app object as a link whose operators are answered, too: its owner alone knows neither schemas nor what is counted. */
+/**
+ * Wraps an app object, and adds the metrics and OpenAPI operations to its link. The owner alone can provide neither the
+ * schemas nor the metrics.
+ */
 function wrapAppObject(app: App, log: Logger): ServedApp {
   const { definition, link } = app
   const metrics = createMetrics(definition)
@@ -33,10 +36,10 @@ function wrapAppObject(app: App, log: Logger): ServedApp {
     operations: {
       ...forwarded.operations,
       status: () => app.status(),
-      // Unlike its link, the app has a state before its start and after its end.
+      // Use the app's status instead of the link's, because the app also reports a state before it starts and after it stops.
       readiness: () => app.status(),
       metrics: async () => {
-        // An app that is not started has none.
+        // Health metrics are unavailable until the app has started.
         const health = forwarded.operations.vitals?.().catch(() => undefined)
         return metrics.collectJson(app.status(), health)
       },
@@ -49,7 +52,7 @@ function wrapAppObject(app: App, log: Logger): ServedApp {
     limits: definition.options,
     load: async () => {},
     start: async () => {
-      // One that has failed or was stopped refuses to start.
+      // If the app has failed or was stopped, `app.start()` throws.
       if ((await app.status()).state !== 'ready') await app.start()
     },
     stop: () => app.stop(),

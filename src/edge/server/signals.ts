@@ -1,4 +1,4 @@
-/** Closes a server when the process is asked to end. */
+/** Closes a server when the process receives a termination signal. */
 import { Server } from 'node:net'
 import type { Server as HttpServer } from 'node:http'
 import { Lifetime } from '../../std/async/lifetime.ts'
@@ -6,10 +6,9 @@ import { createIdleSweeper } from './connections.ts'
 import type { RunningServer } from './serve.ts'
 
 /**
- * On SIGTERM or SIGINT closes the server and ends the process: with 0 when it
- * closed well, with 1 when it did not. A second signal ends it at once.
- * Of a Fastify server or a NestJS application, each connection is closed when its answer is out.
- * Returns the way to stop listening.
+ * Closes the server and exits the process on SIGTERM or SIGINT. The exit code is 0 if the server closed cleanly, and 1
+ * otherwise. A second signal exits immediately. For a Fastify server or a NestJS application, each connection is closed
+ * as soon as its response has been sent. Returns a function that removes the signal handlers.
  */
 export function closeOnSignals(server: Pick<RunningServer, 'close'>, exit: (code: number) => void = process.exit): () => void {
   const [lifetime, raw] = [new Lifetime(), rawServerOf(server)]

@@ -1,4 +1,4 @@
-/** What a home is given to take a journal over (import.ts has the steps). */
+/** Defines what a home implementation receives in order to import the journal of version 0.1.0. The steps are described in import.ts. */
 import type { Decision } from '../../databases/participant-contract.ts'
 import type { HomeOptions } from '../contract.ts'
 import type { Journal } from './journal.ts'
@@ -6,19 +6,31 @@ import type { Journal } from './journal.ts'
 export interface JournalImport {
   readonly journal: Journal
   readonly options: HomeOptions
-  /** As the app has it. */
+  /** The app's configured limit on the number of stored outcomes. */
   readonly outcomesMax: number
-  /** For a home that has this journal already. That one was closed: an open one may have gone on since. Throws 'data-diverged'. */
+  /**
+   * Call this if home has already imported the journal. Throws 'data-diverged' if the journal is in the 'open' state.
+   * The import closed the original, so an open journal is a restored copy that may have newer data.
+   */
   refuseIfRestored(home: string): void
-  /** Ends what is prepared on servers, as the journal has decided. Answers the decisions that are still needed. */
+  /**
+   * Commits or rolls back the prepared transactions on database servers, according to the journal's decisions. Returns
+   * the decisions that are still needed.
+   */
   finishServers(): Promise<Decision[]>
-  /** Throws 'stopping' when the app is to stop. */
+  /** Throws 'stopping' if the app has been asked to stop. */
   refuseIfStopped(): void
-  /** After each page: lets the process answer and stop. Throws 'stopping'. */
+  /**
+   * Call this after each page of imported rows. Yields to the event loop so that the process stays responsive, and
+   * throws 'stopping' if the app has been asked to stop.
+   */
   betweenPages(): Promise<void>
-  /** The last step before the commit of home. */
+  /** Marks the journal as closed, so that version 0.1.0 refuses it. This is the last step before home commits the import. */
   close(): Promise<void>
 }
 
-/** Resolves with the name of home, for people, when it has the journal; with null when it cannot take it. */
+/**
+ * Imports the journal into one kind of home. Resolves with home's display name once home contains the journal, or with
+ * null if home cannot import it.
+ */
 export type ImportTarget = (journalImport: JournalImport) => Promise<string | null>

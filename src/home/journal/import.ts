@@ -1,16 +1,18 @@
 /**
- * Takes the journal of the first release over into home, before the first start.
+ * Imports the journal of version 0.1.0 into home, before the first start of a newer version.
  *
- *   1 its lock: no node of the release runs, and none starts
- *   2 what it has decided is finished: files get their redo, servers end what is prepared
- *   3 all that it holds is written to home, in one transaction
- *   4 it is closed: from now on the release refuses it
- *   5 home commits. This decides.
- *   6 it is marked as taken
+ *   1 Lock the journal, so that no 0.1.0 node is running or can start.
+ *   2 Finish the journal's committed batches: apply the redo to SQLite files, and resolve prepared transactions on servers.
+ *   3 Write the journal's whole contents to home, in one transaction.
+ *   4 Mark the journal as 'closed'. From then on, version 0.1.0 refuses to open it.
+ *   5 Commit home's transaction. This is the commit point of the import.
+ *   6 Mark the journal as 'taken'.
  *
- * Until step 4 the release can go on with the data. A start after a kill begins
- * again at step 1, and goes to step 6 when home has the journal already.
- * The file stays, so that the release never starts beside home with no ids.
+ * Before step 4, version 0.1.0 can still use the data. If the process is killed, the next start begins again at step 1,
+ * and skips to step 6 if home already contains the journal.
+ *
+ * The journal file is not deleted. Otherwise version 0.1.0 could start on the same data with an empty set of command
+ * ids.
  */
 import type { Decision } from '../../databases/participant-contract.ts'
 import { crashPoint } from '../../std/crash-point.ts'
@@ -26,12 +28,12 @@ import { importIntoSqlite } from './into-sqlite.ts'
 import type { Journal } from './journal.ts'
 import { openLockedJournal, warn } from './open.ts'
 
-/** Longest wait for the databases to close, in milliseconds. */
+/** The maximum time to wait for the databases to close, in milliseconds. */
 const closeMsMax = 5_000
-/** Of the decisions that recovery could not drop. */
+/** The maximum number of transaction decisions to import. Only the decisions that recovery could not delete are imported. */
 const decisionsMax = 1_000_000
 
-/** Throws what a start would refuse the data with. */
+/** Imports the journal in the data directory, if one exists. If the data is unusable, throws the same error as a normal start would. */
 export async function importJournal(options: HomeOptions, outcomesMax: number): Promise<void> {
   const owned = await openLockedJournal(options.dataDir)
   try {
@@ -44,7 +46,7 @@ export async function importJournal(options: HomeOptions, outcomesMax: number): 
 async function runImport(journalImport: JournalImport): Promise<void> {
   const { journal, options } = journalImport
   journal.check()
-  // Who has no PostgreSQL does not load this.
+  // Import lazily, so that apps without PostgreSQL do not load this module.
   const importInto = homeServerOf(options) === undefined ? importIntoSqlite : (await import('./into-postgres.ts')).importIntoPostgres
   const home = await importInto(journalImport)
   if (home === null) return
@@ -91,7 +93,7 @@ function createImport(journal: Journal, options: HomeOptions, outcomesMax: numbe
 async function finishServers({ identity, epoch, decisions }: Journal, options: HomeOptions): Promise<Decision[]> {
   const servers = options.databases.filter(isOnServer)
   if (servers.length > 0) {
-    // The epoch of the next start of the release, which is still free to go on.
+    // Use the epoch that the next start of version 0.1.0 would use, because that version may still continue with the data at this point.
     const { coordinator } = await takeOverServers({ identity, epoch: epoch + 1, decisions }, servers, options)
     await withTimeout(coordinator.close(), closeMsMax)
   }

@@ -1,7 +1,8 @@
 /**
- * Writes a journal into a new home in PostgreSQL, for an app that names it. It goes on where the journal
- * ends, under its identity. The claim of the database is that of the journal, so no
- * other node makes a home there meanwhile.
+ * Imports the journal of version 0.1.0 into a new home in PostgreSQL, for an app that explicitly specifies this home.
+ *
+ * The new home continues where the journal ends, and takes the journal's identity. The database is already claimed
+ * under that identity, so no other node can create a home in it during the import.
  */
 import { randomBytes } from 'node:crypto'
 import type { Decision, ParticipantHandle } from '../../databases/participant-contract.ts'
@@ -20,9 +21,12 @@ import { refuseOtherQueue } from '../queue-binding.ts'
 import { closeWithTimeout, deploymentOf, retryWhileUnavailable } from '../servers/recovery.ts'
 import type { JournalImport, ImportTarget } from './import-contract.ts'
 
-/** Longest time for the statement of one page, in milliseconds. */
+/** The timeout for the statement that writes one page of rows, in milliseconds. */
 const pageMsMax = 60_000
-/** Higher than that of any start of the release: a copy of the journal cannot go on beside home. */
+/**
+ * An epoch that is higher than any start of version 0.1.0 can reach. It prevents a 0.1.0 node from running on a copy of
+ * the journal while home is in use.
+ */
 const lastEpoch = 2 ** 48
 
 export const importIntoPostgres: ImportTarget = async (journalImport) => {
@@ -31,7 +35,7 @@ export const importIntoPostgres: ImportTarget = async (journalImport) => {
   const name = `PostgreSQL '${participant.name}'`
   const withRetry = <T>(call: () => Promise<T>): Promise<T> =>
     retryWhileUnavailable(call, performance.now() + options.databaseWaitMs, options)
-  /** The identity of the home that is there. */
+  /** Returns the identity of the home that already exists in the database, or undefined if there is no home yet. */
   const readIdentity = async (): Promise<unknown> => {
     const row = (await participant.query([sql.selectHomeUnlocked()]))[0]?.rows[0]
     refuseOtherHome(participant.name, row, { app: options.app, queue: null })
@@ -46,7 +50,8 @@ export const importIntoPostgres: ImportTarget = async (journalImport) => {
     refuseOtherQueue(journal.file.path, journal.queue, options.queue)
     refuseIfFull(journalImport)
     const decisions = await journalImport.finishServers()
-    // A commit whose answer was lost may have come through, also that of a start that was killed.
+    // After an error, check whether the import is committed anyway. The response to the commit may have been lost, or the commit
+    // of an earlier, killed start may have completed.
     await write(journalImport, participant, decisions).catch(async (error: unknown) => {
       journalImport.refuseIfStopped()
       if ((await withRetry(readIdentity)) !== journal.identity) throw error
@@ -57,7 +62,10 @@ export const importIntoPostgres: ImportTarget = async (journalImport) => {
   }
 }
 
-/** Every outcome is kept for a whole retention from now on, so as many again must fit. */
+/**
+ * Throws 'option-invalid' unless `outcomesMax` is at least twice the number of outcomes in the journal. Imported
+ * outcomes are kept for a full retention period, so the same number of new outcomes must also fit.
+ */
 function refuseIfFull({ journal, outcomesMax }: JournalImport): void {
   const { outcomes } = journal.counts
   if (outcomes * 2 <= outcomesMax) return
@@ -74,7 +82,8 @@ async function write(journalImport: JournalImport, participant: PostgresParticip
   const fingerprintOf = createFingerprinter(identity)
   let rotation = initialRotation
   const homeRow = { owner: identity, epoch: 1, batch: 0, position, openMs: 0, rotation, tried: null, closed: true }
-  // After a power cut the server keeps the session of the last try for hours. The lock of the journal proves that it is dead.
+  // Terminate the session of any previous import attempt. After a power cut, the server keeps that session open for hours. This
+  // process holds the journal's lock, which proves that the previous process is dead.
   const lock = lockIdOf(identity)
   await participant.terminateOlderSessions(lock, homeRow.epoch)
   const signal = options.stopping === undefined ? {} : { signal: options.stopping }

@@ -1,10 +1,10 @@
 /**
- * Writes a journal into a home in a file. A new home goes on where the journal
- * ends, under its identity.
+ * Imports the journal of version 0.1.0 into a home in a SQLite file. A new home continues where the journal ends, and
+ * takes the journal's identity.
  *
- * A home that has applied commands beside the journal, under a version that did
- * not know of it, gets the ids that it lacks. What waited in the journal becomes
- * dead letters there: it is out of its order by now, and may have been sent again.
+ * Home may already have applied commands, under a version that ignored the journal. In that case, only the ids that
+ * home lacks are added. The journal's waiting commands become dead letters, because they can no longer be applied in
+ * order and may already have been resent.
  */
 import { dirname } from 'node:path'
 import { DecisionTable } from '../../databases/sqlite/system-tables/decisions.ts'
@@ -43,7 +43,7 @@ export const importIntoSqlite: ImportTarget = async (journalImport) => {
 
 async function importIntoFiles(journalImport: JournalImport, home: AppFile, others: readonly AppFile[]): Promise<boolean> {
   const { marker } = home
-  // The start refuses these files, and says why.
+  // Skip the import if a file belongs to a different home. The normal startup refuses such a file and reports the reason.
   if (others.some((file) => file.marker !== null && file.marker.home !== marker?.home)) return false
   if (marker !== null && new DecisionTable(home).find(journalNoteOf(journalImport.journal.identity)) !== null)
     journalImport.refuseIfRestored(home.path)
@@ -58,7 +58,7 @@ async function importIntoNewHome(journalImport: JournalImport, home: AppFile, ot
   refuseOtherQueue(journal.file.path, queue, options.queue)
   await redoFiles(journal, [home, ...others])
   const decisions = await journalImport.finishServers()
-  // A home that never took a command gives way: a start that was tried has left it.
+  // Replace any existing home. It has never accepted a command, so it is only a leftover from an earlier start attempt.
   for (const { database } of others) database.exec('drop table if exists headrace_home')
   await inTransaction(journalImport, home, async () => {
     const createdTables = home.marker === null ? [] : homeTables.steps.flatMap(({ sql }) => [...sql.matchAll(/create table (\w+)/g)])
@@ -85,7 +85,8 @@ async function mergeIntoHome(journalImport: JournalImport, home: AppFile, others
   const { path } = journal.file
   const behind = filesBehind(journal, [home, ...others])
   if (behind.length > 0) {
-    // The files have gone on, so the redo may double work; and without it, outcomes would tell of writes that no file has.
+    // Skip the import. The files have changed since the journal was written, so its redo could apply work twice. Without the
+    // redo, the imported outcomes would report writes that no file contains.
     const why = `a crash prevented its last batches from reaching ${behind.join(', ')}, and the app has run without them`
     warn(
       options,
@@ -105,7 +106,10 @@ async function mergeIntoHome(journalImport: JournalImport, home: AppFile, others
     records.dead.insert(unknown.map((deadLetter) => ({ ...shiftPosition(deadLetter), blocks: false })))
     deadLetterCount += unknown.length
   }
-  /** A command that waits or has failed here is one that came again: the answer of the journal holds for it. */
+  /**
+   * Imports a page of the journal's outcomes. If home has a waiting or failed command with the same id, that command
+   * was resent, and the journal's outcome applies to it.
+   */
   const insertOutcomes = (page: readonly StoredOutcome[]): void => {
     const decided = records.outcomes.find(page.map(({ id }) => id))
     const applicable = page.filter(({ id, status }) =>
@@ -124,7 +128,7 @@ async function mergeIntoHome(journalImport: JournalImport, home: AppFile, others
   await inTransaction(journalImport, home, async () => {
     runSqliteSteps(home.database, homeTables, home.path)
     const writePages = pageWriter(journalImport, home)
-    // Before the outcomes, among which a dead letter has its own.
+    // Import dead letters before outcomes. Each dead letter has an outcome in the journal, which would make its id look already known.
     await writePages(journal.deadLetters(), insertDeadLetters)
     await writePages(journal.outcomes(), insertOutcomes)
     for (const parked of [false, true]) await writePages(journal.commands(parked), (page) => insertDeadLetters(page.map(deadLetterOf)))

@@ -1,6 +1,6 @@
 /**
- * `journal.sqlite`, where the first release kept what home keeps now. This reads
- * it in the words of home, and notes in it how far its takeover has come.
+ * Provides access to `journal.sqlite`, the file in which version 0.1.0 stored the state that later versions store in
+ * home. Converts the journal's rows to home's types, and records the progress of the import in the journal.
  */
 import { existsSync, statSync } from 'node:fs'
 import { basename, resolve } from 'node:path'
@@ -16,14 +16,14 @@ import { corruptFileError } from '../sqlite/records/checksum.ts'
 import { AppFile } from '../sqlite/file.ts'
 import { examineWal, isDamaged } from '../sqlite/wal-check.ts'
 
-/** The release opens the first of these alone. */
+/** The format number that is stored in the journal for each import state. Version 0.1.0 accepts only the `open` format. */
 const formats = { open: 2, closed: 3, taken: 4 } as const
 export type JournalState = keyof typeof formats
 
-/** Rows of a page, and its characters: it is read and written in one go. */
+/** The maximum numbers of rows and characters in one page. The import reads and writes a page at a time. */
 const pageRowsMax = 2_048
 const pageCharactersMax = 4 * 1024 ** 2
-/** So many of the last outcomes tell whose journal it is. */
+/** The number of recent outcomes that are examined to decide which app a journal belongs to. */
 const lastOutcomes = 1_000
 
 const commandColumns = 'position, key, id, command, tenant, input, accepted_at as acceptedAt, attempts'
@@ -33,23 +33,26 @@ type WithChecksum<Row> = Row & { readonly crc: number }
 
 const selectOutcomes = 'select id, status, digest, body, position, at, crc from outcome'
 const selectDeadLetters = `select ${commandColumns}, code, message, died_at as diedAt, blocks from dead`
-/** A command that was given back to its key is parked again when later ones of the key still are: they would pass it. */
+/**
+ * An SQL condition for the commands to import as parked. It includes a command that was released for a retry while
+ * later commands of its key are still parked. Otherwise the later commands would overtake it.
+ */
 const isParked = `(parked = 1 or exists (
   select 1 from entry as later where later.parked = 1 and later.key = entry.key and later.position > entry.position))`
 
 export class Journal {
   readonly file: AppFile
-  /** Databases on servers know the app by it, so home keeps it. */
+  /** The journal's unique id. Database servers identify the app by this id, so home keeps it after the import. */
   readonly identity: string
   readonly epoch: number
-  /** The highest position that was given out. */
+  /** The highest command position that has been assigned. */
   readonly position: number
   readonly lastBatch: number
-  /** The queue that commands came from. */
+  /** The name of the queue from which the app read its commands, or null if it used no queue. */
   readonly queue: string | null
   readonly state: JournalState
 
-  /** The journal of a data directory, to read; null when there is none. Throws 'data-corrupt' and 'data-version'. */
+  /** Opens the journal in a data directory for reading. Returns null if there is no journal. Throws 'data-corrupt' or 'data-version'. */
   static openAt(dataDir: string): Journal | null {
     const options = { name: 'journal', path: resolve(dataDir, 'journal.sqlite'), schema: null }
     const { name, path } = options
@@ -60,7 +63,7 @@ export class Journal {
     }
     const file = new AppFile(options, { marker: null, reader: openDatabase(name, path, { synchronous: 'full', readOnly: true }) })
     try {
-      // An app of today may have a database of this name.
+      // Check for the journal's tables, because the file may instead be an app's own database that is named 'journal'.
       const tables = file.run("select 1 from sqlite_master where name in ('meta', 'entry', 'outcome', 'redo', 'entry_parked')").all()
       if (isDamaged(log))
         throw corruptFileError(options, `its WAL ${path}-wal is corrupt, with ${log.commitsBehind} commits after the damage`)
@@ -92,13 +95,13 @@ export class Journal {
     this.queue = String(meta.get('queue') ?? '') || null
   }
 
-  /** The names of the SQLite files that it has written, by the names of their databases. */
+  /** A map from database name to file name, for the SQLite files that were written under this journal. */
   get files(): Map<string, string> {
     const rows = this.file.run('select name, path from file').all() as { name: string; path: string }[]
     return new Map(rows.map(({ name, path }) => [name, basename(path)]))
   }
 
-  /** Whether one of these commands waits, is dead, or was among the last ones. */
+  /** Returns true if any of the given command names occurs among the journal's waiting commands, dead letters or most recent outcomes. */
   hasAnyOf(commands: readonly string[]): boolean {
     const sent = this.file.run(
       `select substr(id, 1, instr(id, '/') - 1) as name from (select id from outcome order by n desc limit ${lastOutcomes})
@@ -107,19 +110,22 @@ export class Journal {
     return (sent.all() as { name: string }[]).some(({ name }) => commands.includes(name))
   }
 
-  /** Throws 'data-corrupt' when its pages do not hold together. */
+  /** Runs SQLite's quick integrity check on the journal. Throws 'data-corrupt' if the check fails. */
   check(): void {
     const { quick_check: finding } = this.file.run('pragma quick_check(1)').get() as { quick_check: string }
     if (finding !== 'ok') throw corruptFileError(this.file, finding)
   }
 
-  /** The file must be open to write. `done`: databases that have their home, and that the journal knows no more. */
+  /**
+   * Records the import state in the journal, which must be open for writing. `done` lists the databases that have been
+   * moved to a home. They are removed from the journal's list of files.
+   */
   async setState(state: JournalState, done: readonly { readonly name: string }[] = []): Promise<void> {
     await this.#write(() => {
       this.file.run("update meta set value = ? where name = 'format'").run(formats[state])
       for (const { name } of done) this.file.run('delete from file where name = ?').run(name)
     })
-    // People copy and delete the file without its log.
+    // Move the change from the WAL into the main file, because users copy and delete the file without its WAL.
     this.file.truncateWal()
   }
 
@@ -131,18 +137,24 @@ export class Journal {
       .get() as { outcomes: number; waiting: number; dead: number }
   }
 
-  /** For people. */
+  /** A human-readable summary of the journal's contents. */
   get contents(): string {
     const { outcomes, waiting, dead } = this.counts
     return `outcomes: ${outcomes}, waiting commands: ${waiting}, dead letters: ${dead}`
   }
 
-  /** Their digests stay those of the release, since their inputs are gone: see `isSameInput` of std/json/json-digest.ts. */
+  /**
+   * Yields the journal's outcomes in pages. Their digests keep the 0.1.0 format, because the inputs are no longer
+   * stored (see `isSameInput` in std/json/json-digest.ts).
+   */
   outcomes(): Generator<StoredOutcome[]> {
     return this.#pages(`${selectOutcomes} order by n`, (row: WithChecksum<StoredOutcome>) => this.#outcomeOf(row), 'body')
   }
 
-  /** The commands that wait for their key, or the others. Of several under one id the first counts. */
+  /**
+   * Yields pages of the parked commands if `parked` is true, and of the other waiting commands if it is false. If
+   * several commands have the same id, only the first is included.
+   */
   commands(parked: boolean): Generator<Entry[]> {
     return this.#pages(
       `select ${commandColumns}, crc from entry where ${isParked} = ${Number(parked)}
@@ -155,7 +167,10 @@ export class Journal {
     )
   }
 
-  /** Keys with parked commands, or with a dead letter in front. One without a row was going on: its time has come. */
+  /**
+   * Returns the keys that have parked commands or are blocked by a dead letter. A key with parked commands but no row
+   * in `blocked` was already resuming, so it gets `retryAt` 0.
+   */
   blockedKeys(): Omit<BlockedKey, 'parked'>[] {
     return this.file
       .run(
@@ -184,18 +199,21 @@ export class Journal {
     return this.#pages('select topic, key, id, headers, body, at from event order by n', (row: StoredEvent) => ({ ...row }), 'body')
   }
 
-  /** Reads every outcome: for one question of a person. */
+  /** Returns the outcome for an id, or null. This scans all outcomes, so use it only for a single lookup by an operator. */
   outcome(id: string): StoredOutcome | null {
     const row = this.file.run(`${selectOutcomes} where id = ?`).get(id) as WithChecksum<StoredOutcome> | undefined
     return row === undefined ? null : this.#outcomeOf(row)
   }
 
-  /** The position of the command that waits under an id. */
+  /** Returns the position of the waiting command with this id, or null if no such command exists. */
   waiting(id: string): number | null {
     return (this.file.run('select min(position) as position from entry where id = ?').get(id) as { position: number | null }).position
   }
 
-  /** Its decisions about databases on servers, under the name that their gids carry. To decide or forget, the file must be open to write. */
+  /**
+   * The journal's commit decisions for transactions on database servers. The log has the name that the transactions'
+   * global ids (gids) contain. Adding or deleting a decision requires the file to be open for writing.
+   */
   get decisions(): DecisionLog {
     const table = new DecisionTable(this.file, 'decision')
     return {
@@ -217,7 +235,7 @@ export class Journal {
     this.file.close()
   }
 
-  /** Recovery makes several calls at once. */
+  /** Runs `action` in a synchronous write transaction, because recovery makes several calls concurrently. */
   async #write<T>(action: () => T): Promise<T> {
     return this.file.writeSync(action)
   }
@@ -235,7 +253,7 @@ export class Journal {
     }
   }
 
-  /** `sizeField`: the field that the size of an item goes by. */
+  /** Runs a query and yields its rows in pages of limited size. The size of an item is the length of its `sizeField` property. */
   *#pages<Row, SizeField extends string, Item extends Record<SizeField, string>>(
     select: string,
     itemOf: (row: Row) => Item,

@@ -1,4 +1,4 @@
-/** Opens a journal: to read beside anybody, or to write, under the lock that nodes of the first release take. */
+/** Opens the journal of version 0.1.0. Reading needs no lock. Writing requires the same lock that 0.1.0 nodes acquire. */
 import { join } from 'node:path'
 import { retryWhileBusy } from '../../connections/sqlite/busy-retry.ts'
 import { lockFile } from '../../connections/sqlite/file-lock.ts'
@@ -7,10 +7,10 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { HomeOptions } from '../contract.ts'
 import { Journal } from './journal.ts'
 
-/** A node that was killed needs a moment to be gone: longest wait for its lock, in milliseconds. */
+/** The maximum time to wait for the journal's lock, in milliseconds. A killed node needs a moment to exit and release the lock. */
 const lockWaitMsMax = 1_000
 
-/** The journal of a data directory, to read, unless home has it. */
+/** Opens the journal in a data directory for reading. Returns null if there is no journal, or if home has already imported it. */
 export function openPendingJournal(dataDir: string): Journal | null {
   const journal = Journal.openAt(dataDir)
   if (journal?.state !== 'taken') return journal
@@ -18,7 +18,10 @@ export function openPendingJournal(dataDir: string): Journal | null {
   return null
 }
 
-/** The journal in whatever state, open to write and locked until it is closed. Throws 'data-in-use'. */
+/**
+ * Opens the journal for writing, whatever its import state, and holds its lock until `close` is called. Throws
+ * 'data-in-use' if another process holds the lock.
+ */
 export async function openLockedJournal(dataDir: string): Promise<{ readonly journal: Journal; close(): void } | null> {
   const release = await lock(dataDir)
   let journal: Journal | null = null

@@ -1,7 +1,9 @@
 /**
- * Whether the journal in a data directory is to go into the home of an app. Apps
- * may share a directory, so that takes proof: a file of the app that was written
- * under the journal, or the claim of the app on a server.
+ * Decides whether the 0.1.0 journal in a data directory should be imported into an app's home.
+ *
+ * Apps may share a directory, so the import requires proof that the journal belongs to the app. The proof is either one
+ * of the app's files that was written under the journal, or the app's claim (its ownership record) on a database
+ * server.
  */
 import { basename } from 'node:path'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -12,7 +14,10 @@ import { readHomeSummary, journalsOf } from '../sqlite/inspect.ts'
 import { Journal } from './journal.ts'
 import { warn } from './open.ts'
 
-/** `commands`: the names of those of the app. Says why when it leaves a journal alone. Throws what the journal or a server refuses with. */
+/**
+ * Returns true if the data directory has a journal that this app should import. `commands` lists the app's command
+ * names. Logs the reason if a journal is ignored. Errors from the journal or from a database server are rethrown.
+ */
 export async function hasJournal(options: HomeOptions, commands: readonly string[]): Promise<boolean> {
   const files = filesOf(options)
   const isMarked = files.some(({ path }) => readHomeSummary(path) !== null)
@@ -21,12 +26,14 @@ export async function hasJournal(options: HomeOptions, commands: readonly string
   try {
     const wroteOurFile = files.some(({ path }) => journalsOf(path).includes(journal.identity))
     const known = journal.files
-    // Apps may have used one journal in turn: each of them needs its ids.
+    // Several apps may have used the same journal one after the other. Each app needs its command ids, even if another app has
+    // already imported the journal.
     if (journal.state === 'taken') return wroteOurFile && !isMarked && files.some(({ name }) => known.has(name))
-    // When the file is gone, the takeover says so.
+    // A matching file name is enough. If the file itself is missing, the import reports that.
     if (wroteOurFile || files.some(({ name, path }) => known.get(name) === basename(path))) return true
     const claimed = await serversBelongTo(journal.identity, options)
-    // An app without databases, or with servers that are new, leaves no other trace.
+    // Without a claim, fall back to matching command names. An app that has no databases, or has moved to new servers, leaves no
+    // other evidence.
     if (claimed ?? (known.size === 0 && !isMarked && journal.hasAnyOf(commands))) return true
     warn(options, `${journal.file.path} is left alone (${journal.contents}): no database of this app belongs to it.`)
     return false
@@ -35,7 +42,10 @@ export async function hasJournal(options: HomeOptions, commands: readonly string
   }
 }
 
-/** What cannot be read stops no app that has a home: it may be the file of another program, or what is left of one that was deleted. */
+/**
+ * Opens the journal. If it is unreadable and the app already has a home, logs a warning and returns null instead of
+ * throwing. The file may belong to another program, or may be the remains of a deleted journal.
+ */
 function openIfReadable(options: HomeOptions, hasHome: boolean): Journal | null {
   try {
     return Journal.openAt(options.dataDir)

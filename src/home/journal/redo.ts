@@ -1,7 +1,7 @@
 /**
- * Brings the SQLite files of an app to where its journal is. Each has a row in
- * `headrace_partition` with the last batch that it has; the journal has the redo
- * of those after it. Every step leaves the files as the release would find them fit.
+ * Brings an app's SQLite files up to date with the 0.1.0 journal. Each file records its last batch in a row of
+ * `headrace_partition`, and the journal contains the redo for all later batches. After every step, the files are still
+ * valid for version 0.1.0.
  */
 import { existsSync } from 'node:fs'
 import { crc32 } from 'node:zlib'
@@ -15,11 +15,14 @@ import type { Redo } from '../sqlite/redo/redo-log.ts'
 import { fsyncPath } from '../sqlite/backup/atomic-replace.ts'
 import type { Journal } from './journal.ts'
 
-/** Nothing is written unless all files fit. Afterwards they have everything on disk, and are open to write. Throws 'data-diverged' and 'data-corrupt'. */
+/**
+ * Applies the missing redo to each file. Writes nothing unless all files are consistent with the journal. Afterwards
+ * the files are synced to disk and open for writing. Throws 'data-diverged' or 'data-corrupt'.
+ */
 export async function redoFiles(journal: Journal, files: readonly AppFile[]): Promise<void> {
   refuseOmittedFiles(journal, files)
   const pending = files.map((file) => ({ file, redo: missingRedo(journal, file) }))
-  // A killed node leaves commits that only the memory of the machine has.
+  // Sync the journal first. A killed node may have left commits that are only in the operating system's page cache.
   syncLog(journal.file)
   for (const { file, redo } of pending) {
     await file.open()
@@ -31,7 +34,7 @@ export async function redoFiles(journal: Journal, files: readonly AppFile[]): Pr
   }
 }
 
-/** The names of the files that lack batches of the journal. */
+/** Returns the database names of the files that are missing some of the journal's batches. */
 export function filesBehind(journal: Journal, files: readonly AppFile[]): string[] {
   const later = journal.file.run('select 1 from redo where file = ? and batch > ?')
   return files.filter((file) => later.get(file.name, batchOf(journal, file) ?? 0) !== undefined).map(({ name }) => name)

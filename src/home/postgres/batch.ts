@@ -1,4 +1,4 @@
-/** A batch whose database is home itself: one transaction. */
+/** Implements a batch for a PostgreSQL database that is also home. The whole batch is a single transaction. */
 import type { Database } from '../../databases/contract.ts'
 import type { Participant } from '../../databases/participant-contract.ts'
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
@@ -8,13 +8,13 @@ import { BatchFailures } from '../batch-failures.ts'
 
 export interface BatchDependencies {
   readonly participant: Participant
-  /** The names that the database has in the app. */
+  /** The names under which the app refers to this database. */
   readonly names: ReadonlySet<string>
   readonly branch: PostgresBranch
   readonly outcomes: ReadonlyMap<string, StoredOutcome>
   readonly waiting: ReadonlyMap<string, KnownId>
   readonly commit: (record: BatchRecord) => Promise<Committed>
-  /** The batch has ended, and the next one may begin. Called once. */
+  /** Called exactly once, when the batch has ended and the next batch may begin. */
   readonly ended: () => void
 }
 
@@ -24,12 +24,15 @@ export class PostgresBatch implements Batch {
   readonly #dependencies: BatchDependencies
   readonly #failures = new BatchFailures()
   readonly #database: Database
-  /** Rejects when the last savepoint was not set: a rollback would go back to the one before it. */
+  /**
+   * The result of setting the latest savepoint. If it rejects, no rollback is sent, because the rollback would go back
+   * to the previous savepoint.
+   */
   #savepoint = Promise.resolve()
-  /** While that savepoint has no answer. */
+  /** True while the server has not yet responded to the latest savepoint. */
   #isSavepointPending = false
   #open = true
-  /** Some calls get their answers only with that of the commit. */
+  /** True if some statements are sent together with the commit, so that their results arrive only with the commit's response. */
   #waitsForCommit = false
 
   constructor(dependencies: BatchDependencies) {
@@ -43,7 +46,10 @@ export class PostgresBatch implements Batch {
     return this.#failures.first
   }
 
-  /** A savepoint is no command's own statement, and is answered before the statements behind it begin. */
+  /**
+   * Returns true if the batch is stuck waiting for the server. A pending savepoint counts as a stall, because it is not
+   * a command's statement and the server responds to it before running the statements that follow.
+   */
   async stalled(ms: number): Promise<boolean> {
     return this.#isSavepointPending || this.#failures.stalled(ms)
   }
@@ -66,7 +72,10 @@ export class PostgresBatch implements Batch {
     return this.#failures.trackInternal(this.#dependencies.branch.waitForRows(ms))
   }
 
-  /** Does not wait for the server: the first statement behind it shares its round trip. A failure is that of the batch, which nothing undoes. */
+  /**
+   * Sets a savepoint without waiting for the server, so that the next statement shares its round trip. If setting the
+   * savepoint fails, the whole batch fails, and no rollback can clear that failure.
+   */
   async savepoint(): Promise<void> {
     this.#isSavepointPending = true
     this.#savepoint = this.#failures.trackInternal(this.#dependencies.branch.savepoint().finally(() => (this.#isSavepointPending = false)))
@@ -76,7 +85,7 @@ export class PostgresBatch implements Batch {
     return this.#failures.trackRollback(this.#savepoint.then(() => this.#dependencies.branch.rollbackToSavepoint()))
   }
 
-  /** Sends nothing: the message of the next savepoint releases this one, and so does the commit. */
+  /** Only checks for failed calls, and sends nothing. The savepoint is released together with the next savepoint, or by the commit. */
   releaseSavepoint(): Promise<void> {
     return this.#failures.check()
   }
@@ -88,7 +97,7 @@ export class PostgresBatch implements Batch {
       return await this.#dependencies.commit(record)
     } catch (error) {
       await this.#dependencies.branch.abort()
-      // The failure of a call that went with the commit says more than that of the commit.
+      // If a statement that was sent with the commit failed, throw its error, which is more specific than the commit's error.
       if (this.#waitsForCommit) await this.#failures.check()
       throw this.#failures.translateTimeout(error)
     } finally {

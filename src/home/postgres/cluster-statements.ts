@@ -1,4 +1,4 @@
-/** The statements by which nodes share a home in PostgreSQL, as parts of a message. */
+/** Builds the SQL statements that nodes use to share a home in PostgreSQL. The statements can be pipelined in one message to the server. */
 import type { Row } from '../../databases/contract.ts'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -14,10 +14,16 @@ const query = (text: string, ...values: readonly (string | number | boolean)[]):
 
 export const selectOwner = (): PipelineStatement => query('select app, queue from headrace.headrace_home')
 
-/** What a node says of itself, and whether its sessions are its own, so that a lock tells that it lives. */
+/**
+ * The information that is stored about a node. `pooled` is true if the node connects through a connection pooler. A
+ * session lock then cannot show whether the node is alive.
+ */
 export type StoredNodeInfo = NodeInfo & { readonly pooled: boolean }
 
-/** A row when the node is in: it is new, or the one before it of this name gave no sign for so long. */
+/**
+ * Registers a node, and returns a row on success. If another node has the same name, this succeeds only if that node
+ * has sent no heartbeat for `silentMsMin` milliseconds.
+ */
 export const upsertNode = (name: string, incarnation: string, info: StoredNodeInfo, silentMsMin: number): PipelineStatement =>
   query(
     `insert into headrace.headrace_node as known (name, life, joined, beat, beat_at, draining, about)
@@ -32,14 +38,21 @@ returning 1`,
     silentMsMin,
   )
 
-/** The lock of an owner, by the name of its opening. Its session holds it alone, and others try to share it. */
+/**
+ * Returns the SQL expression for an owner's advisory lock key, which is derived from the owner's unique name. The
+ * owner's session holds the lock exclusively. Other nodes try to acquire it in shared mode to check whether the owner
+ * is alive.
+ */
 const ownerLock = (owner: string): string => `hashtextextended(${owner}, 4712)`
 
-/** Not waited for: a session that was lost, and that the server still has, holds it as well. */
+/**
+ * Tries to acquire the owner's advisory lock without waiting. A lost session that the server has not closed yet may
+ * still hold the lock.
+ */
 export const tryOwnerLock = (owner: string): PipelineStatement => query(`select pg_try_advisory_lock(${ownerLock('$1')}) as held`, owner)
 export const releaseLocks = (): PipelineStatement => query('select pg_advisory_unlock_all()')
 
-/** A sign of life: a row when the node is in. It waits for whoever takes home from this node. */
+/** Writes a heartbeat, and returns a row if the node is still registered. Blocks while another node is taking over home from this node. */
 export const heartbeat = (name: string, incarnation: string, info: StoredNodeInfo): PipelineStatement =>
   query(
     'update headrace.headrace_node set beat = beat + 1, beat_at = clock_timestamp(), about = $3 where name = $1 and life = $2 returning 1',
@@ -48,14 +61,17 @@ export const heartbeat = (name: string, incarnation: string, info: StoredNodeInf
     JSON.stringify(info),
   )
 
-/** The last sign of the node that owns home. It gives no other until this transaction has ended. */
+/** Reads and locks the last heartbeat of the node that owns home. That node cannot write another heartbeat until this transaction ends. */
 export const lockOwnerHeartbeat = (): PipelineStatement =>
   query('select beat, about from headrace.headrace_node where name = (select node from headrace.headrace_home) for share')
 
-/** When the server was started: that of a standby differs from that of the server whose place it takes. */
+/**
+ * Selects the server's start time, which identifies the server. After a failover, the promoted standby has a different
+ * start time than the old primary.
+ */
 const serverStart = '(extract(epoch from pg_postmaster_start_time()) * 1000)::bigint as server'
 
-/** What there is to know of home and its nodes: a row for each node, or one if there is none. */
+/** Reads the state of home and of all nodes. Returns one row per node, or a single row if no node is registered. */
 export const clusterState = (): PipelineStatement =>
   query(`select ${serverStart}, home.node, home.owner, home.epoch, home.batch, home.closed, home.successor, home.secret,
   pg_try_advisory_xact_lock_shared(${ownerLock('home.owner')}) as free,
@@ -63,15 +79,21 @@ export const clusterState = (): PipelineStatement =>
   extract(epoch from clock_timestamp() - known.beat_at) * 1000 as silent_ms
 from (select 1) as always left join headrace.headrace_home as home on home.one left join headrace.headrace_node as known on true`)
 
-/** A row when the table of the nodes, which has this node, is part of a subscription. */
+/**
+ * Returns a row if the node table is part of a logical replication subscription. The query relies on the table
+ * containing at least this node's row.
+ */
 export const subscribed = (): PipelineStatement =>
   query('select 1 from pg_subscription_rel where srrelid in (select tableoid from headrace.headrace_node)')
 
-/** A row when any subscription of this database is at work. Not every role may read `pg_subscription.oid`. */
+/** Returns a row if this database has any enabled subscription. The query avoids `pg_subscription.oid`, which some roles may not read. */
 export const subscribing = (): PipelineStatement =>
   query('select 1 from pg_subscription join pg_database on pg_database.oid = subdbid where subenabled and datname = current_database()')
 
-/** By the limits of the server, the database and the role. Every role may count sessions, though it may not see what they are. */
+/**
+ * Computes how many more connections the limits of the server, the database and the role allow. Every role can count
+ * sessions, even if it cannot see their details.
+ */
 export const connectionsLeft = (): PipelineStatement =>
   query(`select least(
   current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
@@ -107,7 +129,7 @@ function ownershipIn(home: Row, ownerRow: Row | undefined): Ownership {
   }
 }
 
-/** Nodes of an older version do not say whether they are fit. */
+/** Parses a node's stored information. Nodes of older versions omit `fit`, so it defaults to true. */
 export const nodeInfoIn = (row: Row): StoredNodeInfo =>
   Object.assign({ fit: true }, JSON.parse(String(row['about'])) as Omit<StoredNodeInfo, 'fit'>)
 
@@ -134,13 +156,15 @@ export const removeNode = (name: string, heartbeatCount: number): PipelineStatem
 export const leave = (name: string, incarnation: string): PipelineStatement =>
   query('delete from headrace.headrace_node where name = $1 and life = $2 returning 1', name, incarnation)
 
-/** Servers that the name of an opening lists. */
+/** The maximum number of database servers in the takeover history that an owner's name contains. */
 const takeoversMax = 4
 
 /**
- * The name of an opening of home. It also names the reign before it, when that
- * ended in order: then no batch that a node has seen of it is lost. And it names the
- * last servers, each with the lowest batch at which home was taken there (`lost-batch-detector.ts`).
+ * Builds the unique name under which a new owner opens home. The name also records two facts:
+ * - The previous ownership term, if its owner closed home cleanly. In that case, no batch that a node saw during that
+ *   term has been lost.
+ * - The most recent database servers, each with the lowest batch number at which a takeover happened on that server
+ *   (see `lost-batch-detector.ts`).
  */
 export function nextOwnerName({ ownership: before, server, batch }: ClusterState, name: string): string {
   const earlier = takeoversOf(before)
@@ -149,7 +173,10 @@ export function nextOwnerName({ ownership: before, server, batch }: ClusterState
   return [name, before?.closed === true ? before.term : '-', ...all.map((each) => `${each.server}@${each.batch}`)].join(' ')
 }
 
-/** Where home was taken, the latest first. A node of 0.2.0 that takes home leaves none. */
+/**
+ * Parses the takeover history from the owner's name: the servers and batch numbers at which home was taken over, newest
+ * first. The history is empty after a takeover by a node of version 0.2.0.
+ */
 export function takeoversOf(ownership: Ownership | null): ServerBatch[] {
   return (ownership?.owner.split(' ').slice(2) ?? []).map((each) => {
     const [server = '', batch] = each.split('@')
@@ -157,10 +184,13 @@ export function takeoversOf(ownership: Ownership | null): ServerBatch[] {
   })
 }
 
-/** An owner raises its epoch when it cannot know what became of a batch: from then on the numbers may be those of other batches. */
+/**
+ * Returns the id of the current ownership term. The id includes the epoch, because an owner raises its epoch when it
+ * does not know whether a batch committed. After that, the same batch numbers may refer to different batches.
+ */
 const termOf = ({ owner, epoch }: Row): string => `${String(owner).split(' ')[0]}:${String(epoch)}`
 
-/** One snapshot: how far home is, and what the batches since then made old. */
+/** Reads home's last batch and the cache keys that were invalidated after batch `since`, from a single snapshot. */
 export const invalidatedSince = (since: number): PipelineStatement =>
   query(
     `select ${serverStart}, pg_is_in_recovery() as behind, home.owner, home.epoch, home.batch, stale.keys from headrace.headrace_home as home
@@ -172,7 +202,7 @@ where home.one`,
 
 export function invalidationsIn(rows: readonly Row[], since: ObservedBatch | null): Invalidations {
   const home = rows[0] ?? { owner: '', epoch: 0, batch: 0 }
-  // A standby may not have the last writes yet, and nobody knows what it reads next.
+  // Refuse results from a standby server. It may lack the latest writes, and there is no way to know how current its next read will be.
   if (home['behind'] === true)
     throw new HeadraceError(
       'engine-unavailable',
@@ -180,7 +210,8 @@ export function invalidationsIn(rows: readonly Row[], since: ObservedBatch | nul
     )
   const seen = { server: String(home['server']), term: termOf(home), batch: Number(home['batch']) }
   const continues = since?.server === seen.server && [seen.term, String(home['owner']).split(' ')[1]].includes(since.term)
-  // What was seen may be lost, since the server or an owner has failed, or too many batches have gone by to know.
+  // Invalidate the whole cache. Either a server or an owner has failed and batches that the cache saw may be lost, or so many
+  // batches have passed that their invalidations are no longer stored.
   if (!continues || seen.batch < since.batch || seen.batch - since.batch > invalidationSlots) return { seen, keys: null }
   const lists = rows.flatMap(({ keys }) => (keys === null ? [] : [JSON.parse(String(keys)) as string[] | null]))
   return { seen, keys: lists.includes(null) ? null : (lists as string[][]).flat() }

@@ -1,12 +1,13 @@
 /**
- * How nodes share a home in PostgreSQL.
+ * Implements `SharedHome`, which lets several nodes share a home in PostgreSQL.
  *
- * Signs of life go over a session that is kept. The owner holds a lock in it, by
- * which others see at once that its process has ended. Behind a pooler there is
- * no such session, and only the missing signs tell.
+ * Each node sends its heartbeats over one long-lived session. The owner holds an advisory lock in that session, so
+ * other nodes see immediately when the owner's process has exited. A connection pooler provides no such session, and a
+ * dead owner is then detected only by its missing heartbeats.
  *
- * That session is also the first to notice a server that has fallen silent, as after
- * a failover: once a new one is answered, the batch waits no longer on an old one.
+ * The heartbeat session is also the first to notice an unresponsive server, for example after a failover. As soon as a
+ * new session gets a response, the old connections that are still waiting are closed, so that they no longer block the
+ * batch.
  */
 import { rowSecurityMessages } from '../../connections/postgres/schema.ts'
 import { randomUUID } from 'node:crypto'
@@ -39,18 +40,27 @@ import { LostBatchDetector } from './lost-batch-detector.ts'
 import * as sql from './cluster-statements.ts'
 import { prepareHomeDatabase, openPostgresHome, refuseOtherHome, type Takeover } from './start.ts'
 
-/** One for signs of life, the others for what is asked meanwhile. */
+/** One connection is for heartbeats, and the other is for concurrent queries. */
 const connectionsMax = 2
-/** A node of the same name that gave no sign for so long is gone, in milliseconds; and how long a new one waits for that. */
+/**
+ * A node with the same name counts as dead after `silentMsMin` without a heartbeat. A joining node waits up to
+ * `nameMsMax` for that. Both are in milliseconds.
+ */
 const silentMsMin = 2_000
 const nameMsMax = 4_000
 const namePauseMs = 200
-/** Longest wait for the answer to a sign of life, in milliseconds. */
+/** The maximum time to wait for the response to a heartbeat, in milliseconds. */
 const heartbeatTimeoutMs = 2_000
-/** The same for the word that this node leaves: who cannot say it is missed soon. */
+/**
+ * The timeout for deregistering this node at shutdown, in milliseconds. If deregistering fails, the other nodes soon
+ * notice the missing heartbeats.
+ */
 const leaveMsMax = 500
 
-/** Throws 'database-claimed', 'database-unfit', 'queue-differs', and 'engine-unavailable' after `databaseWaitMs`. */
+/**
+ * Connects this node to a shared home in PostgreSQL. Throws 'database-claimed', 'database-unfit' or 'queue-differs'.
+ * Throws 'engine-unavailable' if the server is still unreachable after `databaseWaitMs`.
+ */
 export async function sharePostgresHome(
   options: HomeOptions,
   handle: ParticipantHandle,
@@ -83,7 +93,10 @@ export async function sharePostgresHome(
   }
 }
 
-/** An answer after which a cache has nothing of this home up to this batch. */
+/**
+ * Records a result of `invalidatedSince` that made the cache clear itself. Afterwards the cache has no data from the
+ * home `of` up to batch `upTo`.
+ */
 interface CacheFlush {
   readonly by: ObservedBatch
   readonly of: PostgresHome | null
@@ -99,20 +112,26 @@ class PostgresCluster implements SharedHome {
   readonly #lossDetector: LostBatchDetector
   readonly #lifetime = new Lifetime(homeClosedError)
   #connection: PostgresConnection
-  /** Resolves when there is another session in place of one that was lost, or whose server takes no writes. */
+  /**
+   * Resolves when the heartbeat session has been replaced, after the session was lost or its server became read-only.
+   * Null if no reconnect is in progress.
+   */
   #renewing: Promise<void> | null = null
-  /** The opening whose lock is to be held here. */
+  /** The name of the owner whose advisory lock the heartbeat session should hold, or null if it should hold no lock. */
   #owner: string | null = null
   #holdsLock = false
-  /** As this node opened it last. */
+  /** The home that this node most recently opened as the owner. */
   #home: PostgresHome | null = null
-  /** Closes the connections that are silent since this session was; null while it is answered. */
+  /**
+   * Closes the connections that have received no data since the heartbeat session timed out. Null while the heartbeat
+   * session is healthy.
+   */
   #closeSuspectConnections: (() => void) | null = null
-  /** The last session that fell silent. */
+  /** The most recent heartbeat connection that timed out. */
   #timedOutConnection: PostgresConnection | null = null
-  /** Has a cache emptied, since home has lost batches. */
+  /** The latest request to clear the cache because home has lost batches. */
   #pendingFlush: CacheFlush | null = null
-  /** The last that was done. */
+  /** The latest request to clear the cache that the cache is known to have carried out. */
   #completedFlush: CacheFlush | null = null
 
   constructor(
@@ -146,7 +165,8 @@ class PostgresCluster implements SharedHome {
     for (;;) {
       const known = this.#home?.batch ?? 0
       const observe = this.#lossDetector.beginCheck()
-      // First the sign, then the look: who takes home from this node has seen the one, or is seen by the other.
+      // Write the heartbeat before reading the cluster state. A node that takes over concurrently then either sees this
+      // heartbeat, or appears as the owner in the state that is read.
       const [present = [], stateRows = []] = await this.#queryInSession(
         sql.heartbeat(this.#identity.name, this.#identity.life, this.#toStoredInfo(info)),
         sql.clusterState(),
@@ -176,15 +196,15 @@ class PostgresCluster implements SharedHome {
       })
       return this.#home
     } catch (error) {
-      // With a session that is lost, its lock is, too.
+      // Release the owner lock. Errors can be ignored, because a lost session has also lost its lock.
       await this.#acquireOwnerLock(null).catch(() => undefined)
-      // Somebody has the row of home: another node that takes it, or the owner.
+      // 'row-locked' means that home's row is locked, either by the current owner or by another node that is taking over.
       throw HeadraceError.is(error) && error.code === 'row-locked' ? new HeadraceError('home-taken', undefined, { cause: error }) : error
     }
   }
 
   async probe(): Promise<void> {
-    // A session more, as whoever opens home needs.
+    // Open an additional session, because opening home would also need one.
     const participant = await this.#handle.connect({ branchesMax: 1 })
     try {
       this.#lifetime.throwIfClosed()
@@ -213,14 +233,15 @@ class PostgresCluster implements SharedHome {
   }
 
   async invalidatedSince(since: ObservedBatch | null): Promise<Invalidations> {
-    // Who comes back with that answer has done as it says.
+    // If the caller passes the batch from the result that requested a cache flush, the caller has carried out that flush.
     if (since !== null && since === this.#pendingFlush?.by) this.#completedFlush = this.#pendingFlush
     const home = this.#home
     const last = home?.batch ?? 0
     const known = home === this.#completedFlush?.of && last === this.#completedFlush.upTo ? 0 : last
     const invalidations = sql.invalidationsIn(await this.#query(sql.invalidatedSince(since?.batch ?? 0)), since)
     if (invalidations.seen.batch >= known) return invalidations
-    // A cache has more of its own owner's batches than it has asked about. What of them is lost, nobody can tell.
+    // Home has lost batches that this node committed as the owner. The cache may contain data from these batches even though they
+    // are newer than `since`. The affected keys are unknown, so clear the whole cache.
     this.#pendingFlush = { by: invalidations.seen, of: home, upTo: last }
     return { ...invalidations, keys: null }
   }
@@ -228,7 +249,8 @@ class PostgresCluster implements SharedHome {
   close(): Promise<void> {
     return this.#lifetime.close(async () => {
       const { name, life: incarnation } = this.#identity
-      // Behind all that this session was told; and nothing follows it, which would enter the node again.
+      // Deregister over the heartbeat session, so that the statement runs after all earlier statements. No statement that could
+      // register the node again follows it.
       if (this.#identity.hasFailed?.() !== true)
         await withTimeout(this.#send(sql.leave(name, incarnation)), leaveMsMax).catch(() => undefined)
       this.#connection.destroy()
@@ -242,7 +264,7 @@ class PostgresCluster implements SharedHome {
     return { ...state, isSubscriber }
   }
 
-  /** Whether a catalog has such a row; null when this role may not read it. */
+  /** Runs a query on a system catalog and returns true if it finds a row. Returns null if this role is not allowed to read the catalog. */
   async #hasRow(part: PipelineStatement): Promise<boolean | null> {
     try {
       const [found = []] = await this.#queryInSession(part)
@@ -257,7 +279,7 @@ class PostgresCluster implements SharedHome {
     return { ...info, pooled: this.#connection.serverInfo.pooled }
   }
 
-  /** Throws when row-level security may be the reason why rows are missing. */
+  /** Throws 'engine-unavailable' if row-level security may be hiding rows of home's tables. */
   async #refuseHiddenRows(): Promise<void> {
     const { systemSchema, name } = this.#participant
     const { hidden } = await this.#lifetime.untilClosed(systemSchema.readAccess(this.#connection, systemSchema.schema))
@@ -272,7 +294,7 @@ class PostgresCluster implements SharedHome {
     return result?.rows ?? []
   }
 
-  /** Over the session that is kept, in this order, and each in a transaction of its own. */
+  /** Runs the statements in order on the long-lived heartbeat session, each in its own transaction. */
   async #queryInSession(...parts: readonly PipelineStatement[]): Promise<readonly Row[][]> {
     this.#lifetime.throwIfClosed()
     if (this.#connection.lost !== null || this.#connection.isReadOnly) {
@@ -297,7 +319,7 @@ class PostgresCluster implements SharedHome {
     }
   }
 
-  /** A new session takes the lock again. */
+  /** Replaces the heartbeat session, and acquires the owner lock again in the new session. */
   async #renew(): Promise<void> {
     if (this.#connection.lost?.code === 'engine-timeout' && this.#connection !== this.#timedOutConnection) {
       this.#timedOutConnection = this.#connection
@@ -312,7 +334,10 @@ class PostgresCluster implements SharedHome {
     if (this.#owner !== null) await this.#acquireOwnerLock(this.#owner)
   }
 
-  /** Where others look at the lock in this moment, the next sign of life tries again. */
+  /**
+   * Tries to acquire the advisory lock for `owner`, or only releases the current lock if `owner` is null. Acquiring
+   * fails if another node is testing the lock at that moment, and the next heartbeat then retries.
+   */
   async #acquireOwnerLock(owner: string | null): Promise<void> {
     this.#owner = owner
     this.#holdsLock = this.#connection.serverInfo.pooled
@@ -323,7 +348,7 @@ class PostgresCluster implements SharedHome {
   }
 }
 
-/** Throws 'home-taken' when another node was faster, or the owner that was taken for gone has given a sign. */
+/** Throws 'home-taken' if another node took over first, or if the owner that was presumed dead has sent another heartbeat. */
 function refuseChanged(
   row: Row | undefined,
   heartbeat: Row | undefined,
@@ -331,10 +356,10 @@ function refuseChanged(
   self: Pick<Takeover, 'node' | 'owner'>,
 ): void {
   if (row === undefined && ownership === null) return
-  // It has taken home, and the answer was lost.
+  // This node's own takeover has already committed, but the response was lost.
   if (row?.['owner'] === self.owner) return
   const heartbeatCount = nodes.find(({ name }) => name === ownership?.node)?.beat
-  // A node that has left home, or cannot serve it, goes on giving signs.
+  // Ignore new heartbeats from a node that has closed home or is unable to serve it. Such a node continues to send heartbeats.
   const free = ownership?.node === self.node || ownership?.closed === true || (heartbeat !== undefined && !sql.nodeInfoIn(heartbeat).fit)
   const same =
     row?.['owner'] === ownership?.owner &&

@@ -1,23 +1,23 @@
-/** What one commit changes in home: its statements, and what they change in the numbers that the owner keeps. */
+/** Collects the SQL statements of one commit to home, and their effects on the counters that the owner keeps in memory. */
 import type { PipelineStatement, Result } from '../../connections/postgres/pipeline.ts'
 import type { BatchRecord, DeadLetter, Entry, QueuedEvent } from '../contract.ts'
 import { toStoredEvent } from '../dead-events.ts'
 import * as sql from './statements.ts'
 import type { TableRotation } from './table-rotation.ts'
 
-/** Kept in memory, since they are asked for often. */
+/** The counters of home's contents. The owner keeps them in memory because they are read often. */
 export type Counts = {
   -readonly [Name in 'waiting' | 'waitingBytes' | 'parked' | 'blockedKeys' | 'dead' | 'events' | 'deadEvents']: number
 } & {
   lastEvent: number
 }
 
-/** One commit of its own, which has these turns. Nobody else writes to home while `make` runs. */
+/** Runs a separate commit that stores the table rotation state that `make` returns. Nothing else writes to home while `make` runs. */
 export type WriteRotation = (make: (changes: CommitChanges) => Promise<TableRotation> | TableRotation) => Promise<void>
 
 export class CommitChanges {
   readonly parts: PipelineStatement[] = []
-  /** By the place of their statement. */
+  /** The counter update for each statement, keyed by the statement's index in `parts`. */
   readonly #effects = new Map<number, (result: Result) => void>()
   readonly #counts: Counts
 
@@ -25,7 +25,7 @@ export class CommitChanges {
     this.#counts = counts
   }
 
-  /** The statements were answered, and are true. */
+  /** Updates the in-memory counters from the statements' results. Call this after the commit has succeeded. */
   applyResults(results: readonly Result[]): void {
     for (const [index, effect] of this.#effects) effect(results[index] as Result)
   }
@@ -33,7 +33,7 @@ export class CommitChanges {
   record({ done, parked, blocked, dead, events, positions, setAside = [] }: BatchRecord): void {
     this.removeCommands(parked.map(({ position }) => position))
     this.park(parked)
-    // Of several entries for one key the last counts.
+    // If `blocked` has several entries for one key, the last entry wins.
     this.#block([...new Map(blocked.map((each) => [each.key, each])).values()])
     if (this.#counts.parked > 0) this.freeKeys([], done)
     this.removeCommands(done)
@@ -48,7 +48,7 @@ export class CommitChanges {
     if (positions !== undefined) this.#add(sql.savePositions(positions))
   }
 
-  /** Commands that are new to home, or that were taken out by the same commit. */
+  /** Inserts waiting commands. Each command must be new to home, or must have been deleted earlier in the same commit. */
   insertCommands(entries: readonly Entry[], parked = false): void {
     if (entries.length === 0) return
     this.#add(sql.insertCommands(entries, parked), () => {
@@ -88,7 +88,7 @@ export class CommitChanges {
     })
   }
 
-  /** As `freeEmptyKeys`. */
+  /** Unblocks the keys that have no parked commands left (see `freeEmptyKeys`). */
   freeKeys(keys: readonly string[], leaving: readonly number[] = []): void {
     if (keys.length + leaving.length === 0) return
     this.#add(sql.freeEmptyKeys(keys, leaving), ({ rowCount }) => {
@@ -115,7 +115,10 @@ export class CommitChanges {
     })
   }
 
-  /** Each of them changes sides. By a delete and an insert: the account of an app needs no right to update events. */
+  /**
+   * Switches each event from waiting to dead, or from dead to waiting. Uses a delete and an insert, so that the app's
+   * database role needs no UPDATE privilege on the event table.
+   */
   markEvents(events: readonly QueuedEvent[]): void {
     if (events.length === 0) return
     const deadDelta = events.reduce((sum, { refusal }) => sum + (refusal ? 1 : -1), 0)

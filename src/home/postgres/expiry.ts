@@ -1,13 +1,13 @@
 /**
- * Forgets the outcomes of a home in PostgreSQL, a table at a time (table-rotation.ts):
+ * Deletes the expired outcomes of a home in PostgreSQL, one whole table at a time (see table-rotation.ts):
  *
- *   1 the outcomes of dead letters in the table are written anew
- *   2 a commit makes the table spent: from now on nobody reads it
- *   3 the table is emptied, beside the batches: to free gigabytes takes seconds, and a reader may hold it for hours
- *   4 a commit says that it is empty, and may have its turn again
+ *   1 Copy the outcomes of dead letters from the expired table to the current table.
+ *   2 Commit that the table is *spent*, which means that it is no longer read.
+ *   3 Truncate the table, concurrently with batches. Freeing gigabytes takes seconds, and a reader may lock the table for hours.
+ *   4 Commit that the table is empty and can be reused.
  *
- * Step 3 has no fence. It looks whether the table is spent once it has the lock of the table, so
- * an owner that was followed, or a message that comes late, cannot empty one that is in use again.
+ * Step 3 is not protected by the fence. Instead, it checks that the table is still spent while it holds the table's
+ * lock. So a replaced owner or a delayed message cannot truncate a table that is in use again.
  */
 import { deadlineGraceMs } from '../../connections/postgres/connection.ts'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
@@ -28,9 +28,12 @@ import * as sql from './outcome-statements.ts'
 import type { RunQuery, PostgresOutcomes } from './outcomes.ts'
 import { outcomeCountOf, withTruncated, expiredTable, rotateIfDue, type TableRotation, withSpent } from './table-rotation.ts'
 
-/** Dead letters that are looked at in one read, and whose outcomes are written in one commit. */
+/** The number of dead letters that are read in one query, and whose outcomes are copied in one commit. */
 const deadLettersPerStep = 500
-/** A table counts as held for so long after the last try, in milliseconds: a queue in front may pause the tries. */
+/**
+ * How long a table is still reported as blocked after the last attempt to truncate it, in milliseconds. A command queue
+ * in front of the app may pause the attempts.
+ */
 const blockedMsMax = 10_000
 const truncateMsMax = 120_000
 
@@ -47,9 +50,9 @@ export interface ExpiryDependencies {
 export class OutcomeExpiry {
   readonly #dependencies: ExpiryDependencies
   readonly #oneAtATime = new Semaphore(1)
-  /** Of the table that is due: up to which dead letter it was looked at. */
+  /** The progress of copying the outcomes of dead letters: the expired table, and the position of the last dead letter that was checked. */
   #cursor = { table: -1, position: 0 }
-  /** Outcomes of dead letters that count twice, since their old table is not spent yet. */
+  /** The number of dead letters' outcomes that were copied out of the expired table. They are counted twice until that table is retired. */
   #copied = 0
   #blocked: { readonly table: number; readonly since: number; readonly attemptedAt: number } | null = null
 
@@ -67,9 +70,10 @@ export class OutcomeExpiry {
     }
   }
 
-  /** As `Home.prune`. */
+  /** Runs one cleanup step, and returns the number of outcomes that were deleted. Implements `Home.prune`. */
   async step(): Promise<number> {
-    // What the caller has allowed to be forgotten: a step may take minutes.
+    // Read the clock before waiting, because a step may take minutes. The caller has only permitted deleting outcomes that were
+    // expired at the time of the call.
     const { openMs } = this.#dependencies.writer
     await this.#oneAtATime.acquire()
     return this.#step(openMs).finally(() => this.#oneAtATime.release())
@@ -80,7 +84,7 @@ export class OutcomeExpiry {
     writer.throwIfFailed()
     outcomes.compact()
     await this.#truncateSpent()
-    // Asked again in the turn to write: the batch that is waited for writes outcomes too.
+    // The rotation is computed again under the write lock, because the batch that currently holds the lock also writes outcomes.
     const next = (): TableRotation | null => rotateIfDue(writer.row.rotation, writer.openMs, retentionMs)
     if (next() !== null) await write(() => next() ?? writer.row.rotation)
     const table = expiredTable(writer.row.rotation, openMs, retentionMs)
@@ -99,7 +103,10 @@ export class OutcomeExpiry {
     return dropped
   }
 
-  /** There may be very many letters, so they are read beside the batches. A letter that comes later has its outcome in a later table. */
+  /**
+   * Copies the outcomes of dead letters out of an expired table. There may be very many dead letters, so they are read
+   * concurrently with batches. A dead letter that is created in the meantime has its outcome in a newer table.
+   */
   async #copyDeadLetterOutcomes(table: number): Promise<void> {
     const { writer, outcomes, read, write } = this.#dependencies
     if (this.#cursor.table !== table) this.#cursor = { table, position: Number.MIN_SAFE_INTEGER }
@@ -111,7 +118,7 @@ export class OutcomeExpiry {
       let copied = 0
       if (found.length > 0)
         await write(async (changes) => {
-          // A redrive may have forgotten some of them meanwhile.
+          // Look up the outcomes again under the write lock, because a redrive may have deleted some of them in the meantime.
           const remaining = await this.#outcomesIn(table, found)
           const { parts, rotation } = outcomes.insert(writer.row.rotation, remaining, writer.openMs)
           changes.add(...parts)
@@ -123,7 +130,7 @@ export class OutcomeExpiry {
     }
   }
 
-  /** The outcomes of these letters that are in the table, and in no later one. */
+  /** Returns the outcomes of the given dead letters that are stored in `table` and in no newer table. */
   async #outcomesIn(table: number, deadLetters: readonly Pick<StoredOutcome, 'id' | 'position'>[]): Promise<StoredOutcome[]> {
     const { outcomes, read } = this.#dependencies
     const ids = deadLetters.map(({ id }) => id)
@@ -150,7 +157,10 @@ export class OutcomeExpiry {
         : { table: blockedTable, since: this.#blocked?.table === blockedTable ? this.#blocked.since : now, attemptedAt: now }
   }
 
-  /** Pages that stay are not believed, and go after the next turn of their table. So this never fails: the next commit tells if home is away. */
+  /**
+   * Deletes the fingerprint pages of a truncated table. Never throws, because leftover pages are ignored and are
+   * deleted after the table's next rotation. If home is unavailable, the next commit reports that.
+   */
   async #deletePages(table: number): Promise<void> {
     try {
       await this.#commitIfSpent(table, sql.deletePages(table))
@@ -161,7 +171,10 @@ export class OutcomeExpiry {
     }
   }
 
-  /** Commits the statements if the table is spent. False when somebody holds what they need. */
+  /**
+   * Commits the statements only if home still marks the table as spent (expired and no longer read). Returns false if
+   * another session holds a lock that the statements need.
+   */
   async #commitIfSpent(table: number, statements: readonly PipelineStatement[]): Promise<boolean> {
     const { participant, write, writer } = this.#dependencies
     const connection = await participant.acquireConnection()
@@ -185,7 +198,7 @@ export class OutcomeExpiry {
     if (!HeadraceError.is(failure)) throw failure
     if (lockErrorCodes.has(failure.code)) return false
     if (failure.details?.['sqlState'] !== '22012') throw timeoutAsUnavailable(failure)
-    // Home is not as this owner knows it, and the fence says why.
+    // The state in home differs from this owner's state. Run an empty commit, so that the fence check throws the specific reason.
     await write(() => writer.row.rotation)
     throw new HeadraceError('engine-unavailable', failure.message, { cause: failure })
   }

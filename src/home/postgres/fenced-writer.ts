@@ -1,16 +1,16 @@
 /**
- * What an owner knows of home, and the commits that it makes under that.
+ * Holds the owner's copy of home's state, and commits only if home still matches that copy.
  *
- * The fence (`advanceHome`) is in every message that commits. It moves home from the
- * last batch that this owner knows to the next one. So it refuses an owner after
- * whom another one has come, a server that went back in time, since its standby
- * was behind, and a message that comes late.
+ * Every commit includes the fence statement (`advanceHome`). The fence advances home from the last batch that this
+ * owner knows to the next batch. So the commit fails if another owner has taken over, if the server has lost batches in
+ * a failover to a lagging standby, or if the message arrives late.
  *
- * When the connection is lost during a commit, home is asked: raising the epoch
- * waits for the commit or shuts it out, and then the number of the last batch
- * tells. Until home answers nobody is told anything. When the answer about the
- * epoch is lost too, nothing begins before home has told it: the fence refuses
- * an owner under an old epoch, and that would look like a fault of the commands.
+ * If the connection is lost during a commit, the writer raises the epoch in home. That update either waits for the
+ * commit or prevents it. The number of home's last batch then shows whether the commit happened. Callers get no result
+ * until home has responded.
+ *
+ * If the response to raising the epoch is also lost, no transaction begins until home has confirmed an epoch. Otherwise
+ * the fence would refuse the old epoch, and the commands would be blamed for that failure.
  */
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { deadlineGraceMs } from '../../connections/postgres/connection.ts'
@@ -26,28 +26,34 @@ import { isResponsive } from '../batch-failures.ts'
 import type { CommitChanges, Counts } from './commit-changes.ts'
 import * as sql from './statements.ts'
 
-/** How long home is asked what became of a commit, in milliseconds; then the owner ends, and the next one finds out. */
+/**
+ * How long to keep querying home for the result of an unconfirmed commit, in milliseconds. After that the owner stops,
+ * and the next owner finds out the result.
+ */
 const resolveMsMax = 30_000
 const retryBaseMs = 20
 const retryMsMax = 1_000
-/** How long it may take to count what waits, in milliseconds: after an outage it is much, and comes from the disk. */
+/**
+ * The timeout for counting the waiting commands and events, in milliseconds. After an outage, the backlog is large and
+ * must be read from disk.
+ */
 const countMsMax = 60_000
-/** How often the server is asked meanwhile whether it is there, in milliseconds. */
+/** The interval at which the server is probed during a long read, in milliseconds. */
 const countProbeMs = 1_000
-/** Longest wait for a commit that may be under way still, in milliseconds; then its session is ended. */
+/** The maximum time to wait for a commit that may still be in progress, in milliseconds. After that, the commit's session is terminated. */
 const lockTimeoutMs = 2_000
-/** Errors by which home is locked for longer. */
+/** The error codes that indicate that home's row stayed locked for longer than the timeout. */
 const lockedCodes: ReadonlySet<string> = new Set(['sql-busy', 'engine-timeout'])
-/** The name of home's transactions in messages. */
+/** The name of home's transactions in error messages. */
 const gid = 'home'
 
 export interface FencedWriterDependencies {
   readonly participant: PostgresParticipant
   readonly initialRow: sql.HomeRow
-  /** Names the locks of this home among those of the database. */
+  /** The id that distinguishes this home's advisory locks from the other locks in the database. */
   readonly lock: number
   readonly statementTimeoutMs: number
-  /** Hears of each batch before any caller does. */
+  /** Called with the number of each committed batch, before any caller receives an outcome of that batch. */
   readonly committed?: ((batch: number) => void) | undefined
 }
 
@@ -56,7 +62,10 @@ export class FencedWriter {
   readonly #dependencies: FencedWriterDependencies
   readonly #openedAt = performance.now()
   #row: sql.HomeRow
-  /** The highest epoch that home was asked to have: above that of `now` until it is known whether home has it. */
+  /**
+   * The highest epoch that this owner has tried to write to home. It is greater than `row.epoch` until home has
+   * confirmed the new epoch.
+   */
   #epochRequested: number
   #failure: HeadraceError | null = null
 
@@ -71,12 +80,18 @@ export class FencedWriter {
     return this.#row
   }
 
-  /** The clock that outcomes expire by: no wall clock that jumps makes home forget an id. */
+  /**
+   * The total time for which home has been open, in milliseconds. Outcomes expire by this clock, so a jump of the wall
+   * clock cannot make an id expire early.
+   */
   get openMs(): number {
     return Math.floor(this.#dependencies.initialRow.openMs + performance.now() - this.#openedAt)
   }
 
-  /** Throws 'engine-unavailable' while home does not tell its epoch: nobody is blamed for that, and asking again is safe. */
+  /**
+   * Begins a transaction. Throws 'engine-unavailable' while home has not confirmed a raised epoch. No command is blamed
+   * for that error, and it is safe to retry.
+   */
   async begin(lockTimeoutMs?: number): Promise<PostgresBranch> {
     try {
       if (this.#epochRequested > this.#row.epoch) await this.#raiseEpoch()
@@ -87,7 +102,10 @@ export class FencedWriter {
     return this.#open(lockTimeoutMs)
   }
 
-  /** Commits the changes with what the branch has done. After an error nothing of it is true, but for 'storage-failed'. */
+  /**
+   * Commits `changes` together with the work that was already done in `branch`. If this throws, nothing was committed,
+   * except after 'storage-failed', where the result is unknown.
+   */
   async commit(branch: PostgresBranch, changes: CommitChanges, change: Partial<sql.HomeRow>): Promise<void> {
     const before = this.#row
     const position = Math.max(before.position, change.position ?? 0)
@@ -104,7 +122,7 @@ export class FencedWriter {
     this.#dependencies.committed?.(next.batch)
   }
 
-  /** Nothing goes on after this; returns the first reason. */
+  /** Puts the writer into a permanent failed state. Returns the first error that was recorded. */
   fail(error: HeadraceError): HeadraceError {
     this.#failure ??= error
     return this.#failure
@@ -123,26 +141,30 @@ export class FencedWriter {
     return participant.begin({ gid, statementTimeoutMs, lockTimeoutMs })
   }
 
-  /** Whether a commit that ended with an error is true. Throws 'fenced' and 'storage-failed', after which this owner must not go on. */
+  /**
+   * Determines whether a commit that returned an error took effect anyway. Throws 'fenced' or 'storage-failed', after
+   * which this owner must stop.
+   */
   async #isCommitted(batch: number, error: HeadraceError): Promise<boolean> {
     const { participant } = this.#dependencies
     const unknown = error.code === 'transaction-unknown'
-    // A division by zero is the fence's, or one of the app's own.
+    // SQLSTATE 22012 is a division by zero. It comes either from the fence refusing the commit, or from the app's own SQL.
     const refused = error.details?.['sqlState'] === '22012'
     if (!unknown && !refused && error.code !== 'engine-unavailable') return false
     const startedAt = performance.now()
     for (let attempt = 0; ; attempt++) {
       try {
         const committed = (await this.#raiseEpoch(batch)) === batch
-        // What the statements changed was in the lost answer.
+        // Recount from the database, because the row counts that update the in-memory counters were in the lost response.
         if (committed) await this.#recount()
         return committed
       } catch (cause) {
-        // 'stopping' would tell that nothing was written.
+        // Do not throw 'stopping' if the commit's result is unknown, because that code implies that nothing was written.
         const isClosed = this.#failure?.code === 'stopping'
         if (unknown && isClosed) throw commitUnknownError(participant.name, 'before home was closed', cause)
         this.throwIfFailed()
-        // Nothing is kept. Whose division it was is not known, and nobody is blamed for it.
+        // Nothing was committed. It is unknown whether the fence or the app caused a division by zero, so report the server as
+        // unavailable and blame no command.
         if (!unknown) throw unavailableError(error)
         if (performance.now() - startedAt > resolveMsMax)
           throw this.fail(commitUnknownError(participant.name, `within ${resolveMsMax} ms`, cause))
@@ -151,14 +173,20 @@ export class FencedWriter {
     }
   }
 
-  /** Events that are published are gone from home, and their numbers must not be given again. */
+  /**
+   * Reloads the in-memory counters from home. `lastEvent` never decreases, because published events are deleted from
+   * home and their numbers must not be reused.
+   */
   async #recount(): Promise<void> {
     const { lastEvent } = this.counts
     const counts = await countWaiting(this.#dependencies.participant)
     Object.assign(this.counts, counts, { lastEvent: Math.max(lastEvent, counts.lastEvent) })
   }
 
-  /** Shuts out what this owner has sent and not heard of, and returns the last batch of home: the one that is known, or the one that may be committed. */
+  /**
+   * Raises the epoch, so that this owner's unconfirmed messages can no longer commit. Returns the number of home's last
+   * batch, which is either the last confirmed batch or `inDoubtBatch`.
+   */
   async #raiseEpoch(inDoubtBatch?: number): Promise<number> {
     const { participant, lock } = this.#dependencies
     const { owner, batch: known, epoch: last } = this.#row
@@ -174,7 +202,8 @@ export class FencedWriter {
       this.#row = { ...this.#row, epoch }
       return batch
     } catch (error) {
-      // A message of this owner may have arrived in part: the server waits for the rest, with home locked.
+      // The server may have received only part of a message from this owner, and may be waiting for the rest while home's row is
+      // locked. Terminate that session.
       if (HeadraceError.is(error) && lockedCodes.has(error.code)) await participant.terminateOlderSessions(lock, last + 1)
       throw error
     } finally {
@@ -183,7 +212,10 @@ export class FencedWriter {
   }
 }
 
-/** A commit that was lost, and is known to have changed nothing, may be tried again. */
+/**
+ * Converts 'transaction-unknown' to the retryable 'engine-unavailable'. Use this only when the unconfirmed commit is
+ * known to have changed nothing.
+ */
 function unknownAsUnavailable(error: HeadraceError): HeadraceError {
   return error.code === 'transaction-unknown' ? unavailableError(error) : error
 }
@@ -196,25 +228,25 @@ function unavailableError(error: HeadraceError): HeadraceError {
   return new HeadraceError('engine-unavailable', error.message, { cause: error })
 }
 
-/** The numbers that are kept in memory. */
+/** Queries home for the counters that the owner keeps in memory. */
 export async function countWaiting(participant: PostgresParticipant): Promise<Counts> {
   const [counted = {}] = await runLongRead(participant, sql.counts())
   return Object.fromEntries(Object.entries(counted).map(([name, value]) => [name, Number(value)])) as unknown as Counts
 }
 
-/** Runs a statement that reads all that waits, which may take longer than other statements may. */
+/** Runs a statement that scans the whole backlog, with a longer timeout than other statements have. */
 export async function runLongRead(participant: PostgresParticipant, statement: PipelineStatement): Promise<Row[]> {
   const connection = await participant.acquireConnection()
   try {
     const parts = [cachedPart('begin'), cachedPart(`set local statement_timeout = ${countMsMax}`), statement, cachedPart('commit')]
     const counting = connection.sendPipeline(participant.systemSchema.qualifyParts(parts), 'call', countMsMax + deadlineGraceMs)
-    // Only a server that is there gets all that time.
+    // Probe the server while waiting, so that only a responsive server gets the full timeout.
     while ((await withTimeout(counting, countProbeMs)) === timedOut)
       if (!(await isResponsive(participant)) && connection.pending > 0)
         throw new HeadraceError('engine-unavailable', `PostgreSQL '${participant.name}' has stopped responding.`)
     return (await counting)[2]?.rows ?? []
   } catch (error) {
-    // Its transaction may be open still.
+    // Destroy the connection, because its transaction may still be open.
     connection.destroy()
     throw error
   } finally {

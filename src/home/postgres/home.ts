@@ -1,9 +1,11 @@
 /**
- * Home in the PostgreSQL database of the app: Headrace's tables stand beside the
- * user's, so that one transaction makes a batch true, and the node keeps nothing.
+ * Implements home in the app's PostgreSQL database. Headrace's tables are in the same database as the user's tables, so
+ * one transaction commits a whole batch, and the node stores nothing on its own disk.
  *
- *   begin    BEGIN, the lock that names the epoch, and those ids of the batch that may be known (outcomes.ts): one message
- *   commit   outcomes, commands, events, the fence (fenced-writer.ts) and COMMIT: one message
+ * Beginning a batch and committing it each take one pipelined message to the server:
+ *
+ *   begin    BEGIN, an advisory lock that contains the epoch, and a lookup of the ids that may already exist (outcomes.ts)
+ *   commit   outcomes, commands, events, the fence (fenced-writer.ts) and COMMIT
  */
 import type { Row } from '../../databases/contract.ts'
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
@@ -55,10 +57,13 @@ import { locatorReader } from './load-fingerprints.ts'
 import * as sql from './statements.ts'
 import { outcomeCountOf } from './table-rotation.ts'
 
-/** How often the owner looks for a segment that lacks its pages of ids, in milliseconds. */
+/**
+ * The interval at which the owner checks for a completed segment of outcomes whose fingerprint pages are not written
+ * yet, in milliseconds.
+ */
 const pagesEveryMs = 1_000
 
-/** What the start found (start.ts). */
+/** The state that was read from home when it was opened (see start.ts). */
 export interface StartState {
   readonly participant: PostgresParticipant
   readonly identity: string
@@ -105,7 +110,7 @@ export class PostgresHome implements Home {
     lifetime.every(pagesEveryMs, 'idle', () => this.#runInBackground(writePages({ ...source, outcomes, write })))
   }
 
-  /** Work beside the batches ends with home. */
+  /** Awaits a background task. Ignores the task's error if home has been closed or has failed. */
   async #runInBackground(work: Promise<void>): Promise<void> {
     try {
       await work
@@ -114,12 +119,15 @@ export class PostgresHome implements Home {
     }
   }
 
-  /** The last one that is known to be committed. */
+  /** The number of the last batch that is known to be committed. */
   get batch(): number {
     return this.#writer.row.batch
   }
 
-  /** Returns what closes the connections that wait, and have heard nothing from now until then. */
+  /**
+   * Marks the current connections as possibly dead. Returns a function that closes the connections that are still
+   * waiting for a response and have received no data since this call.
+   */
   markConnectionsSuspect(): () => void {
     return this.#participant.doubt()
   }
@@ -204,7 +212,7 @@ export class PostgresHome implements Home {
     }
   }
 
-  /** The first message of a batch, and further ones where that cannot ask for all outcomes. */
+  /** Sends the first message of a batch, which looks up the batch's ids. Sends more messages if the lookups do not fit into one message. */
   async #lookUp(branch: PostgresBranch, ids: readonly string[], mayDefer: boolean): Promise<Pick<Batch, 'outcomes' | 'waiting'>> {
     const { row, counts } = this.#writer
     const pendingParts = [
@@ -305,7 +313,7 @@ export class PostgresHome implements Home {
     })
   }
 
-  /** Returns whether the key was blocked by the letter alone, and goes on. */
+  /** Deletes a dead letter. Returns true if it was the only dead letter that blocked its key, so that the key resumes. */
   async #drop(changes: CommitChanges, { position, key, blocks }: DeadLetter): Promise<boolean> {
     changes.removeDeadLetters([position])
     if (!blocks || (await this.#read(sql.blockingDeadLetters([key], [position])))[0].length > 0) return false
@@ -388,7 +396,7 @@ export class PostgresHome implements Home {
       try {
         await withTimeout(this.#leave(successor), this.#statementTimeoutMs)
       } catch (error) {
-        // Home has everything that was answered, and the next start goes on from there.
+        // A failure to close cleanly can be ignored. Every acknowledged write is already in home, and the next start continues from there.
         if (!HeadraceError.is(error)) throw error
       } finally {
         this.#writer.fail(homeClosedError())
@@ -399,7 +407,7 @@ export class PostgresHome implements Home {
 
   async #leave(successor: string | undefined): Promise<void> {
     await this.#batch?.abort()
-    // Whoever writes now has callers that must hear what became of it.
+    // This commit waits for any write that is in progress, because the callers of that write must receive its result.
     await this.#commit(async (changes) => {
       if (successor !== undefined) changes.add(sql.setSuccessor(successor))
       crashPoint('leave.before-commit')
@@ -408,7 +416,10 @@ export class PostgresHome implements Home {
     crashPoint('leave.after-commit')
   }
 
-  /** Reads what is committed. A server that is away for a moment is waited for: whoever asks for an outcome would rather wait. */
+  /**
+   * Reads committed data. Retries if the server is briefly unavailable, because a caller that requests an outcome
+   * prefers a delay to an error.
+   */
   #read(...parts: Parameters<PostgresParticipant['query']>[0]): Promise<Rows> {
     return readWithRetry(async () => {
       this.#writer.throwIfFailed()
@@ -416,7 +427,7 @@ export class PostgresHome implements Home {
     })
   }
 
-  /** Commands as they are from now on: parked, with another count. */
+  /** Replaces the stored commands at the given positions with the results of `changed`, and parks them. */
   #updateCommands(positions: readonly number[], changed: (entry: Entry) => Entry, rowChange: Partial<sql.HomeRow> = {}): Promise<void> {
     return this.#write(async (changes) => {
       const [rows] = await this.#read(sql.commandsAt(positions))
@@ -426,7 +437,10 @@ export class PostgresHome implements Home {
     })
   }
 
-  /** One commit of its own. `build` may read: nobody else writes to home. None follows the commit that leaves home. */
+  /**
+   * Runs a separate commit outside of a batch. `build` may read from home, because nothing else writes while it runs.
+   * Throws once home is closing, so that no commit follows the commit that closes home.
+   */
   async #write<T>(build: BuildCommit<T>): Promise<T> {
     this.#lifetime.throwIfClosed()
     return this.#commit(build)
@@ -438,7 +452,8 @@ export class PostgresHome implements Home {
     try {
       this.#writer.throwIfFailed()
       const changes = new CommitChanges(this.#writer.counts)
-      // After a power cut in the middle of the message, the server waits for the rest with rows locked: the next owner must find it.
+      // Acquire the epoch lock first, so that the next owner can find and terminate this session. After a power cut in the middle
+      // of the message, the server waits for the rest of it while rows stay locked.
       changes.add(holdEpochLock(this.#lock, this.#writer.row.epoch))
       const { result, ...rowChange } = await build(changes)
       branch = await this.#writer.begin()

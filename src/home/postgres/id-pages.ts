@@ -1,16 +1,18 @@
 /**
- * Writes the fingerprints of each segment that is complete into pages, so that the next owner reads them in seconds.
+ * Saves the id fingerprints of each completed segment of outcomes in *pages* (rows of `headrace_id_page`), so that the
+ * next owner can load them in seconds.
  *
- * Without pages it reads the index of the segment (load-fingerprints.ts). That is eight times as large,
- * lies on disk in random order, and is not cached: batches touch only the newest segment.
+ * Without pages, the next owner reads the segment's database index (load-fingerprints.ts). That index is eight times as
+ * large and is stored on disk in random order. It is also not cached, because batches touch only the newest segment.
  *
- * The pages of a segment are a chain. Each has all fingerprints of some parts of the index in
- * memory, and names the part with which the next page begins.
+ * The pages of a segment form a chain. Each page contains the segment's fingerprints from a range of shards of the
+ * in-memory index, and records the shard at which the next page begins.
  *
- * What must hold: a page that is believed lacks no fingerprint. So it is made by an owner that has
- * read all ids, of a segment that is written no more. A chain counts when the row of home says so,
- * which the commit of its last page does: pages from before a restore do not. And the checksum of
- * a page has the turn of its table in it.
+ * A page that the loader accepts must never lack a fingerprint. Three rules ensure this:
+ * - Pages are written only by an owner that has loaded all ids, and only for a segment that receives no more outcomes.
+ * - A chain is valid only if home's row says so. The commit of the last page sets that state, so pages from before a
+ *   restore are not valid.
+ * - A page's checksum includes the rotation cycle of its table.
  */
 import { pause } from '../../std/async/backoff.ts'
 import { shardCount } from '../fingerprint-index.ts'
@@ -20,7 +22,7 @@ import type { PostgresOutcomes, Segment } from './outcomes.ts'
 import { type LocatorSource, retryUntilClosed } from './load-fingerprints.ts'
 import { needsPages, cycleName, withPages } from './table-rotation.ts'
 
-/** A page ends with the part that brings it to so many fingerprints: its commit takes as long as a batch. */
+/** A page ends with the shard that brings it to this many fingerprints. Committing a page of this size takes about as long as a batch. */
 const pageIdsMin = 32_768
 const pagePauseMs = 10
 
@@ -29,7 +31,7 @@ export interface PageDependencies extends Omit<LocatorSource, 'participant'> {
   readonly write: WriteRotation
 }
 
-/** Until no segment needs pages. Rejects only when home is closed, or has failed. */
+/** Writes fingerprint pages until every completed segment has them. Rejects only if home is closed or has failed. */
 export async function writePages(dependencies: PageDependencies): Promise<void> {
   const next = (): Segment | null => dependencies.outcomes.nextWithoutPages(dependencies.writer.row.rotation)
   for (let segment = next(); segment !== null; segment = next()) await writeChain(dependencies, segment)
@@ -38,7 +40,7 @@ export async function writePages(dependencies: PageDependencies): Promise<void> 
 async function writeChain(dependencies: PageDependencies, segment: Segment): Promise<void> {
   const { identity, outcomes, writer, lifetime, write } = dependencies
   const cycle = cycleName(identity, writer.row.rotation, segment.table)
-  // Its table may expire at any time.
+  // The segment's table may expire at any time, so check before each step that the pages are still needed.
   const isWanted = (): boolean => outcomes.has(segment) && needsPages(writer.row.rotation, segment.table, segment.segment)
   for (let next = 0; next < shardCount; await pause(pagePauseMs, lifetime.signal)) {
     const shard = next

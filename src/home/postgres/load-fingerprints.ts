@@ -1,4 +1,8 @@
-/** Reads the fingerprints of a segment for a new owner, beside its batches: from its pages (id-pages.ts), or else from the index. It never gives up. */
+/**
+ * Loads the id fingerprints of a segment of outcomes for a new owner, concurrently with its batches. Reads the
+ * segment's fingerprint pages (id-pages.ts) if they exist, and the database index otherwise. Failed reads are retried
+ * indefinitely.
+ */
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { Row } from '../../databases/contract.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
@@ -13,14 +17,17 @@ import * as sql from './outcome-statements.ts'
 import type { ReadLocators, Segment } from './outcomes.ts'
 import { hasPages, cycleName } from './table-rotation.ts'
 
-/** Locators of one read of the index. They grow while reads are quick: a row that was not vacuumed yet may cost a read of the disk. */
+/**
+ * The limits on the number of index entries (locators) that one query reads. The number grows while queries are fast.
+ * It starts low because each row that has not been vacuumed yet may cost a disk read.
+ */
 const locatorsMin = 256
 const locatorsMax = 32_768
 const quickMs = 50
 const slowMs = 250
 const retryBaseMs = 50
 const retryMsMax = 5_000
-/** The log tells of a call that has failed so often in a row. */
+/** A warning is logged after this many consecutive failed attempts. */
 const attemptsBeforeWarning = 8
 
 export interface LocatorSource {
@@ -31,7 +38,7 @@ export interface LocatorSource {
   readonly lifetime: Lifetime
 }
 
-/** Tries until home is closed, or has failed. `problem` is what the log says when that lasts. */
+/** Retries `call` until it succeeds, or until home is closed or has failed. `problem` is the warning to log if the failures persist. */
 export function retryUntilClosed<T>(
   { app, writer, lifetime }: Pick<LocatorSource, 'app' | 'writer' | 'lifetime'>,
   problem: string,
@@ -46,12 +53,12 @@ export function retryUntilClosed<T>(
   return retry(call, { shouldRetry, signal: lifetime.signal, baseMs: retryBaseMs, maxMs: retryMsMax })
 }
 
-/** What it returns rejects only when home is closed, or has failed. */
+/** Returns a function that loads the fingerprints of a segment. That function rejects only if home is closed or has failed. */
 export function locatorReader(source: LocatorSource): ReadLocators {
   const { identity, participant, writer, lifetime } = source
   let limit = locatorsMin
 
-  /** The row of the statement; an empty one when the segment is not wanted any more. */
+  /** Runs the statement with retries and returns its row. Returns an empty row if the segment is no longer needed. */
   function queryRow(isWanted: () => boolean, statement: () => PipelineStatement): Promise<Row> {
     lifetime.throwIfClosed()
     return retryUntilClosed(
@@ -61,7 +68,8 @@ export function locatorReader(source: LocatorSource): ReadLocators {
         if (!isWanted()) return {}
         try {
           const row = (await participant.query([statement()]))[0]?.rows[0]
-          // A server that knows of this owner has all that was written before it. One that was behind may not.
+          // Accept the result only if the server records this owner. Such a server has everything that was written before the
+          // takeover, but a lagging standby may not.
           if (row?.['owner'] === writer.row.owner) return row
           throw new HeadraceError('engine-unavailable', `PostgreSQL '${participant.name}' reports another owner.`)
         } catch (error) {
@@ -72,7 +80,7 @@ export function locatorReader(source: LocatorSource): ReadLocators {
     )
   }
 
-  /** Returns the first part that the pages do not have. */
+  /** Loads a segment's fingerprints from its stored pages. Returns the first shard that the valid pages do not cover. */
   async function fromPages(segment: Segment, isWanted: () => boolean, onFingerprint: sql.OnFingerprint): Promise<number> {
     const { rotation } = writer.row
     if (!hasPages(rotation, segment.table, segment.segment)) return 0

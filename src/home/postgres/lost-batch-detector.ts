@@ -1,17 +1,18 @@
 /**
- * Finds out that home has lost batches, as after a failover to a standby that was
- * behind, and names them in the log. Home cannot tell: only a node that saw them can.
+ * Detects and logs that home has lost committed batches, for example after a failover to a lagging standby server. Home
+ * itself has no record of the loss. Only a node that saw the batches can detect it.
  *
- * So every node knows the last batch that it has committed or seen, whether it owns
- * home or stands by, and keeps that for its next process. The number of home's last
- * batch does not always show a loss, since the next owner gives the same numbers
- * again. That owner has written down at which batch it took home.
+ * Every node, whether owner or standby, therefore tracks the last batch that it has committed or seen, and persists
+ * that value across process restarts.
+ *
+ * The number of home's last batch does not always reveal a loss, because the next owner reuses the lost numbers. So the
+ * detector also checks the batch number that the next owner recorded when it took over.
  */
 import { reportLostBatches } from '../lost-batch-warning.ts'
 import type { LastBatchStore, ClusterState, KnownBatch } from '../cluster-contract.ts'
 import { takeoversOf } from './cluster-statements.ts'
 
-/** How far home was is noted so often, in milliseconds, and so many notes are kept: an hour. */
+/** Home's last batch number is sampled every `sampleEveryMs` milliseconds. `samplesMax` samples are kept, which covers one hour. */
 const sampleEveryMs = 1_000
 const samplesMax = 3_600
 
@@ -19,9 +20,9 @@ export class LostBatchDetector {
   readonly #names: { readonly app: string; readonly database: string }
   readonly #store: LastBatchStore | undefined
   #known: KnownBatch | null
-  /** Oldest first. Every batch after `batch` was committed after `at`. */
+  /** Samples of home's last batch number, oldest first. Every batch after a sample's `batch` was committed after the sample's time `at`. */
   #samples: { readonly batch: number; readonly at: number }[] = []
-  /** The server before the one that home is on. */
+  /** The database server that hosted home before the current server. */
   #previousServer: string | null = null
   #reportCount = 0
 
@@ -31,16 +32,19 @@ export class LostBatchDetector {
     this.#known = store?.read() ?? null
   }
 
-  /** Before any caller hears of the batch. */
+  /** Records a batch that this node has committed. Must be called before any caller receives an outcome of the batch. */
   committed(batch: number): void {
     if (this.#known !== null && batch > this.#known.batch) this.#setKnown({ ...this.#known, batch })
   }
 
-  /** Before home is asked: it must have all that is known now. Returns what hears the answer. */
+  /**
+   * Starts a check for lost batches, and returns a callback for the cluster state that home reports. Call this before
+   * querying home, because the response must include every batch that is known at this point.
+   */
   beginCheck(): (state: ClusterState) => void {
     const [known, reportCount, requestedAt] = [this.#known, this.#reportCount, Date.now()]
     return (state) => {
-      // Another answer has shown the loss meanwhile.
+      // Skip this check if another response has already revealed the loss in the meantime.
       if (reportCount !== this.#reportCount) return
       const { server, batch } = state
       const takenOn = takeoversOf(state.ownership)[0]?.server ?? '-'
@@ -48,18 +52,19 @@ export class LostBatchDetector {
       const latest = this.#known
       const isLost = known !== null && found < known.batch
       if (isLost) this.#reportLoss(found, latest ?? known)
-      // What was committed meanwhile may be on the server before: the next answer tells whether home has it.
+      // If this node has committed a newer batch since the query, keep that batch as the known batch. It may exist only on the
+      // previous server, and the next response shows whether home has it.
       if (isLost || latest === null || batch >= latest.batch) this.#setKnown({ server, batch, takenOn })
       this.#addSample(batch, requestedAt)
     }
   }
 
-  /** The lowest batch that home has ended at since this one was known. */
+  /** Returns the lowest number that home's last batch has had since the `known` batch was seen. */
   #lowestBatch({ server, batch, ownership }: ClusterState, known: KnownBatch): number {
     const all = takeoversOf(ownership)
     const knownIndex = all.findIndex((each) => each.server === known.takenOn)
     const later = knownIndex >= 0 ? all.slice(0, knownIndex) : all.filter((each) => each.server === server)
-    // On a server that this node has seen before, home may have been taken before the known batch.
+    // Ignore takeovers on servers that this node has already seen, because these takeovers may have happened before the known batch.
     const since = later.filter((each) => each.server !== known.server && each.server !== this.#previousServer)
     return Math.min(batch, ...since.map((each) => each.batch))
   }

@@ -1,6 +1,8 @@
 /**
- * The statements on the tables of outcomes and on their pages of ids. A row is found by its *locator*: the number of
- * its segment (table-rotation.ts), then the fingerprint of its id. Two ids may share one.
+ * Builds the SQL statements for the outcome tables and for their fingerprint pages.
+ *
+ * An outcome row is found by its *locator*, a number that consists of the row's segment number (table-rotation.ts)
+ * followed by the fingerprint of its id. Two ids may have the same locator.
  */
 import { crc32 } from 'node:zlib'
 import { unescapedJson } from '../../connections/postgres/encoding.ts'
@@ -14,22 +16,27 @@ import { query, selectByIds, list, listOf, uncachedQuery, write } from './statem
 const tableName = (table: number): string => `headrace.${outcomeTables[table]}`
 const columns = 'id, status, digest, body, position, at'
 
-/** Below 2^53 for 8,192 segments; a table has some hundred. */
+/**
+ * Combines a segment number and an id fingerprint into an index key (locator). The result is below 2^53 for up to 8,192
+ * segments, and a table has only a few hundred.
+ */
 export const locatorOf = (segment: number, fingerprint: number): number => segment * fingerprintEnd + fingerprint
 
-/** Where an id may be in a table. */
+/** An id, and an index key (locator) under which its outcome may be stored in a table. */
 export interface Probe {
   readonly locator: number
   readonly id: string
 }
 
-/** Planned each time, as `uncachedQuery` is. */
+/** Makes the server plan the statement on every execution, like `uncachedQuery`. */
 const uncached = (part: PipelineStatement): PipelineStatement => ({ ...part, cacheable: false })
 
 /**
- * Without statistics, as after a restore, the server expects thousands of rows for a locator: it
- * reads the table whole, or compiles the statement first. The order, the limit and the `case`,
- * which it takes to be true for every second row, leave it the index and a low cost.
+ * Builds a query that finds outcomes by locator and id.
+ *
+ * Without statistics, for example after a restore, the planner expects thousands of rows per locator. It would then
+ * scan the whole table, or JIT-compile the statement first. The ORDER BY, the LIMIT and the CASE make the planner use
+ * the index and estimate a low cost. The planner assumes that the CASE is true for half of the rows.
  */
 const selectByLocator = (
   table: number,
@@ -46,7 +53,7 @@ export const outcomesAt = (table: number, probes: readonly Probe[]): PipelineSta
 export const deleteAt = (table: number, probes: readonly Probe[]): PipelineStatement =>
   uncached(write(`delete from ${tableName(table)} where ctid = any(array(${selectByLocator(table, 'ctid')}))`, ...valuesOf(probes)))
 
-/** For a table of version 1. */
+/** Selects outcomes by id from a table of schema version 1, which has no locator column. */
 export const outcomesById = (table: number, ids: readonly string[]): PipelineStatement => selectByIds(tableName(table), columns, ids)
 
 export const deleteById = (table: number, ids: readonly string[]): PipelineStatement =>
@@ -69,12 +76,15 @@ select * from unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::bigint[
     list(locators),
   )
 
-/** Takes a fingerprint, as `Load.add` wants it. */
+/** A callback that receives a fingerprint as its 8 highest bits and its 32 lowest bits, as `BulkLoad.add` expects. */
 export type OnFingerprint = (high: number, low: number) => void
 
 const viewOf = (bytes: Buffer): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
 
-/** The next locators, from the index alone: 8 bytes each, in hex. With the owner of home, as the same server has it. */
+/**
+ * Reads the next index keys (locators) of an outcome table from the index alone, as a hex string with 8 bytes per
+ * locator. Also returns the owner of home, as recorded on the same server.
+ */
 export const locatorsAfter = (table: number, after: number, limit: number): PipelineStatement =>
   uncachedQuery(
     `select (select owner from headrace.headrace_home where one) as owner, max(locator) as last, encode(string_agg(int8send(locator), ''), 'hex') as locators
@@ -83,7 +93,10 @@ from (select locator from ${tableName(table)} where locator > $1 order by locato
     limit,
   )
 
-/** Those of one segment: the last answer reaches into the next. */
+/**
+ * Decodes the result of `locatorsAfter`, and passes the fingerprints in `segment` to `onFingerprint`. Other locators
+ * are skipped, because the last result may extend into the next segment.
+ */
 export function decodeLocators(hex: string, segment: number, onFingerprint: OnFingerprint): void {
   const view = viewOf(Buffer.from(hex, 'hex'))
   for (let at = 0; at < view.byteLength; at += 8)
@@ -91,10 +104,13 @@ export function decodeLocators(hex: string, segment: number, onFingerprint: OnFi
 }
 
 const pages = `headrace.${idPageTable}`
-/** A page has its fingerprints one after the other, the highest byte first, in base64. */
+/** The size of a stored fingerprint. A page contains its fingerprints consecutively in big-endian byte order, encoded as base64. */
 const fingerprintBytes = 5
 
-/** A page of ids (id-pages.ts), by the part with which it begins. It is true only in the `cycle` of its table. */
+/**
+ * Identifies a fingerprint page (see id-pages.ts) by its table, segment and first shard. The page is valid only during
+ * the given rotation `cycle` of its table.
+ */
 export interface PageKey {
   readonly table: number
   readonly segment: number
@@ -105,7 +121,7 @@ export interface PageKey {
 const crcOf = ({ table, segment, shard, cycle }: PageKey, next: number, base64: string): number =>
   crc32(base64, crc32(`${cycle} ${table} ${segment} ${shard} ${next}`))
 
-/** With the owner of home, as the same server has it. */
+/** Reads a fingerprint page. Also returns the owner of home, as recorded on the same server. */
 export const pageAt = ({ table, segment, shard }: PageKey): PipelineStatement =>
   uncachedQuery(
     `select owner, next, crc, fingerprints from headrace.headrace_home
@@ -115,7 +131,10 @@ left join ${pages} on outcome_table = $1 and segment = $2 and part = $3 where on
     shard,
   )
 
-/** Takes the answer of `pageAt`, and returns the part of the next page; null when the page is missing, damaged, or of another turn. */
+/**
+ * Decodes the row that `pageAt` returned, and returns the first shard of the next page. Returns null if the page is
+ * missing, is corrupt, or belongs to another rotation cycle of its table.
+ */
 export function decodePage(key: PageKey, { next, crc, fingerprints }: Row, onFingerprint: OnFingerprint): number | null {
   if (typeof fingerprints !== 'string' || Number(crc) !== crcOf(key, Number(next), fingerprints)) return null
   const view = viewOf(Buffer.from(fingerprints, 'base64'))
@@ -123,7 +142,7 @@ export function decodePage(key: PageKey, { next, crc, fingerprints }: Row, onFin
   return Number(next)
 }
 
-/** Pages only save time: nothing waits long for a session that holds them. */
+/** Fingerprint pages are only an optimization, so their statements wait only briefly for another session's lock. */
 const shortLockTimeout = write('set local lock_timeout = 20')
 
 export function replacePage(key: PageKey, next: number, fingerprints: readonly number[]): PipelineStatement[] {
@@ -143,19 +162,22 @@ export const deletePages = (table: number): PipelineStatement[] => [
   write(`delete from ${pages} where outcome_table = $1`, table),
 ]
 
-/** At the begin of a batch: a table that somebody has locked is found before the handlers run, and is nobody's fault. */
+/**
+ * Locks the outcome table at the start of a batch. A conflicting lock is then detected before the handlers run, so no
+ * command is blamed for it.
+ */
 export const lockTableForWrite = (table: number): PipelineStatement => write(`lock table ${tableName(table)} in row exclusive mode`)
 
-/** Without a wait: the workers of `pg_dump --jobs` fail when they meet a lock that is asked for. */
+/** Locks an outcome table exclusively, without waiting. A queued lock request would make the workers of `pg_dump --jobs` fail. */
 export const lockTableNoWait = (table: number): PipelineStatement => write(`lock table ${tableName(table)} nowait`)
 
 export const truncate = (table: number): PipelineStatement => write(`truncate ${tableName(table)}`)
 
-/** Divides by zero unless home says that the table is spent. */
+/** Fails with a division by zero unless home marks the table as spent (expired and no longer read). */
 export const mustBeSpent = (table: number): PipelineStatement =>
   query(`select 1 / count(*) from headrace.headrace_home where turns::jsonb -> 'spent' @> to_jsonb($1::int)`, table)
 
-/** Position and id, as JSON, of the next dead letters: without their inputs, which may be large. */
+/** Reads the position and the JSON-encoded id of the next dead letters. Omits their inputs, which may be large. */
 export const deadLetterIds = (after: number, limit: number): PipelineStatement =>
   uncachedQuery(
     `select position, substring(letter from E'"id":("(?:[^"\\\\\\\\]|\\\\\\\\.)*")') as id

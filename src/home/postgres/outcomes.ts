@@ -1,12 +1,12 @@
 /**
- * Finds and writes the outcomes of a home in PostgreSQL.
+ * Looks up and writes the outcomes of a home in PostgreSQL.
  *
- * Fingerprints in memory (`../fingerprint-index.ts`) say in which segment an id may be; for a new id
- * the server is not asked. A new owner reads them beside its work (load-fingerprints.ts), and
- * asks every segment that was there before it and is not read yet.
+ * The in-memory fingerprint index (`../fingerprint-index.ts`) shows which segment of an outcome table may contain an
+ * id, so a new id needs no query. Each segment is one *place* in that index. A new owner loads the fingerprints in the
+ * background (load-fingerprints.ts). Until an existing segment is loaded, every lookup also queries that segment.
  *
- * What must hold: memory knows every id that this owner may have committed. So an id is added
- * before its commit is sent. What another owner has written, the fence keeps from mattering.
+ * The index must contain every id that this owner may have committed. An id is therefore added before its commit is
+ * sent. Ids that a later owner writes do not matter, because the fence then refuses this owner's commits.
  */
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { Row } from '../../databases/contract.ts'
@@ -17,23 +17,26 @@ import { createFingerprinter, FingerprintIndex } from '../fingerprint-index.ts'
 import * as sql from './outcome-statements.ts'
 import { tablesInUse, lastSegment, needsPages, type TableRotation, withOutcomes } from './table-rotation.ts'
 
-/** In one message: from a disk that is cold, each is a read of its own. */
+/** The maximum number of index lookups in one message to the server. With a cold cache, each lookup needs its own disk read. */
 const probesMax = 2_048
 
-/** A new owner sorts in what it has read so many times: from then on those segments are not asked. Each time rebuilds all that it has. */
+/**
+ * The number of passes in which a new owner loads the stored fingerprints. After each pass, lookups no longer query the
+ * loaded segments for every id. Each pass rebuilds the whole in-memory index.
+ */
 const loadPasses = 2
 
-/** One message to the server; the rows of each statement. */
+/** Sends the statements to the server in one message, and returns the rows of each statement. */
 export type RunQuery = (parts: readonly PipelineStatement[]) => Promise<readonly (readonly Row[])[]>
 
-/** Where an outcome is. A table of version 1 has no locators. */
+/** An outcome with the table and the index key (locator) under which it is stored. Tables of schema version 1 have no locators. */
 export interface Hit {
   readonly outcome: StoredOutcome
   readonly table: number
   readonly locator: number
 }
 
-/** Gives each fingerprint of a segment to `onFingerprint`, while `isWanted`. */
+/** Passes each stored fingerprint of a segment to `onFingerprint`. Stops early if `isWanted` returns false. */
 export type ReadLocators = (segment: Segment, isWanted: () => boolean, onFingerprint: sql.OnFingerprint) => Promise<void>
 
 export interface Segment {
@@ -45,18 +48,21 @@ export class PostgresOutcomes {
   readonly #fingerprintOf: (id: string) => number
   readonly #index = new FingerprintIndex()
   readonly #idsFound: number
-  /** The oldest first. In the index the first of them is the place `#dropped`. */
+  /** The segments that contain outcomes, oldest first. The first segment has the place number `#dropped` in the fingerprint index. */
   readonly #segments: Segment[]
   #dropped = 0
-  /** These places may have ids that the index lacks. */
+  /**
+   * The segments with place numbers from `#unreadFrom` up to `#unreadUntil` are not loaded yet, so the in-memory index
+   * may lack their ids.
+   */
   #unreadFrom = 0
   readonly #unreadUntil: number
-  /** Tables of version 1 that have outcomes: they are always asked. */
+  /** The tables of schema version 1 that still contain outcomes. Every lookup queries these tables. */
   #version1Tables: number[]
-  /** Counts the tables that were dropped. */
+  /** The number of expired tables that have been dropped from the lookups so far. */
   #drops = 0
 
-  /** `rotation`: as this owner has found them. */
+  /** `rotation` is the state of the outcome tables at the time when this owner opened home. */
   constructor(identity: string, rotation: TableRotation) {
     this.#fingerprintOf = createFingerprinter(identity)
     const found = tablesInUse(rotation)
@@ -66,12 +72,15 @@ export class PostgresOutcomes {
     this.#version1Tables = found.flatMap(({ table }) => (table < firstLocatedTable ? [table] : []))
   }
 
-  /** Reads the fingerprints of what was found. `yieldToLoop` lets other work pass. */
+  /**
+   * Loads the fingerprints of the outcomes that existed when home was opened. `yieldToLoop` is called between steps so
+   * that other work can run.
+   */
   async load(read: ReadLocators, yieldToLoop: () => Promise<void>): Promise<void> {
     const perPass = Math.ceil(this.#unreadUntil / loadPasses)
     while (this.#unreadFrom < this.#unreadUntil) {
       const until = Math.min(this.#unreadFrom + perPass, this.#unreadUntil)
-      // Segments differ in size.
+      // Reserve twice the average number of ids, because segments differ in size.
       const load = this.#index.load(((this.#idsFound * perPass) / this.#unreadUntil) * 2, perPass)
       for (let place = this.#unreadFrom; place < until; place++) {
         const isWanted = (): boolean => place >= this.#dropped
@@ -82,23 +91,29 @@ export class PostgresOutcomes {
     }
   }
 
-  /** The oldest segment that needs pages by these turns; null until all ids are read. */
+  /**
+   * Returns the oldest segment that still needs fingerprint pages according to `rotation`. Returns null if no segment
+   * does, or if the stored fingerprints are not fully loaded yet.
+   */
   nextWithoutPages(rotation: TableRotation): Segment | null {
     if (this.#unreadFrom < this.#unreadUntil) return null
     return this.#segments.find(({ table, segment }) => needsPages(rotation, table, segment)) ?? null
   }
 
-  /** False when its table was dropped. */
+  /** Returns true if the segment is still in use, and false if its table has expired. */
   has(segment: Segment): boolean {
     return this.#segments.includes(segment)
   }
 
-  /** As `FingerprintIndex.list`, for a segment that it has. */
+  /** Appends a segment's fingerprints to `list`, a few shards per call (see `FingerprintIndex.list`). The segment must still be in use. */
   list(segment: Segment, from: number, list: number[]): number {
     return this.#index.list(this.#dropped + this.#segments.indexOf(segment), from, list)
   }
 
-  /** Each outcome of these ids, the oldest first. Where nothing may be, `runQuery` is not called. */
+  /**
+   * Returns every stored outcome of the given ids, oldest first. Does not call `runQuery` if the in-memory index shows
+   * that all ids are new.
+   */
   async findHits(ids: readonly string[], runQuery: RunQuery): Promise<Hit[]> {
     const drops = this.#drops
     const hits: Hit[] = []
@@ -107,7 +122,8 @@ export class PostgresOutcomes {
       for (const [at, { table }] of message.entries())
         for (const row of results[at] ?? []) hits.push({ outcome: sql.outcomeIn(row), table, locator: Number(row['locator']) })
     }
-    // The outcome of a dead letter may have gone from that table to one that was not asked.
+    // Repeat the lookup if a table expired in the meantime. A dead letter's outcome may have moved from that table to a table
+    // that was not queried.
     if (drops !== this.#drops) return this.findHits(ids, runQuery)
     const age = (table: number): number => this.#segments.findIndex((each) => each.table === table)
     return hits.length < 2 ? hits : [...byTable(hits)].sort(([a], [b]) => age(a) - age(b)).flatMap(([, each]) => each)
@@ -117,7 +133,7 @@ export class PostgresOutcomes {
     return outcomesOf(await this.findHits(ids, runQuery))
   }
 
-  /** The statement that adds outcomes, and the turns after it. */
+  /** Returns the statement that inserts the outcomes, and the resulting state of the table rotation. */
   insert(
     before: TableRotation,
     outcomes: readonly StoredOutcome[],
@@ -131,14 +147,14 @@ export class PostgresOutcomes {
     const place = this.#dropped + this.#segments.length - 1
     const locators = outcomes.map(({ id }) => {
       const fingerprint = this.#fingerprintOf(id)
-      // It is there when a commit has failed, and is tried again.
+      // The fingerprint is already in the index if a failed commit is being retried.
       if (!this.#index.find(fingerprint).includes(place)) this.#index.add(fingerprint, place)
       return sql.locatorOf(segment, fingerprint)
     })
     return { parts: [sql.insertOutcomes(table, outcomes, locators)], rotation }
   }
 
-  /** The statements that delete outcomes. */
+  /** Returns the statements that delete the given outcomes. */
   deleteStatements(hits: readonly Hit[]): PipelineStatement[] {
     return [...byTable(hits)].map(([table, each]) => {
       const probes = each.map(({ outcome: { id }, locator }) => ({ id, locator }))
@@ -151,7 +167,7 @@ export class PostgresOutcomes {
     })
   }
 
-  /** The oldest table is spent: it is not asked any more. */
+  /** Removes the oldest outcome table from the lookups after it has expired. */
   drop(table: number): void {
     this.#drops += 1
     this.#version1Tables = this.#version1Tables.filter((each) => each !== table)
@@ -159,12 +175,15 @@ export class PostgresOutcomes {
     this.#index.dropBelow(this.#dropped)
   }
 
-  /** Gives back some memory of ids that were dropped. */
+  /** Frees some of the memory that the fingerprints of expired ids use. */
   compact(): void {
     this.#index.compact()
   }
 
-  /** Made one by one: once the fingerprints are read, the later ids need fewer probes. */
+  /**
+   * Yields the lookup statements for the ids, one message at a time. Messages are built lazily, because the remaining
+   * ids need fewer lookups once more fingerprints have been loaded.
+   */
   *#messages(ids: readonly string[]): Generator<{ readonly table: number; readonly part: PipelineStatement }[]> {
     let message = ids.length === 0 ? [] : this.#version1Tables.map((table) => ({ table, part: sql.outcomesById(table, ids) }))
     for (let next = 0; next < ids.length; message = []) {
@@ -189,7 +208,7 @@ export class PostgresOutcomes {
   }
 }
 
-/** The newest for each id. */
+/** Maps each id to its newest outcome. */
 export const outcomesOf = (hits: readonly Hit[]): Map<string, StoredOutcome> => new Map(hits.map(({ outcome }) => [outcome.id, outcome]))
 
 const byTable = <T extends { readonly table: number }>(items: readonly T[]): Map<number, T[]> => groupBy(items, ({ table }) => table)

@@ -1,6 +1,6 @@
 /**
- * Opens home in PostgreSQL: makes it ours, which refuses every owner before us,
- * ends what their sessions still hold, and reads what waits.
+ * Opens a home in PostgreSQL. Makes this process the owner, which fences off all previous owners. Then terminates the
+ * previous owners' sessions to release their locks, and counts the waiting commands and events.
  */
 import { randomBytes, randomUUID } from 'node:crypto'
 import { hostname } from 'node:os'
@@ -22,38 +22,47 @@ import { lockOwnerHeartbeat } from './cluster-statements.ts'
 import * as sql from './statements.ts'
 import { initialRotation, parseRotation } from './table-rotation.ts'
 
-/** One for the batch, the others for what is asked beside it. */
+/** One connection is for the batch, and the others are for concurrent queries. */
 const connectionsMax = 4
-/** A node that stands still while it takes home keeps the others from it for so long, in milliseconds. */
+/** The maximum time for which a node that is paused in the middle of a takeover can block the other nodes, in milliseconds. */
 const idleMsMax = 1_000
-/** Who has home for longer is no node that takes it, or has taken it by then, in milliseconds. */
+/**
+ * The maximum time to wait for the lock on home's row, in milliseconds. A competing takeover finishes within this time,
+ * so a session that holds the lock for longer is not taking over.
+ */
 const lockTimeoutMs = 1_500
 
-/** Who takes home. */
+/** Describes the node that is taking over home. */
 export interface Takeover {
   readonly node: string
-  /** Another one for each opening. */
+  /** The new owner's name. It is different each time that home is opened. */
   readonly owner: string
   /**
-   * Whether home is to be taken as it is found; throws when it is not. `row` is undefined for a new home.
-   * `heartbeat` is the last one of the node that owns it, which gives no other meanwhile; undefined when it has left.
+   * Checks home's current state, and throws if the takeover must not proceed. `row` is undefined for a new home.
+   *
+   * `heartbeat` is the last heartbeat of the current owner's node, which cannot write another heartbeat during the
+   * takeover. It is undefined if that node has left the cluster.
    */
   readonly check: (row: Row | undefined, heartbeat: Row | undefined) => void
   readonly committed?: FencedWriterDependencies['committed']
 }
 
-/** Throws 'database-claimed', 'database-unfit', 'queue-differs', 'tables-missing', and 'engine-unavailable' after `databaseWaitMs`. */
+/**
+ * Opens home as its new owner. Throws 'database-claimed', 'database-unfit', 'queue-differs' or 'tables-missing'. Throws
+ * 'engine-unavailable' if the server is still unreachable after `databaseWaitMs`.
+ */
 export async function openPostgresHome(options: HomeOptions, handle: ParticipantHandle, takeover?: Takeover): Promise<PostgresHome> {
   const participant = (await handle.connect({ branchesMax: connectionsMax, app: options.app })) as PostgresParticipant
   try {
     const deadline = performance.now() + options.databaseWaitMs
-    // Who shares home has looked whether it is fit.
+    // A node that passes `takeover` has already checked and prepared the database, in `sharePostgresHome`.
     const ready = async (): Promise<void> => (takeover === undefined ? prepareHomeDatabase(participant, options) : undefined)
     const { node, owner, check } = takeover ?? { node: hostname(), owner: randomUUID(), check: () => {} }
     let interrupted = false
     const checkAndRecord: Takeover['check'] = (row, heartbeat) => {
       check(row, heartbeat)
-      // When this one has taken it, and the answer was lost, the first look has told.
+      // If the row already names this owner, an earlier attempt committed but its response was lost. Keep the value of
+      // `interrupted` from that attempt.
       if (row?.['owner'] !== owner) interrupted = row !== undefined && row['closed'] !== true
     }
     const attemptTakeover = (): Promise<TakeoverResult> =>
@@ -66,7 +75,10 @@ export async function openPostgresHome(options: HomeOptions, handle: Participant
   }
 }
 
-/** Throws 'database-unfit' where home cannot be in this database. Upgrades older tables, unless they are those of another app. */
+/**
+ * Throws 'database-unfit' if this database cannot be used as home. Upgrades older versions of home's tables, unless
+ * they belong to another app.
+ */
 export async function prepareHomeDatabase(
   participant: PostgresParticipant,
   options: Pick<HomeOptions, 'app' | 'queue' | 'databaseWaitMs'>,
@@ -77,7 +89,7 @@ export async function prepareHomeDatabase(
   await participant.applyPendingSteps(options.databaseWaitMs)
 }
 
-/** Throws 'database-claimed' and 'queue-differs': home is that of another app, or takes its commands from elsewhere. */
+/** Throws 'database-claimed' if home belongs to another app. Throws 'queue-differs' if home records a different command queue. */
 export function refuseOtherHome(name: string, row: Row | undefined, { app, queue }: Pick<HomeOptions, 'app' | 'queue'>): void {
   const where = `PostgreSQL '${name}'`
   if (row !== undefined && row['app'] !== app)
@@ -90,8 +102,10 @@ export function refuseOtherHome(name: string, row: Row | undefined, { app, queue
 }
 
 /**
- * Once more when the session was lost after home had answered: the server ends it when
- * this process stands still, and is there. And when a session that is left has home.
+ * Takes over home, and retries once in two cases:
+ * - The session was lost after the server had responded. The server is then probably still available, because it
+ *   terminates the session when this process is paused.
+ * - A leftover session holds the lock on home's row. The previous owner's sessions are terminated before the retry.
  */
 async function takeOverWithRetry(participant: PostgresParticipant, options: HomeOptions, takeover: Takeover): Promise<TakeoverResult> {
   let hasResponded = false
@@ -110,8 +124,9 @@ async function takeOverWithRetry(participant: PostgresParticipant, options: Home
 }
 
 /**
- * After a power cut in the middle of a commit, the server waits for the rest of the
- * message, with home locked: for hours, since none of its time limits counts there.
+ * Terminates the previous owner's sessions. After a power cut in the middle of a commit, the server waits for the rest
+ * of the message while home's row stays locked. This can last for hours, because none of the server's timeouts applies
+ * in that state.
  */
 async function endOwnerSessions(participant: PostgresParticipant, options: HomeOptions, { check }: Takeover): Promise<void> {
   const [selected, heartbeats] = await participant.query([sql.selectHomeUnlocked(), lockOwnerHeartbeat()])
@@ -121,7 +136,10 @@ async function endOwnerSessions(participant: PostgresParticipant, options: HomeO
   if (row !== undefined) await participant.terminateOlderSessions(lockIdOf(String(row['identity'])), Number(row['epoch']) + 1)
 }
 
-/** What cannot be read keeps nobody else from home. */
+/**
+ * Returns statements that check that home's tables are readable. They run before the takeover commits, so that a node
+ * that cannot read the tables does not keep other nodes from owning home.
+ */
 const readChecks = (): PipelineStatement[] => [sql.waitingAfter(0, 0, 0), sql.deadLetters(0, 0), sql.firstEvents(0, 0)]
 
 type TakeoverResult = Omit<StartState, 'participant' | 'interrupted'>
@@ -133,7 +151,7 @@ async function takeOver(
 ): Promise<TakeoverResult> {
   const { app, queue, statementTimeoutMs } = options
   const { name } = participant
-  // The wait for home ends before the statement does, and so tells what it waited for.
+  // Keep the lock timeout below the statement timeout, so that the error shows that the statement was waiting for a lock.
   const waitMs = Math.min(lockTimeoutMs, Math.ceil(statementTimeoutMs / 2))
   const branch = await participant.begin({ gid: 'home', statementTimeoutMs, lockTimeoutMs: waitMs })
   try {
@@ -161,14 +179,15 @@ async function takeOver(
     }
     const lastAttempted =
       homeRow.tried === null ? [] : sql.entriesIn((await branch.query([sql.commandsAt([homeRow.tried])]))[0]?.rows ?? [])
-    // The claim keeps a home in a file from taking the database, and tells when one has it.
+    // The claim (an ownership record) prevents a SQLite home from using this database. Inserting the claim fails if a SQLite home
+    // already uses the database.
     const claim = decisionPart({ gid: claimGidOf(app), verdict: 'abort', participants: [deploymentOf(identity)], decidedAt: Date.now() })
     const secret = randomBytes(32).toString('base64url')
     crashPoint('take.before-commit')
     await branch.commitWith(
       row === undefined
         ? [claim, sql.insertHome(app, identity, secret, node, homeRow, queueNow)]
-        : // Under the epoch before: whoever takes home next ends this session if it is left.
+        : // Acquire the lock with the previous epoch, so that the next owner terminates this session if it is left behind.
           [holdEpochLock(lock, homeRow.epoch - 1), sql.takeOverHome(node, homeRow, queueNow)],
     )
     crashPoint('take.after-commit')
@@ -183,7 +202,7 @@ async function takeOver(
   } catch (error) {
     await branch.abort()
     if (!HeadraceError.is(error) || error.code !== 'gid-taken') throw error
-    // Another node has made the home in the same moment, or a home in a file has the claim.
+    // The claim already exists. Either another node has just created home, or the database belongs to a home in a SQLite file.
     const [created] = await participant.query([sql.selectHomeForUpdate()])
     if (created?.rows.length === 1) throw new HeadraceError('home-taken')
     throw new HeadraceError(

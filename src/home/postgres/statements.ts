@@ -1,9 +1,12 @@
 /**
- * The statements of a home in PostgreSQL, as parts of a message. Keys stand in the tables as JSON, since PostgreSQL
- * keeps no zero character. `databases/postgres/system-tables/schema.ts` puts the schema that the tables have in place of `headrace`.
+ * Builds the SQL statements for a home in PostgreSQL. The statements can be pipelined in one message to the server.
  *
- * What waits grows from nothing to millions of rows faster than its statistics change. So a statement that looks for
- * commands, dead letters or events is planned each time, and only one index gives its order (`cost.long.test.ts`).
+ * Keys are stored as JSON, because PostgreSQL text cannot contain the NUL character.
+ * `databases/postgres/system-tables/schema.ts` replaces the schema name `headrace` with the tables' actual schema.
+ *
+ * The backlog can grow from zero to millions of rows faster than the planner's statistics are updated. So every
+ * statement that searches for commands, dead letters or events is planned on each execution, and only one index matches
+ * its sort order (see `cost.long.test.ts`).
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
@@ -23,7 +26,10 @@ const part = (rows: boolean, text: string, values: readonly Value[]): PipelineSt
 })
 export const query = (text: string, ...values: readonly Value[]): PipelineStatement => part(true, text, values)
 export const write = (text: string, ...values: readonly Value[]): PipelineStatement => part(false, text, values)
-/** Planned each time: a plan that was kept from a small table reads a large one whole. */
+/**
+ * Builds a query that is planned on every execution. A plan that was cached while the table was small would scan the
+ * whole table after it has grown.
+ */
 export const uncachedQuery = (text: string, ...values: readonly Value[]): PipelineStatement => ({
   ...query(text, ...values),
   cacheable: false,
@@ -31,25 +37,26 @@ export const uncachedQuery = (text: string, ...values: readonly Value[]): Pipeli
 export const list = (values: Iterable<SqlValue>): string => arrayOf(values, 'headrace')
 export const listOf = <T>(items: readonly T[], value: (item: T) => SqlValue): string => list(items.map(value))
 
-// The row that says who owns home. Frequent statements ask for its key, `one`: after hours beside
-// a reader such as pg_dump, the row is at the end of thousands of empty pages, which no vacuum gives back.
+// The single row that records the owner of home. Frequent statements select the row by its key, `one`, to avoid a table scan.
+// After a reader such as pg_dump has run for hours, the row is behind thousands of empty pages that vacuum cannot release.
 
 export interface HomeRow {
   readonly owner: string
   readonly epoch: number
-  /** Number of the last commit. */
+  /** The number of the last committed batch. */
   readonly batch: number
   readonly position: number
   readonly openMs: number
   readonly rotation: TableRotation
-  /** The command that is tried alone. */
+  /** The position of the command that is currently running alone, or null if no command is. */
   readonly tried: number | null
   readonly closed: boolean
 }
 
 /**
- * The fence, in the message that commits: home goes from the last batch that its
- * owner knows to the next one, or the division by zero refuses the commit.
+ * Builds the fence statement, which is sent with every commit. It advances home from the last batch that the owner
+ * knows to the next batch. If the owner, epoch or batch in home's row does not match, a division by zero aborts the
+ * commit.
  */
 export function advanceHome({ owner, epoch, batch }: HomeRow, { position, openMs, rotation, tried, closed }: HomeRow): PipelineStatement {
   return query(
@@ -68,10 +75,10 @@ export function advanceHome({ owner, epoch, batch }: HomeRow, { position, openMs
   )
 }
 
-/** The server ends this transaction when it hears nothing for so long. */
+/** Makes the server terminate this transaction if the client is idle for `ms` milliseconds. */
 export const endIfIdle = (ms: number): PipelineStatement => write(`set local idle_in_transaction_session_timeout = ${ms}`)
 
-/** As it is committed, and without waiting for whoever has it. */
+/** Reads the committed state of home's row, without waiting for a session that has locked the row. */
 export const selectHomeUnlocked = (): PipelineStatement =>
   query('select app, identity, node, owner, epoch, batch, position, open_ms, turns, tried, closed, queue from headrace.headrace_home')
 export const selectHomeForUpdate = (): PipelineStatement => query(`${selectHomeUnlocked().text} for update`)
@@ -110,14 +117,15 @@ export const takeOverHome = (node: string, { owner, epoch }: HomeRow, queue: str
 export const setSuccessor = (node: string | null): PipelineStatement => write('update headrace.headrace_home set successor = $1', node)
 
 /**
- * Waits for a commit that may be under way, and shuts it out if it comes later:
- * then home says how far it is. Each time to a higher epoch than was ever asked
- * for, so that one that comes late changes nothing.
+ * Raises the owner's epoch and returns home's last batch. The update waits for a commit that is in progress, and makes
+ * the fence refuse a commit that arrives later.
+ *
+ * Each call must use a higher epoch than any earlier call, so that a delayed earlier call changes nothing.
  */
 export const raiseEpoch = (owner: string, epoch: number): PipelineStatement =>
   query('update headrace.headrace_home set epoch = $2 where owner = $1 and epoch < $2 returning batch', owner, epoch)
 
-/** A row if a batch of this owner would pass the fence. */
+/** Returns a row if this owner could commit a batch: home still records this owner, and the server is not read-only. */
 export const ownedBy = (owner: string): PipelineStatement =>
   query("select owner from headrace.headrace_home where owner = $1 and current_setting('transaction_read_only') = 'off'", owner)
 
@@ -125,13 +133,14 @@ export const positions = (): PipelineStatement => query('select positions from h
 
 export const savePositions = (text: string): PipelineStatement => write('update headrace.headrace_home set positions = $1 where one', text)
 
-// Commands that wait.
+// Statements for waiting commands.
 
 /**
- * What tables have for each of these ids, by their index. For `id = any(…)` over
- * many ids a server may start parallel workers, which takes ten times as long. Planned
- * each time: these tables grow from nothing to millions of rows under one connection,
- * and a plan for a small one reads it whole.
+ * Selects the row for each of the given ids, with one index lookup per id. With `id = any(…)` and many ids, the server
+ * may start parallel workers, which takes ten times as long.
+ *
+ * The statement is planned on every execution. These tables can grow from zero to millions of rows during one
+ * connection, and a plan for a small table scans the whole table.
  */
 export const selectByIds = (table: string, columns: string, ids: readonly string[]): PipelineStatement => ({
   ...query(
@@ -154,13 +163,19 @@ export function knownIn(rows: readonly Row[]): Map<string, KnownId & { readonly 
   )
 }
 
-/** The first of these commands, up to a number and a size, and at least one. */
+/**
+ * Builds a query for the first commands in `commands`, limited by count ($2) and total size ($3). The first command is
+ * returned even if it exceeds the size limit.
+ */
 const limitedEntries = (commands: string): string => `select entry from (
   select entry, position, units, sum(units) over (order by position) as sum
   from (select entry, position, units from ${commands} limit $2) as first
 ) as summed where sum <= $3 or sum = units order by position`
 
-/** Rows of a key in the order of its index. With `=` the planner may walk the primary key instead, through the rows of all keys. */
+/**
+ * Builds a condition that selects a key's rows in the order of the index on the key. It uses BETWEEN because with `=`
+ * the planner may scan the primary key instead, through the rows of all keys.
+ */
 const ofKey = (key: string): string => `key between ${key} and ${key} order by key, position`
 
 export const waitingAfter = (after: number, limit: number, bytesMax: number): PipelineStatement =>
@@ -172,8 +187,11 @@ export const waitingAfter = (after: number, limit: number, bytesMax: number): Pi
   )
 
 /**
- * The planner cannot see the inner limit, so it never sorts all commands of a key that it takes for few. It sees
- * the outer one, so it never takes the statement for costly and compiles it, which takes longer than a batch.
+ * Selects the first parked commands of the given keys. The per-key limit appears twice.
+ *
+ * The inner limit is hidden from the planner, so the planner never sorts all commands of a key whose size it
+ * underestimates. The outer limit is visible and keeps the estimated cost low. This prevents JIT compilation, which
+ * takes longer than a batch.
  */
 export const parkedOf = ({ keys, keyLimit, limit, bytesMax }: ParkedPage): PipelineStatement =>
   uncachedQuery(
@@ -188,7 +206,10 @@ export const parkedOf = ({ keys, keyLimit, limit, bytesMax }: ParkedPage): Pipel
 
 export const oldestCommand = (): PipelineStatement => uncachedQuery('select entry from headrace.headrace_command order by position limit 1')
 
-/** By the names of `Counts`. It reads each table once. */
+/**
+ * Counts home's commands, blocked keys, dead letters and events, reading each table once. The column names match the
+ * properties of `Counts`.
+ */
 export const counts = (): PipelineStatement =>
   uncachedQuery(`select * from
   (select count(*) as "waiting", coalesce(sum(units), 0)::bigint as "waitingBytes", count(*) filter (where parked) as "parked"
@@ -222,11 +243,14 @@ from unnest($1::bigint[], $2::text[], $3::text[], $5::text[], $6::bigint[], $7::
 export const deleteCommands = (positions: readonly number[]): PipelineStatement =>
   uncachedQuery('delete from headrace.headrace_command where position = any($1::bigint[]) returning parked, units', list(positions))
 
-// Blocked keys.
+// Statements for blocked keys.
 
 const keyText = (key: string): string => JSON.stringify(key)
 
-/** Tells of each key whether it was free: only a row that was updated has an `xmax`. */
+/**
+ * Blocks keys, or updates their retry time. Returns `added` for each key, which is true if the key was not blocked
+ * before. This works because only an updated row has a non-zero `xmax`.
+ */
 export const blockKeys = (blocked: readonly { readonly key: string; readonly retryAt: number | null }[]): PipelineStatement =>
   query(
     `insert into headrace.headrace_blocked_key select * from unnest($1::text[], $2::bigint[])
@@ -235,7 +259,7 @@ on conflict (key) do update set retry_at = excluded.retry_at returning xmax = 0 
     listOf(blocked, ({ retryAt }) => retryAt),
   )
 
-/** Blocks keys for the commands that were parked now, unless they wait already. */
+/** Blocks the keys of newly parked commands. Keys that are already blocked keep their retry time. */
 export const blockKeysIfFree = (keys: Iterable<string>): PipelineStatement =>
   write(
     'insert into headrace.headrace_blocked_key select key, 0 from unnest($1::text[]) as given (key) on conflict (key) do nothing',
@@ -243,9 +267,11 @@ export const blockKeysIfFree = (keys: Iterable<string>): PipelineStatement =>
   )
 
 /**
- * A key whose last parked command is gone is free, unless a dead letter blocks it. Looks at `keys`, and at the keys
- * of the commands at the positions `leaving`, which the same commit takes out next. By `ctid`, since the planner
- * reads the whole table for a list of keys when its statistics know one key or none.
+ * Unblocks each key that has no parked commands left, unless a dead letter blocks the key. Checks `keys`, and the keys
+ * of the commands at the positions `leaving`, which the same commit deletes next.
+ *
+ * Rows are deleted by `ctid`. With a list of keys, the planner would scan the whole table if its statistics show at
+ * most one key.
  */
 export const freeEmptyKeys = (keys: readonly string[], leaving: readonly number[]): PipelineStatement =>
   uncachedQuery(
@@ -258,7 +284,10 @@ export const freeEmptyKeys = (keys: readonly string[], leaving: readonly number[
     list(leaving),
   )
 
-/** Reads each table once. A join might be planned as a loop over one table for each row of the other. */
+/**
+ * Lists the blocked keys with their numbers of parked commands. Uses a union that reads each table once, because a join
+ * might be planned as a nested loop over both tables.
+ */
 export const blockedKeys = (): PipelineStatement =>
   uncachedQuery(`select key, max(retry_at) as retry_at, sum(parked) as parked from (
   select key, retry_at, 0 as parked from headrace.headrace_blocked_key
@@ -273,7 +302,7 @@ export function blockedIn(rows: readonly Row[]): BlockedKey[] {
   }))
 }
 
-// Dead letters and events.
+// Statements for dead letters and events.
 
 export const insertDeadLetters = (deadLetters: readonly DeadLetter[]): PipelineStatement =>
   write(
@@ -307,7 +336,10 @@ export const deadLetterAt = (position: number): PipelineStatement =>
 export const deadLettersAt = (positions: readonly number[]): PipelineStatement =>
   uncachedQuery('select letter from headrace.headrace_dead_letter where position = any($1::bigint[]) order by position', list(positions))
 
-/** For each of these keys, one of the dead letters that still block it when those at the positions `leaving` are gone. */
+/**
+ * For each of the given keys, selects one dead letter that still blocks the key after the dead letters at the positions
+ * `leaving` are removed.
+ */
 export const blockingDeadLetters = (keys: readonly string[], leaving: readonly number[]): PipelineStatement =>
   uncachedQuery(
     `select position, key from unnest($1::text[]) as given (wanted) cross join lateral (
@@ -337,7 +369,7 @@ export const insertEvents = (first: number, events: readonly StoredEvent[]): Pip
 export const firstEvents = (limit: number, after: number): PipelineStatement =>
   uncachedQuery('select n, event from headrace.headrace_event where n > $2 order by n limit $1', limit, after)
 
-/** The first event in a span of numbers that is not of these topics, or is set aside. */
+/** Selects the first event with a number in the range (`after`, `last`] that is a dead event or belongs to none of the given topics. */
 export const otherEvent = (topics: readonly string[], after: number, last: number): PipelineStatement =>
   uncachedQuery(
     `select n from (select n, event from headrace.headrace_event where n > $2 and n <= $3 order by n offset 0) as span
@@ -357,7 +389,7 @@ export function eventsIn(rows: readonly Row[]): QueuedEvent[] {
 export const eventsAt = (numbers: readonly number[]): PipelineStatement =>
   uncachedQuery(`select n, ${isDeadEventSql('event')} as dead from headrace.headrace_event where n = any($1::bigint[])`, list(numbers))
 
-/** Those of the events that home has on the other side than they are given on, by the rows of `eventsAt`. */
+/** Returns the events whose requested state (dead or waiting) differs from their stored state. `rows` is the result of `eventsAt`. */
 export function eventsToMark(events: readonly QueuedEvent[], rows: readonly Row[]): QueuedEvent[] {
   const isDead = new Map(rows.map(({ n, dead }) => [Number(n), dead]))
   return events.filter(({ n, refusal }) => isDead.get(n) === (refusal === undefined))
@@ -370,7 +402,10 @@ export const reinsertEvents = (events: readonly QueuedEvent[]): PipelineStatemen
     listOf(events, (event) => JSON.stringify(toStoredEvent(event))),
   )
 
-/** Without their bodies, which may be large. Within a text of JSON every quote is escaped. */
+/**
+ * Selects dead events without their bodies, which may be large. Cutting the JSON at `,"headers":` is safe, because
+ * every quote inside a JSON string is escaped.
+ */
 export const deadEvents = (after: number, limit: number): PipelineStatement =>
   uncachedQuery(
     `select n, split_part(event, ',"headers":', 1) || '}' as head from headrace.headrace_event
@@ -383,12 +418,12 @@ export function deadEventsIn(rows: readonly Row[]): DeadItem[] {
   return rows.map(({ n, head }) => deadItemOf(Number(n), JSON.parse(String(head)) as DeadEvent))
 }
 
-// Cached answers that a batch made old, for the nodes that did not apply it.
+// Statements that record which cached query results a batch invalidated, so that the other nodes can update their caches.
 
-/** So many batches back it is known what was made old. */
+/** The number of recent batches for which home stores the invalidated cache keys. */
 export const invalidationSlots = 1024
 
-/** Too many keys for a row are all keys. */
+/** If a batch invalidates more cache keys than this, home stores null instead, which invalidates all keys. */
 const invalidatedKeysMax = 10_000
 
 export const insertInvalidations = (batch: number, keys: readonly string[]): PipelineStatement =>

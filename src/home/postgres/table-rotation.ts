@@ -1,41 +1,47 @@
 /**
- * Which table of outcomes is written to, which segment of it, and which table may be emptied.
+ * Tracks which outcome table and segment are being written, and which table may be truncated.
  *
- * Five tables are used in turn. Each is written to for at least a quarter of the
- * retention, and emptied whole when its newest outcome is older than the retention: no
- * outcome is deleted by itself, so the tables do not bloat, and an id is remembered for
- * at least the retention, and for one and a quarter of it at most while commands come.
+ * Five tables are used in rotation. Each table is written for at least a quarter of the retention period, and is
+ * truncated when its newest outcome is older than the retention period. Outcomes never expire row by row, so the tables
+ * do not bloat. An id is stored for at least the retention period, and for at most 1.25 times that period while
+ * commands keep arriving.
  *
- *   empty ──> current ──> waits for its retention ──> spent: not read any more ──> empty
+ *   empty ──> current ──> retained until it expires ──> spent: no longer read ──> empty
  *
- * Ids come in random order, and in one large index each would touch a page of its own, which
- * the server logs whole after each checkpoint. So a table is written in *segments*, and its
- * index has the segment first: batches touch only the few pages of the last one.
+ * Ids arrive in random order. In one large index, each id would touch a different page, and the server writes a whole
+ * page to the WAL when it first changes after a checkpoint. So a table is written in *segments*, and its index is
+ * ordered by segment first. Batches then touch only the few index pages of the newest segment.
  */
 import { firstLocatedTable, outcomeTables } from '../../databases/postgres/system-tables/home-tables.ts'
 
-/** A segment ends at this many outcomes, or at this share of all, if that is more: whoever has not read them yet must ask each. */
+/**
+ * A segment is complete when it has `segmentOutcomesMin` outcomes or `segmentShare` of all outcomes, whichever is more.
+ * This limits the number of segments, because a new owner must query each segment that it has not loaded yet.
+ */
 const segmentOutcomesMin = 2 ** 20
 const segmentShare = 1 / 32
 const rotatingTables = outcomeTables.length - firstLocatedTable
 
-/** One table. Times are those that home was open, in milliseconds. */
+/** The state of one outcome table. Times are in milliseconds, on a clock that runs only while home is open. */
 interface TableState {
   readonly count: number
-  /** When its first and its last outcome were decided. */
+  /** `since` and `until` are the times at which the table's first and last outcomes were decided. */
   readonly since: number
   readonly until: number
-  /** How many it has, and the outcomes in the last. A table of version 1 has none. */
+  /**
+   * The number of segments in the table. `inLast` is the number of outcomes in the last segment. A table of schema
+   * version 1 has no segments.
+   */
   readonly segments: number
   readonly inLast: number
-  /** So many of its first segments have their pages of ids (id-pages.ts). */
+  /** The number of segments, counted from the first, whose fingerprint pages have been written (see id-pages.ts). */
   readonly paged: number
 }
 
 export interface TableRotation {
   readonly current: number
   readonly tables: readonly TableState[]
-  /** Tables whose outcomes are forgotten, and that still have their rows. */
+  /** The tables whose outcomes have expired and are no longer read, but that have not been truncated yet. */
   readonly spent: readonly number[]
 }
 
@@ -43,7 +49,7 @@ const empty: TableState = { count: 0, since: 0, until: 0, segments: 0, inLast: 0
 
 export const initialRotation: TableRotation = { current: firstLocatedTable, tables: outcomeTables.map(() => empty), spent: [] }
 
-/** As home keeps them: short, since every commit writes them. */
+/** Serializes the rotation state for storage in home. The format is compact because every commit writes it. */
 export function serializeRotation({ current, tables, spent }: TableRotation): string {
   const listed = tables.map(({ count, since, until, segments, inLast, paged }) =>
     count === 0 ? [] : [count, since, until, segments, inLast, paged],
@@ -51,7 +57,7 @@ export function serializeRotation({ current, tables, spent }: TableRotation): st
   return JSON.stringify({ current, spent, listed })
 }
 
-/** Also of version 1, which has three tables. */
+/** Parses the stored rotation state. Also accepts the format of schema version 1, which has three tables. */
 export function parseRotation(text: string): TableRotation {
   const stored = JSON.parse(text) as (Omit<TableRotation, 'tables'> & { listed: number[][] }) | { tables: Partial<TableState>[] }
   if ('tables' in stored) return { ...initialRotation, tables: outcomeTables.map((_, table) => ({ ...empty, ...stored.tables[table] })) }
@@ -66,7 +72,10 @@ export function parseRotation(text: string): TableRotation {
   return { current: stored.current, spent: stored.spent, tables }
 }
 
-/** After so many outcomes more in the current table. They are all in its last segment then. */
+/**
+ * Returns the rotation state after `added` outcomes are written to the current table. All of these outcomes go into the
+ * table's last segment, which may be new.
+ */
 export function withOutcomes(rotation: TableRotation, added: number, openMs: number): TableRotation {
   if (added === 0) return rotation
   const { count, since, segments, inLast, paged } = rotation.tables[rotation.current] as TableState
@@ -87,7 +96,7 @@ export const lastSegment = ({ current, tables }: TableRotation): number => (tabl
 export const hasPages = ({ tables }: TableRotation, table: number, segment: number): boolean =>
   segment < (tables[table] as TableState).paged
 
-/** Whether a segment is the next of its table to get pages: nothing is added to it any more. */
+/** Returns true if the segment is complete and is the next segment in its table that needs fingerprint pages. */
 export function needsPages({ current, tables }: TableRotation, table: number, segment: number): boolean {
   const { segments, paged } = tables[table] as TableState
   return segment === paged && segment < segments - (table === current ? 1 : 0)
@@ -97,20 +106,26 @@ export function withPages(rotation: TableRotation, table: number, segment: numbe
   return { ...rotation, tables: rotation.tables.with(table, { ...(rotation.tables[table] as TableState), paged: segment + 1 }) }
 }
 
-/** Of the outcomes that a table has now: no other turn of the table has this name, in no home. */
+/**
+ * Returns a name for the table's current rotation cycle. No other cycle of this table, in this home or any other home,
+ * has the same name.
+ */
 export const cycleName = (identity: string, { tables }: TableRotation, table: number): string =>
   `${identity} ${(tables[table] as TableState).since}`
 
 const tableAfter = (table: number, steps: number): number => firstLocatedTable + ((table - firstLocatedTable + steps) % rotatingTables)
 
-/** The tables that have outcomes, the oldest first. */
+/** Returns the tables that contain outcomes, oldest first. */
 export function tablesInUse({ current, tables }: TableRotation): (TableState & { readonly table: number })[] {
   const all = tables.map((state, table) => ({ ...state, table }))
   const rotating = Array.from({ length: rotatingTables }, (_, step) => all[tableAfter(current, step + 1)] as (typeof all)[number])
   return [...all.slice(0, firstLocatedTable).sort((a, b) => a.until - b.until), ...rotating].filter(({ count }) => count > 0)
 }
 
-/** The oldest table, if its outcomes are all past their retention. The current one is written to, and has its turn first. */
+/**
+ * Returns the oldest table if all of its outcomes have expired, and null otherwise. The current table is never
+ * returned, because writes must first rotate to the next table.
+ */
 export function expiredTable(rotation: TableRotation, openMs: number, retentionMs: number): number | null {
   const [oldest] = tablesInUse(rotation)
   return oldest !== undefined && oldest.table !== rotation.current && oldest.until <= openMs - retentionMs ? oldest.table : null
@@ -124,7 +139,10 @@ export function withTruncated(rotation: TableRotation, table: number): TableRota
   return { ...rotation, spent: rotation.spent.filter((each) => each !== table) }
 }
 
-/** The next table becomes the current one, when that has had its time and the next one is empty; null otherwise. */
+/**
+ * Returns the rotation state with the next table as the current table. Returns null if the current table has not been
+ * in use long enough, or if the next table is not empty yet.
+ */
 export function rotateIfDue(rotation: TableRotation, openMs: number, retentionMs: number): TableRotation | null {
   const { current, tables, spent } = rotation
   const { count, since } = tables[current] as TableState

@@ -1,27 +1,27 @@
 /**
- * The rows by which home and a server beside it are compared (lost-batch-detector.ts). Both
- * are kept among the decisions, as claims are, under names that are no gids.
+ * The two kinds of rows that lost-batch-detector.ts uses to compare home with another database server of the app. Like
+ * claims, both are stored in the table of decisions, under names that are not transaction ids (gids).
  *
  *   note        in home, committed with the batch: "batch 81 wrote to this server under this gid"
- *   watermark   on the server: "every batch up to 81 is here, or was named as lost"
+ *   watermark   on the server: "every batch up to 81 is on this server, or was reported as lost"
  */
 import type { Decision, DecisionLog } from '../../databases/participant-contract.ts'
 import { nameTag } from '../../std/hash.ts'
 
-/** Rows that are read at once. */
+/** The maximum number of rows that one query reads. */
 export const pageMax = 10_000
 
 export interface NotedBatch {
   readonly batch: number
-  /** When it was committed, in milliseconds since 1970. */
+  /** The commit time of the batch, in milliseconds since 1970. */
   readonly at: number
-  /** Of its transaction, and so of its marker. */
+  /** The id of the batch's transaction. The batch's commit marker on the server has the same id. */
   readonly gid: string
-  /** Of the owner that committed it. */
+  /** The epoch of the owner that committed the batch. */
   readonly epoch: number
 }
 
-/** The epoch comes first: a home that was restored gives the numbers of its lost batches again. */
+/** Orders batches by epoch first, because a home that was restored from a backup reuses the numbers of its lost batches. */
 export const compareBatches = (a: NotedBatch, b: NotedBatch): number => a.epoch - b.epoch || a.batch - b.batch
 
 export class BatchNotes {
@@ -37,7 +37,7 @@ export class BatchNotes {
 
   rowOf(noted: NotedBatch): Decision {
     const { batch, at, gid, epoch } = noted
-    // Rows are listed by `decidedAt`, and the wall clock may go back.
+    // Rows are listed in the order of `decidedAt`. That field holds the batch number, because the wall clock can go backwards.
     return {
       gid: this.nameOf(noted),
       verdict: 'abort',
@@ -46,7 +46,7 @@ export class BatchNotes {
     }
   }
 
-  /** The first page, lowest batch first. */
+  /** Reads the first `pageMax` rows, starting with the lowest batch number. */
   async readFrom(log: Pick<DecisionLog, 'decisions'>): Promise<NotedBatch[]> {
     const rows = await log.decisions(this.#prefix, pageMax)
     return rows.map(({ participants: [gid = '', at, epoch], decidedAt }) => ({

@@ -1,4 +1,7 @@
-/** Which homes an app has used, as its databases on servers say. */
+/**
+ * Finds out which home an app has used, from the claims in its database servers. A claim is a row that records which
+ * home a database belongs to.
+ */
 import type { ParticipantHandle } from '../../databases/participant-contract.ts'
 import type { HomeOptions } from '../contract.ts'
 import { isOnServer } from '../file-locations.ts'
@@ -6,8 +9,8 @@ import { claimGidOf, claimPrefix } from '../../databases/sql/database-claim.ts'
 import { claimsMax, closeWithTimeout, deploymentOf, retryWhileUnavailable } from './recovery.ts'
 
 /**
- * Whether the servers of the app belong to the home of this identity; null when
- * none belongs to any. Throws 'engine-unavailable' after `databaseWaitMs`.
+ * Returns whether the app's database servers belong to the home with this identity. Returns null if none of the servers
+ * belongs to any home. Throws 'engine-unavailable' after `databaseWaitMs`.
  */
 export async function serversBelongTo(identity: string, options: HomeOptions): Promise<boolean | null> {
   const deadline = performance.now() + options.databaseWaitMs
@@ -17,13 +20,13 @@ export async function serversBelongTo(identity: string, options: HomeOptions): P
     const owners = await ownersOf(server, options, deadline)
     if (owners.get(claimGidOf(options.app)) === deployment) return true
     if (owners.has(claimGidOf(options.app))) result = false
-    // The app had another name.
+    // This home has claimed the database under an earlier name of the app.
     else if ([...owners.values()].includes(deployment)) return true
   }
   return result
 }
 
-/** The deployment of each claim. */
+/** Returns the claims that a database stores, each mapped to the deployment name of the home that made the claim. */
 async function ownersOf(server: ParticipantHandle, options: HomeOptions, deadline: number): Promise<Map<string, string | undefined>> {
   const participant = await server.connect({ branchesMax: 1 })
   try {

@@ -1,17 +1,19 @@
 /**
- * Finds out that a server beside home has lost batches, as after a failover to a standby
- * that was behind, and names them in the log. (A home on a server: home/postgres/lost-batch-detector.ts.)
+ * Detects and logs that a database server other than home has lost batches, for example after a failover to a lagging
+ * standby. For a home on a server, see home/postgres/lost-batch-detector.ts.
  *
- * A batch leaves a note in home and a marker on the server (batch-watermarks.ts). Markers are
- * dropped only here, in exchange for a watermark that covers them. So whatever moment a
- * server goes back to, it has the marker of a batch, or a watermark over it, or has lost it.
- * All of that is on disk: it does not matter which process compares, or when.
+ * Each batch writes a *note* into home and a *commit marker* into the server. A *watermark* on the server says that
+ * every batch up to a number is present or was reported as lost (batch-watermarks.ts). Only this file deletes commit
+ * markers, and only in exchange for a watermark that covers them. So if a server reverts to any earlier state, it has
+ * either a batch's commit marker or a watermark that covers the batch, or else it has lost the batch. All of these rows
+ * are on disk, so any process can compare them at any time.
  *
- * What must hold:
- * - a watermark is written only on a server that has what was seen before;
- * - a loss is named before a watermark covers it: after a kill it is named twice, not never;
- * - home keeps the note of the batch that the watermark stands at, all later ones, and those whose markers are still there;
- * - nothing is called lost that may still commit, or by a server that takes no writes: that one may catch up.
+ * Invariants:
+ * - A watermark is written only if the server still has the rows that the comparison read.
+ * - A loss is logged before a watermark covers it. After a kill, the loss may be logged twice, but is never missed.
+ * - Home retains the note of the watermark's batch, all later notes, and the notes whose commit markers still exist.
+ * - A batch that may still commit is never reported as lost. A read-only server causes no report either, because it may
+ *   still catch up.
  */
 import type { Decision, DecisionLog, Participant } from '../../databases/participant-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -21,7 +23,10 @@ import { gidPrefix } from '../../transaction/coordinator/gid.ts'
 import { BatchNotes, compareBatches, type NotedBatch, pageMax } from './batch-watermarks.ts'
 import { reportLostBatches } from '../lost-batch-warning.ts'
 
-/** Between two comparisons while no marker is dropped, in milliseconds. */
+/**
+ * The interval between periodic comparisons of home and the server, in milliseconds. Deleting commit markers also
+ * triggers a comparison.
+ */
 const compareEveryMs = 5_000
 
 export interface LossDetectorDependencies {
@@ -33,15 +38,18 @@ export interface LossDetectorDependencies {
 
 type Server = Participant & Required<Pick<Participant, 'marked' | 'exchange'>>
 
-/** What a server has of a page of notes. Each list begins with its oldest batch. */
+/** The result of checking one page of home's batch notes against the server. Each list starts with its oldest batch. */
 interface Comparison {
   readonly marked: ReadonlySet<string>
-  /** The last one counts. There are more when an exchange was cut off. */
+  /** The last watermark is the valid one. There are several only if an update of the watermark was interrupted. */
   readonly watermarks: readonly NotedBatch[]
-  /** Above the watermark, and with or without a marker. */
+  /**
+   * The batches above the watermark: `present` lists the batches that have a commit marker on the server, and `lost`
+   * the batches that have none.
+   */
   readonly present: readonly NotedBatch[]
   readonly lost: readonly NotedBatch[]
-  /** A batch that is prepared, and all after it. */
+  /** The first batch that is prepared but not yet committed, and all later batches. */
   readonly open: readonly NotedBatch[]
 }
 
@@ -52,9 +60,9 @@ export class ServerLossDetector {
   readonly #notes: BatchNotes
   readonly #watermarks: BatchNotes
   readonly #compareLock = new Semaphore(1)
-  /** Until then the server may belong to another owner. */
+  /** False until `start` has succeeded. Before that, the server may belong to another owner. */
   #isOwned = false
-  /** The last line of the log, while no watermark covers what it names. */
+  /** The last loss message that was logged, so that it is not repeated. Cleared once a watermark covers the lost batches. */
   #lastMessage = ''
 
   private constructor(server: Server, dependencies: LossDetectorDependencies) {
@@ -65,7 +73,10 @@ export class ServerLossDetector {
     this.#watermarks = new BatchNotes('watermark', dependencies.deployment, server.name)
   }
 
-  /** From now on, what the participant is told to forget goes through here. Null when its engine cannot be compared. */
+  /**
+   * Wraps the participant's `forget`, so that every deletion of commit markers goes through the detector. Returns null
+   * if the participant's engine does not support the comparison.
+   */
   static guard(participant: Participant, dependencies: LossDetectorDependencies): ServerLossDetector | null {
     if (participant.marked === undefined || participant.exchange === undefined) return null
     const detector = new ServerLossDetector(participant as Server, dependencies)
@@ -73,22 +84,28 @@ export class ServerLossDetector {
     return detector
   }
 
-  /** After the server was taken over, and before the first batch. May be called again when it has thrown. */
+  /**
+   * Runs the first comparison and schedules the periodic ones. Call it after taking over the server and before the
+   * first batch. It can be called again if it throws.
+   */
   async start(lifetime: Lifetime): Promise<void> {
     await this.#compare([])
     this.#isOwned = true
-    // A server that is away is told of elsewhere.
+    // Errors are ignored here, because other code reports an unavailable server.
     const compare = (): Promise<void> => this.#compare('orphans').catch(() => {})
     lifetime.after(0, 'idle', compare)
     lifetime.every(compareEveryMs, 'idle', compare)
   }
 
-  /** For the commit of a batch that has a branch on this server. */
+  /** Returns the note that home must commit with a batch that has a branch on this server. */
   noteOf({ gid, decidedAt }: Decision, batch: number): Decision {
     return this.#notes.rowOf({ batch, at: decidedAt, gid, epoch: this.#dependencies.epoch })
   }
 
-  /** Names what is lost, moves the watermark, and drops these markers. Throws when they must stay for now. */
+  /**
+   * Logs lost batches, advances the watermark, and deletes the given commit markers. Throws if the commit markers
+   * cannot be deleted yet.
+   */
   async #compare(wanted: readonly string[] | 'orphans'): Promise<void> {
     const { home } = this.#dependencies
     await this.#compareLock.acquire()
@@ -104,7 +121,8 @@ export class ServerLossDetector {
         if (mustWait) gids.clear()
         await this.#advanceWatermark(found, gids)
         const covered = notes.slice(0, notes.length - found.open.length).slice(0, -1)
-        // Past one page of notes, markers that cannot be dropped are given up: they only take space.
+        // If there is more than one page of notes, delete notes even if their commit markers cannot be deleted. The abandoned
+        // markers only take up space.
         const done = covered.filter(({ gid }) => !isLast || gids.has(gid) || !found.marked.has(gid))
         if (done.length > 0) await home.forget(done.map((note) => this.#notes.nameOf(note)))
         if (mustWait) throw this.#notComparedError()
@@ -114,7 +132,10 @@ export class ServerLossDetector {
     }
   }
 
-  /** Markers that recovery cannot find: it goes by their decisions, which are dropped first. */
+  /**
+   * Returns the commit markers that have no decision in home. Recovery cannot find these markers, because it finds
+   * markers through their decisions, which are deleted first.
+   */
   async #orphans({ marked }: Comparison): Promise<string[]> {
     const orphans: string[] = []
     for (const gid of marked) if ((await this.#dependencies.home.decision(gid)) === null) orphans.push(gid)
@@ -125,18 +146,22 @@ export class ServerLossDetector {
     const first = await this.#read(notes, new Set())
     const last = first.lost.at(-1)
     if (last === undefined) return first
-    // It drops nothing, but a server that takes no writes refuses it.
+    // Check that the server is writable. This call deletes nothing, but a read-only server refuses it.
     await this.#forgetUnguarded(['none'])
     const prepared = await this.#server.prepared(gidPrefix(this.#dependencies.deployment))
-    // MariaDB may leave a branch off its list. Only the newest batch can be between its phases.
+    // MariaDB may omit a branch from its list of prepared branches, so query the newest batch by its id. Only the newest batch
+    // can be between prepare and commit.
     prepared.push(...(await this.#server.prepared(last.gid)))
     const second = await this.#read(notes, new Set(prepared.map(({ gid }) => gid)))
-    // The answers may be those of two servers.
+    // The two reads may have reached different servers. Abandon the comparison if their watermarks differ.
     if (second.watermarks.at(-1)?.gid !== first.watermarks.at(-1)?.gid) throw this.#notComparedError()
     return second
   }
 
-  /** A batch is prepared, then marked, then covered. Asked in this order, it cannot slip through. */
+  /**
+   * A batch is first prepared, then has a commit marker, and is finally covered by a watermark. The three states are
+   * queried in the same order, so a batch that advances meanwhile cannot be missed.
+   */
   async #read(notes: readonly NotedBatch[], prepared: ReadonlySet<string>): Promise<Comparison> {
     const marked = new Set(await this.#server.marked(notes.map(({ gid }) => gid)))
     const watermarks = (await this.#watermarks.readFrom(this.#server)).sort(compareBatches)
@@ -152,7 +177,7 @@ export class ServerLossDetector {
     }
   }
 
-  /** Moves the watermark over the batches that have ended, and drops these markers. */
+  /** Advances the watermark past the finished batches, and deletes the commit markers in `gids`. */
   async #advanceWatermark({ watermarks, present, lost }: Comparison, gids: ReadonlySet<string>): Promise<void> {
     const nameOf = (watermark: NotedBatch): string => this.#watermarks.nameOf(watermark)
     const next = [...present, ...lost].sort(compareBatches).at(-1)
@@ -173,7 +198,10 @@ export class ServerLossDetector {
     this.#reportLoss(before, last, (range) => `Database '${this.#server.name}' has lost its part of batches ${range}: ${why}`)
   }
 
-  /** The watermark stays until the next batch: somebody may put the right home back. */
+  /**
+   * Logs that home is older than the server. The server's watermark stays unchanged until the next batch, because an
+   * operator may still restore the correct home.
+   */
   #reportHomeLoss({ watermarks }: Comparison, newest: NotedBatch | undefined): void {
     const last = watermarks.at(-1)
     if (last === undefined || (newest !== undefined && compareBatches(last, newest) <= 0)) return
@@ -202,7 +230,10 @@ export class ServerLossDetector {
   }
 }
 
-/** For a program that writes to home while no owner runs: the markers of noted batches are left to the next start, which would miss them. */
+/**
+ * Prevents a participant from deleting the commit markers of batches that have a note in home. For programs that write
+ * to home while no owner is running. Without these markers, the next start would report the batches as lost.
+ */
 export function protectNotedMarkers(participant: Participant, deployment: string, home: DecisionLog): void {
   const forget = participant.forget.bind(participant)
   participant.forget = async (gids) => {

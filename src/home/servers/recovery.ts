@@ -1,6 +1,6 @@
 /**
- * The start of a node over databases on servers: it makes them its own, and ends
- * what earlier starts left behind, before it takes a command.
+ * Prepares the app's database servers when a node starts. Before the node accepts a command, it claims the databases
+ * for its home, and resolves the transactions that earlier starts left in doubt.
  */
 import { claimGidOf } from '../../databases/sql/database-claim.ts'
 import { publish } from '../../std/diagnostics.ts'
@@ -11,15 +11,18 @@ import { retry, isRetryable } from '../../std/async/retry.ts'
 import { withAbort, withTimeout } from '../../std/async/timeout.ts'
 import type { Coordinator } from '../../transaction/coordinator-contract.ts'
 
-/** First and longest pause before a database that is away is asked again, in milliseconds. */
+/** The initial and the maximum delay between retries on an unavailable database, in milliseconds. */
 const retryBaseMs = 50
 const retryMsMax = 1_000
-/** Longest wait for connections to close that have nothing to finish, in milliseconds. */
+/** The timeout for closing connections that have no work to finish, in milliseconds. */
 const closeMsMax = 500
-/** Checks in a row that find an error, until a database is unfit. */
+/** A database is refused with 'database-unfit' after this many consecutive checks have found an error. */
 const checksMax = 3
 
-/** As it stands in gids: short, and as unique as the identity of home. */
+/**
+ * Returns the deployment name that transaction ids (gids) contain. The name is short, and is derived from home's
+ * identity so that it is unique to that home.
+ */
 export function deploymentOf(identity: string): string {
   return `j${BigInt(`0x${identity.replaceAll('-', '')}`)
     .toString(36)
@@ -27,16 +30,19 @@ export function deploymentOf(identity: string): string {
     .slice(-11)}`
 }
 
-/** Apps whose claims are read of one database. */
+/** The maximum number of app claims that are read from one database. */
 export const claimsMax = 1_000
 
-/** The name of a row like a claim, in a home that has taken the journal of this identity over. */
+/**
+ * Returns the name of the row which records that a home has imported the journal with this identity. Like a claim, the
+ * row is stored among the decisions.
+ */
 export const journalNoteOf = (identity: string): string => `journal_${deploymentOf(identity)}`
 
-/** The name of the row with the `outcomesMax` that the app had then. */
+/** The name of the row that stores the app's `outcomesMax` from the time when the journal was imported. */
 export const outcomesMaxNote = 'journal_outcomes_max'
 
-/** A row of that kind. */
+/** Creates a row that stores `values` under a name in the table of decisions. The row does not belong to a transaction. */
 export const noteOf = (gid: string, values: readonly string[]): Decision => ({
   gid,
   verdict: 'abort',
@@ -44,7 +50,10 @@ export const noteOf = (gid: string, values: readonly string[]): Decision => ({
   decidedAt: Date.now(),
 })
 
-/** Makes the databases ours, ends what earlier starts left in doubt, and shuts their last statements out. */
+/**
+ * Claims the databases for this home, and resolves the transactions that earlier starts left in doubt. Then raises the
+ * epoch, so that late statements from earlier owners are refused.
+ */
 export async function takeOver(coordinator: Coordinator, home: Pick<DecidingHome, 'epoch'>, options: HomeOptions): Promise<PartitionEpoch> {
   const startedAt = performance.now()
   const { name: deployment, participants } = coordinator.deployment
@@ -87,8 +96,8 @@ async function claim(participant: Participant, options: HomeOptions, deployment:
 }
 
 /**
- * Throws 'database-unfit' with what would fail later; warnings go to the log.
- * `checkReachable` throws when the database has gone away since it was asked last.
+ * Throws 'database-unfit' if the database has a problem that would cause failures later. Warnings are only logged.
+ * `checkReachable` must throw if the database has become unavailable since the last query.
  */
 export async function checkPrerequisites(
   participant: Participant,
@@ -98,7 +107,7 @@ export async function checkPrerequisites(
 ): Promise<void> {
   const { name } = participant
   let findings = await participant.check(asHome)
-  // A connection that is lost during the check is a finding, too.
+  // A connection that is lost during the check also shows up as an error, so repeat the check before refusing the database.
   for (let checks = 1; checks < checksMax && findings.some(({ level }) => level === 'error'); checks++) {
     await checkReachable()
     findings = await participant.check(asHome)
@@ -114,15 +123,18 @@ export async function checkPrerequisites(
   }
 }
 
-/** A server that is silent is not waited for. */
+/** Closes a participant, but stops waiting if its server does not respond. */
 export async function closeWithTimeout(participant: Pick<Participant, 'close'>): Promise<void> {
   await withTimeout(participant.close(), closeMsMax)
 }
 
-/** What a database that is there has answered: to ask again changes nothing. */
+/** These errors are responses from a reachable database, so a retry would get the same error. */
 const permanentCodes: ReadonlySet<string> = new Set(['epoch-outdated', 'home-taken'])
 
-/** Asks a database that may be away, until a deadline, or until the signal aborts. Whoever calls ends what is under way then. */
+/**
+ * Retries a call while its database is unavailable, until the deadline passes or the `stopping` signal aborts. The
+ * caller must then clean up any call that is still in flight.
+ */
 export function retryWhileUnavailable<T>(
   call: () => Promise<T>,
   deadline: number,
@@ -130,7 +142,7 @@ export function retryWhileUnavailable<T>(
 ): Promise<T> {
   const shouldRetry = (error: unknown): boolean =>
     isRetryable(error) && !permanentCodes.has(error.code) && (!isTlsFailure(error) || isRestart === true) && performance.now() < deadline
-  // A database that is silent holds nobody up who is to stop.
+  // Abort the wait on shutdown, so that an unresponsive database cannot delay the shutdown.
   return retry(() => withAbort(call(), signal, stoppedEarly), { shouldRetry, signal, baseMs: retryBaseMs, maxMs: retryMsMax })
 }
 

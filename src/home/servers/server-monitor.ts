@@ -1,10 +1,12 @@
 /**
- * Holds the only state about the health of one database server beside home. Batches read it so that they
- * do not wait for a server that is down. Readiness, the doctor, the log and the metrics read it through the owner.
+ * Tracks the health of one database server other than home, and is the only place that holds this state. Batches read
+ * the state so that they do not wait for a server that is down. Readiness, the doctor, the log and the metrics read it
+ * through the owner.
  *
  *   healthy ──a batch fails on the server──> suspect ──a probe gets a response──> healthy
  *
- * No batch begins on a suspect server. Probes only read, except from a failed write until a probe has written.
+ * No batch begins on a suspect server. Probes normally only read. After a failed write, probes write until one of them
+ * succeeds.
  */
 import { isOutOfConnections } from '../../databases/failure-contract.ts'
 import { HealthProbe } from '../../std/async/health-probe.ts'
@@ -17,7 +19,7 @@ import { withTimeout } from '../../std/async/timeout.ts'
 import type { ServerHealth } from '../contract.ts'
 import { tagUnavailable } from '../batch-failures.ts'
 
-/** How long a batch waits for the first probe of a suspect server. */
+/** The maximum time that a batch waits for the first probe of a server that may be down. */
 const firstProbeMsMax = 1_000
 
 export class ServerMonitor implements ServerHealth {
@@ -26,7 +28,7 @@ export class ServerMonitor implements ServerHealth {
   readonly healthProbe: HealthProbe
   mustWrite = false
   hasRecentWrite: ServerHealth['hasRecentWrite'] = null
-  /** Non-null while the server is suspect. Resolves when the first probe has ended, or has taken too long. */
+  /** Non-null while the server is suspected to be down. Resolves when the first probe has finished or timed out. */
   #suspect: Promise<unknown> | null = null
 
   constructor(name: string, probeOnce: ServerHealth['probeOnce'], lifetime: Lifetime) {
@@ -41,7 +43,7 @@ export class ServerMonitor implements ServerHealth {
     this.#suspect = withTimeout(first.promise, firstProbeMsMax)
     this.mustWrite = true
     const shouldRetry = (error: unknown): boolean => {
-      // A permanent refusal is a response too. The next batch receives the same refusal and handles it.
+      // A permanent error also shows that the server responds. The next batch gets the same error and handles it.
       if (!isRetryable(error) || error.code === 'epoch-outdated') return false
       first.resolve()
       return true
@@ -50,11 +52,12 @@ export class ServerMonitor implements ServerHealth {
       this.#suspect = null
       first.resolve()
     }
-    // A running probe began before the failure: its success proves nothing, and it may hang on a dead connection.
+    // Start a new probe. A probe that is already running began before the failure, so its success proves nothing, and it may hang
+    // on a dead connection.
     detach(this.healthProbe.probeNow(shouldRetry).then(clear))
   }
 
-  /** Throws 'engine-unavailable', with the server's name as `away` in its details, while the server is suspect. */
+  /** Throws 'engine-unavailable' while the server is suspected to be down. The error's `details.away` is the name of the server. */
   async check(): Promise<void> {
     if (this.#suspect !== null) await this.#suspect
     if (this.#suspect === null) return
@@ -71,7 +74,7 @@ export class ServerMonitor implements ServerHealth {
       await this.probeOnce(mustWrite)
     } catch (error) {
       this.mustWrite ||= mustWrite
-      // Batches keep their connections when the server has none left for a probe.
+      // Ignore a probe that fails at the server's connection limit while batches still succeed on their existing connections.
       if (this.#suspect !== null || !isOutOfConnections(error) || hasRecentWrite?.() !== true) throw error
     }
   }

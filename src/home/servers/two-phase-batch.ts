@@ -1,24 +1,23 @@
 /**
- * Databases on servers beside home: PostgreSQL, MySQL and MariaDB take part in
- * the commit of home.
+ * Includes database servers other than home (PostgreSQL, MySQL and MariaDB) in home's commit, using two-phase commit.
  *
- *   begin    home looks up the ids; a branch begins with the first call to its database.
- *   commit 1 every branch that wrote is prepared, side by side
- *          2 home commits its record, and the decision with it. This decides.
- *          3 phase 2: every branch commits, side by side
+ *   begin    Home looks up the ids. A branch begins with the first call to its database.
+ *   commit 1 All branches that wrote are prepared, concurrently.
+ *          2 Home commits the batch's record and the decision. This is the commit point.
+ *          3 Phase 2: all branches commit, concurrently.
  *
- * So a batch may change files and databases on servers, and is true in all of
- * them or in none. What a crash leaves prepared is ended by the next start,
- * before anything is taken, as home has decided (`src/transaction/`).
+ * A batch can therefore change both SQLite files and database servers, and takes effect in all of them or in none. If a
+ * crash leaves branches prepared, the next start resolves them according to home's decisions, before it accepts a
+ * command (`src/transaction/`).
  *
- * What must hold:
- * - a prepared branch is rolled back only when home can never decide to commit it;
- * - while a database does not show what was decided for it, no batch begins on
- *   it: a handler would decide by what is old;
- * - a database that loses what it has committed is named in the log (lost-batch-detector.ts);
- * - a database that is away holds up no batch: `begin` says so at once (server-monitor.ts);
- * - no command is blamed for a database that does not answer: a statement that
- *   ran out of time is the command's own only when the database answers others.
+ * Invariants:
+ * - A prepared branch is rolled back only if home can never decide to commit it.
+ * - No batch begins on a database until all decided batches are visible there. Otherwise a handler would read stale
+ *   data.
+ * - If a database loses committed batches, the loss is logged (lost-batch-detector.ts).
+ * - An unavailable database blocks no batch, because `begin` fails immediately (server-monitor.ts).
+ * - A command is not charged with the failure of an unresponsive database. A statement timeout counts against the
+ *   command only if the database responds to other requests.
  */
 import type { Database } from '../../databases/contract.ts'
 import type { Decision, PartitionEpoch, Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
@@ -44,24 +43,36 @@ import { ServerLossDetector } from './lost-batch-detector.ts'
 import { deploymentOf, takeOver, retryWhileUnavailable } from './recovery.ts'
 import { ServerMonitor } from './server-monitor.ts'
 
-/** Longest time of a batch until it is decided; what ends it sooner are the bounds of its handlers and statements. */
+/**
+ * The maximum time from the start of a batch to its decision. Normally the timeouts of its handlers and statements end
+ * a batch much sooner.
+ */
 const batchTimeoutMs = 3_600_000
-/** Connections of each database beside that of the batch: phase 2 and recovery. */
+/** The number of connections per database for phase 2 and recovery, in addition to the batch's own connection. */
 const extraConnections = 4
-/** How long a batch waits for phase 2; then its outcomes wait for it, and the next batch may begin on other databases. */
+/**
+ * How long a batch waits for phase 2 of its commit. After that, only the batch's outcomes keep waiting, and the next
+ * batch may begin on other databases.
+ */
 const phase2WaitMs = 50
-/** A database whose phase 2 takes longer counts as away, though it answers, in milliseconds. */
+/** If phase 2 of a commit takes longer than this many milliseconds, the database is treated as unavailable, even if it responds. */
 const phase2UnavailableMs = 1_000
-/** Longest wait for the databases to close, in milliseconds: after a start that failed, and after work, when there may be something to finish. */
+/**
+ * The timeouts for closing the databases, in milliseconds. `failed` applies after a failed start. `worked` applies
+ * after normal operation, when there may be transactions to finish.
+ */
 const closeMsMax = { failed: 500, worked: 5_000 }
 
-/** Connects to the databases and takes them over. The home that is returned is the one given, and closes all. */
+/**
+ * Connects to the database servers and takes them over. Returns the same `home` object, extended so that its batches
+ * include the servers, and its `close` also closes them.
+ */
 export async function withServers(home: DecidingHome, servers: readonly ParticipantHandle[], options: HomeOptions): Promise<Home> {
   const deadline = performance.now() + options.databaseWaitMs
   const lifetime = new Lifetime()
   const dependencies = { app: options.app, deployment: deploymentOf(home.identity), epoch: home.epoch, home: home.decisions }
   const lossDetectors = new Map<string, ServerLossDetector>()
-  // Before recovery can drop a marker.
+  // Install the loss detector on connect, before recovery can delete a commit marker.
   const guarded = (handle: ParticipantHandle): ParticipantHandle => ({
     ...handle,
     name: handle.name,
@@ -87,7 +98,10 @@ export async function withServers(home: DecidingHome, servers: readonly Particip
   }
 }
 
-/** Connects to the databases and takes them over, for whoever keeps their decisions. The caller closes the coordinator. */
+/**
+ * Connects to the database servers and takes them over. `home` is the store of their decisions: a home, or a journal
+ * that is being imported. The caller must close the coordinator.
+ */
 export async function takeOverServers(
   home: Pick<DecidingHome, 'identity' | 'epoch' | 'decisions'>,
   servers: readonly ParticipantHandle[],
@@ -101,7 +115,7 @@ export async function takeOverServers(
       logs: [home.decisions],
       home: home.decisions.name,
       epoch: home.epoch,
-      // Only the process that holds home can decide, and the earlier ones do not hold it any more.
+      // Only the process that holds home can commit a decision, and owners with an older epoch no longer hold home.
       isRetired: ({ epoch }) => epoch !== null && epoch < home.epoch,
       transactionsMax: 1 + extraConnections,
       timeoutMs: batchTimeoutMs,
@@ -110,7 +124,7 @@ export async function takeOverServers(
     })
     return { coordinator, epoch: await takeOver(coordinator, home, options) }
   } catch (error) {
-    // A database that is silent is not waited for.
+    // The timeout prevents waiting for an unresponsive database.
     if (coordinator !== null) await withTimeout(coordinator.close(), closeMsMax.failed)
     throw error
   }
@@ -123,7 +137,7 @@ interface Servers {
   readonly lifetime: Lifetime
 }
 
-/** Home as it is, but for its batches and its end. */
+/** Extends `home` in place, so that its batches include the database servers, and its `close` also closes them. */
 function addTwoPhaseCommit(
   home: DecidingHome,
   { coordinator, epoch, lossDetectors, lifetime }: Servers,
@@ -131,10 +145,14 @@ function addTwoPhaseCommit(
 ): Home {
   const { participants } = coordinator.deployment
   const [begin, close] = [home.begin.bind(home), home.close.bind(home)]
-  /** Decided transactions whose phase 2 goes on, with their databases, and since when. */
+  /**
+   * The decided transactions that are still in phase 2, each with the names of its databases and the time since which
+   * it has been pending.
+   */
   const unfinished = new Map<string, { readonly names: readonly string[]; readonly since: number }>()
   let probes = 0
-  // A probe opens a branch, as a batch does. Readers use other connections, and can work without a primary.
+  // A probe opens a transaction branch, as a batch does. The readers' connections would prove nothing, because they are separate
+  // and can work without a primary server.
   const probe = async (participant: Participant, mayWrite: boolean): Promise<void> => {
     const gid = `ask_${epoch.deployment}_${epoch.epoch}_${++probes}`
     // Locking the epoch row counts as a write on the server.
@@ -159,7 +177,7 @@ function addTwoPhaseCommit(
   const checkUpToDate = async (name: string): Promise<void> => {
     await monitors.get(name)?.check()
     for (const [gid, { names, since }] of unfinished) {
-      // Another of its databases may be the one that is away.
+      // Check whether this database has committed its branch. The transaction may be waiting only for another database that is unavailable.
       if (!names.includes(name) || (await isVisibleOn(name, gid))) continue
       const error = new HeadraceError(
         'engine-unavailable',
@@ -175,7 +193,8 @@ function addTwoPhaseCommit(
       await Promise.all([...participants.values()].map(async (participant) => participant.checkRoom?.()))
     },
     async begin(databases: readonly string[], ids: readonly string[]): Promise<Batch> {
-      // Home is closed last, and would take a verdict on a command that has failed for the stop.
+      // Refuse new batches during shutdown. Home closes last, so it could otherwise record a failure for a command that failed
+      // only because of the shutdown.
       if (lifetime.isClosed) throw homeClosedError()
       const remote = databases.filter((name) => participants.has(name))
       for (const name of remote) await checkUpToDate(name)
@@ -191,7 +210,8 @@ function addTwoPhaseCommit(
           async trackPhase2({ gid, plan, finishing }) {
             unfinished.set(gid, { names: plan.prepare, since: performance.now() })
             const isAsDecided = await finishing
-            // What the end of this process leaves, the next start finishes: nobody may be told here.
+            // If shutdown interrupted phase 2, the next start finishes the transaction. Never resolve in that case, so that this
+            // process sends no outcome for the batch.
             if (!isAsDecided && lifetime.isClosed) await new Promise(() => {})
             unfinished.delete(gid)
           },
@@ -205,7 +225,7 @@ function addTwoPhaseCommit(
       }
     },
     inDoubt: () => [...unfinished.values()].map(({ names, since }) => ({ databases: names, ms: performance.now() - since })),
-    /** What is decided and not finished is finished by the next start. */
+    /** Closes the servers and then home. The next start finishes any transaction that is decided but not yet committed everywhere. */
     close(): Promise<void> {
       return lifetime.close(async () => {
         try {
@@ -218,13 +238,13 @@ function addTwoPhaseCommit(
   })
 }
 
-/** What a batch tells of its end. */
+/** The callbacks that a batch invokes when it commits or fails. */
 interface BatchHooks {
-  /** The rows that home commits with this decision. */
+  /** Returns the batch notes that home commits together with this decision, so that lost batches can be detected. */
   notesOf(decision: Decision, batch: number): Decision[]
-  /** Takes note of a transaction whose phase 2 goes on; resolves when every database shows it. */
+  /** Tracks a transaction that is still in phase 2. Resolves when the transaction is visible in all of its databases. */
   trackPhase2(receipt: CommitReceipt<Committed>): Promise<void>
-  /** One of its databases may be away. */
+  /** Reports that one of the batch's databases may be unavailable. */
   markSuspect(): void
 }
 
@@ -260,7 +280,10 @@ class TwoPhaseBatch implements Batch {
     return isStalled
   }
 
-  /** A server may answer on its open connections while it delays logins. A branch that the handler has only just asked for gets `ms`. */
+  /**
+   * Returns true if a branch is still beginning after `ms`, which allows for a branch that the handler has only just
+   * requested. A server may delay new logins even though it responds on its open connections.
+   */
   async #isSlowToBegin(ms: number): Promise<boolean> {
     if (this.#global.isBeginning?.() !== true) return false
     await pause(ms)
@@ -291,7 +314,7 @@ class TwoPhaseBatch implements Batch {
   }
 
   async releaseSavepoint(): Promise<void> {
-    // A release that fails leaves the savepoint open, on all of them.
+    // Check the servers first, because a failed release must leave the savepoint open on all databases.
     await this.#global.check()
     await this.#inner.releaseSavepoint()
     await this.#failures.trackInternal(this.#global.releaseSavepoint())
@@ -313,7 +336,7 @@ class TwoPhaseBatch implements Batch {
       } catch (error) {
         refused = error
         if (HeadraceError.is(error) && error.code !== 'storage-failed') throw error
-        // Whether it is on disk is for home to say: until then nothing is rolled back.
+        // The decision may or may not be on disk, and only home can determine that. No branch may be rolled back until the result is known.
         throw new HeadraceError('transaction-unknown', undefined, { cause: error })
       }
     }
@@ -337,7 +360,7 @@ class TwoPhaseBatch implements Batch {
   }
 }
 
-/** Waits for both, so that no call is left behind, then throws what the first one threw. */
+/** Waits for all promises to settle, so that no call remains in flight. Then throws the error of the first rejected promise in the list. */
 async function settleAll(...running: Promise<void>[]): Promise<void> {
   const done = await Promise.allSettled(running)
   for (const each of done) if (each.status === 'rejected') throw each.reason

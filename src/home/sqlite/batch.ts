@@ -1,4 +1,4 @@
-/** The databases of one batch: one transaction on each file, with one savepoint over all of them. */
+/** The SQLite databases of one batch. The batch has one transaction on each file, and each savepoint spans all of the files. */
 import type { Database } from '../../databases/contract.ts'
 import { writeHandle } from '../../databases/sqlite/handle.ts'
 import type { PackedRows } from '../../databases/sqlite/methods/packed-rows.ts'
@@ -7,12 +7,12 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BatchDecisions, BatchRecord, Committed, DecidingBatch, KnownId, StoredOutcome } from '../contract.ts'
 import type { AppFile } from './file.ts'
 
-/** What a batch asks of its home. */
+/** The operations that home provides to a batch. */
 export interface BatchHooks {
   commit(record: BatchRecord, decisions?: BatchDecisions): Committed
-  /** Undoes the transactions. Never throws. */
+  /** Rolls back the transactions on all files. Never throws. */
   abort(): void
-  /** The batch has ended, and the next one may begin. Called once. */
+  /** Called exactly once, when the batch has ended and the next batch may begin. */
   ended(): void
 }
 
@@ -116,9 +116,9 @@ export class SqliteBatch implements DecidingBatch {
   }
 
   /**
-   * SQLite undoes a transaction by itself on some errors, also on those of a read
-   * of home beside the batch. No savepoint brings it back, and the next statement
-   * would be true at once, and alone.
+   * Throws if a file's transaction is no longer open. SQLite rolls back a transaction automatically on some errors,
+   * including errors of a read from home that is not part of the batch. No savepoint can restore the transaction, and
+   * the next statement would run in autocommit mode.
    */
   #assertInTransaction(): void {
     for (const { name, inTransaction } of this.#files.values()) {

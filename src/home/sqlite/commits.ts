@@ -1,18 +1,21 @@
 /**
- * The commits of a home in a SQLite file, one at a time. Headrace's tables stand
- * beside the user's, so that one commit with one fsync makes a batch true.
+ * Runs the commits of a home in a SQLite file, one at a time. Headrace's tables are in the same file as the user's
+ * tables, so one commit with one fsync makes a batch durable. The app's other SQLite files are called *secondary
+ * files*.
  *
- *   begin    BEGIN IMMEDIATE on home, and on the other files of the batch, which record their changes.
- *   commit 1 the other files: mark moved, changes taken
- *          2 home: outcomes, commands, events, the changes of the others as redo, its mark. This decides.
- *          3 the other files commit, without fsync: the redo stands in for it.
+ *   begin    BEGIN IMMEDIATE on home and on the batch's secondary files, which record their changes.
+ *   commit 1 Secondary files: update the file marker (file-marker.ts), and collect the changes.
+ *          2 Home commits outcomes, commands, events, the collected changes (the redo)
+ *            and its own file marker. This is the commit point.
+ *          3 Secondary files commit without fsync. The redo in home makes their changes durable.
  *
- * A failure before step 2 undoes everything. When step 2 leaves open whether the
- * commit is on disk, home has failed: every later call is refused, and the next
- * start finds out. Nothing is tried again after a failed fsync. When a file
- * cannot take step 3, since the disk is full, the batch is decided all the same:
- * the file is *behind*, and nothing reads or writes it before its redo is applied.
- * All statements run in the process of the owner, and hold its event loop.
+ * A failure before step 2 rolls everything back. If step 2 fails and it is unknown whether the commit is on disk, home
+ * refuses every later call, and the next start determines the result. Nothing is retried after a failed fsync.
+ *
+ * If a file cannot commit in step 3 because the disk is full, the batch is still decided. The file is then *behind*,
+ * and is neither read nor written until its redo has been applied.
+ *
+ * All statements run in the owner process, and block its event loop.
  */
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
@@ -29,19 +32,19 @@ import type { Records } from './records/records.ts'
 import type { SecondaryFile } from './redo/secondary-file.ts'
 import { type SecondaryBatch, SecondaryFiles } from './redo/secondary-files.ts'
 
-/** Bytes of redo after which the other files are brought to disk. */
+/** When the redo in home reaches this many bytes, the other SQLite files are synced to disk, so that the redo can be deleted. */
 const redoBytesMax = 16 * 1024 ** 2
 const catchUpPauseMsMax = 1_000
 
-/** What a commit may change in the mark, beside its number and the clock. */
+/** The fields of home's file marker that a commit may change, in addition to the batch number and `openMs`. */
 type MarkChange = Partial<Pick<FileMarker, 'position' | 'open' | 'tried'>>
 
-/** The files of an app, open to write. */
+/** The SQLite files of an app, opened for writing. */
 export interface HomeFiles {
   readonly file: AppFile
   readonly secondaries: ReadonlyMap<string, SecondaryFile>
   readonly records: Records
-  /** Gives the lock of home back. */
+  /** Releases the lock on home. */
   readonly release: () => void
 }
 
@@ -50,7 +53,7 @@ export class Commits {
   readonly #secondaries: SecondaryFiles
   readonly #records: Records
   readonly #release: () => void
-  /** Over all files, which no other writer of Headrace has. */
+  /** Serializes the writes to all of the files. No other part of Headrace writes to these files. */
   readonly #writeLock = new Semaphore(1)
   readonly #lifetime = new Lifetime(homeClosedError)
   readonly #openMsBefore: number
@@ -120,7 +123,8 @@ export class Commits {
       await this.writeLocked(() => undefined, { open: 0 })
       for (const file of this.files) file.truncateWal()
     } catch (error) {
-      // A full disk, or another program's lock: the logs have everything, and the next start goes on from there.
+      // Ignore a full disk, or a lock that another program holds. All commits are in the WAL files, and the next start continues
+      // from there.
       if (!isDiskFull(error) && !(HeadraceError.is(error) && error.code === 'sql-busy')) throw error
     } finally {
       this.#failure ??= homeClosedError()
@@ -134,12 +138,15 @@ export class Commits {
     return [this.#file, ...this.#secondaries.files]
   }
 
-  /** The highest position that was given out. */
+  /** The highest position that has been assigned to a command. */
   get position(): number {
     return this.#file.marker?.position ?? 0
   }
 
-  /** The clock that outcomes expire by: no wall clock that jumps makes home forget an id. */
+  /**
+   * The total time that home has been open, in milliseconds. Outcomes expire by this clock, so that a jump of the wall
+   * clock cannot expire an id early.
+   */
   get openMs(): number {
     return Math.floor(this.#openMsBefore + performance.now() - this.#openedAt)
   }
@@ -166,7 +173,10 @@ export class Commits {
     }
   }
 
-  /** Resolves when every file has what was decided for it. When home ends before, only the next start sees to that, and nobody may be told here. */
+  /**
+   * Resolves when all decided batches have been applied to every file. Never resolves if home closes or fails first:
+   * only the next start can then apply the batches, so this process must not send their outcomes.
+   */
   async #untilVisible(): Promise<void> {
     for (let attempt = 0; this.#failure === null; attempt++) {
       await pause(backoffMs(attempt, 10, catchUpPauseMsMax), this.#lifetime.signal)
@@ -175,7 +185,7 @@ export class Commits {
     await new Promise(() => {})
   }
 
-  /** Brings the other files to disk, and forgets their redo. */
+  /** Syncs the SQLite files other than home to disk, and then deletes their redo from home. */
   async #checkpointSecondaries(): Promise<void> {
     if (this.#records.redo.bytes === 0) return
     const batches = this.#secondaries.checkpoint()
@@ -184,18 +194,18 @@ export class Commits {
     await this.writeLocked(() => this.#records.redo.drop(batches))
   }
 
-  /** One commit of its own. */
+  /** Runs `action` in a separate transaction on home, and commits it. */
   write<T>(action: () => T, change: MarkChange = {}): Promise<T> {
     return this.withWriteLock(() => this.writeLocked(action, change))
   }
 
-  /** The same, for who has the turn already. */
+  /** Like `write`, but for a caller that already holds the write lock. */
   async writeLocked<T>(action: () => T, change: MarkChange = {}): Promise<T> {
     await this.#file.begin()
     return this.#decide(action, change)
   }
 
-  /** Beside no batch, and no other write. */
+  /** Calls `run` with the write lock held, so that no batch and no other write runs concurrently. */
   async withWriteLock<T>(run: () => Promise<T>): Promise<T> {
     await this.#writeLock.acquire()
     try {
@@ -208,10 +218,14 @@ export class Commits {
     }
   }
 
-  /** Ends the open transaction of home: what `action` does is on disk when this returns, or nothing of it is true. */
+  /**
+   * Runs `action` in home's open transaction, and commits. The changes of `action` are on disk when this method
+   * returns. They take effect completely or not at all.
+   */
   #decide<T>(action: (batch: number) => T, change: MarkChange = {}): T {
     const batch = (this.#file.marker as FileMarker).batch + 1
-    // A statement of Headrace that fails is nobody's fault; the commit itself may fail by a deferred constraint of the app.
+    // A failure of Headrace's own statements is never a command's fault. The commit itself, however, can fail because of a
+    // deferred constraint of the app.
     let errorOf = internalSqlError
     try {
       const result = action(batch)
@@ -240,7 +254,7 @@ export class Commits {
     if (this.#failure !== null) throw this.#failure
   }
 
-  /** After some errors only the next start knows what is true. */
+  /** Marks home as failed after an error that leaves the state on disk uncertain. Only the next start can determine that state. */
   #recordIfFatal(error: unknown): unknown {
     if (HeadraceError.is(error) && ['storage-failed', 'fenced', 'data-corrupt', 'data-diverged'].includes(error.code))
       this.#failure ??= error

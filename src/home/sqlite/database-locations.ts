@@ -1,6 +1,6 @@
 /**
- * Where the databases of an app are, as its last start had them: home knows it,
- * so that a backup needs no code of the app.
+ * The locations of an app's databases at its last start. Home stores the locations, so that a backup does not need to
+ * load the app's code.
  */
 import { basename, dirname, isAbsolute, relative } from 'node:path'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
@@ -12,11 +12,14 @@ import type { AppFile } from './file.ts'
 
 export interface DatabaseLocation {
   readonly name: string
-  /** The path of a SQLite file: relative to the folder of home when it lies in there, so that the folder can move. Null for a database on a server. */
+  /**
+   * The path of a SQLite file, or null for a database on a server. A file inside home's folder has a relative path, so
+   * that the folder can be moved.
+   */
   readonly file: string | null
 }
 
-/** In the transaction of a start. */
+/** Stores the locations of the app's databases in home. Must be called inside the startup transaction. */
 export function writeLocations(home: AppFile, others: readonly Pick<FileOptions, 'name' | 'path'>[], servers: readonly string[]): void {
   home.run('delete from headrace_place').run()
   const insert = home.run('insert into headrace_place (name, file) values (?, ?)')
@@ -25,7 +28,10 @@ export function writeLocations(home: AppFile, others: readonly Pick<FileOptions,
   for (const name of servers) insert.run(name, null)
 }
 
-/** Notes that home is that of this app: others may share its folder (home/choose-home.ts). In a transaction. */
+/**
+ * Records that this home belongs to the app, because several apps may share one folder (home/choose-home.ts). Must be
+ * called inside a transaction.
+ */
 export function writeClaim(home: AppFile, app: string): void {
   const notes = new DecisionTable(home)
   if (notes.find(claimGidOf(app)) === null) notes.insert(noteOf(claimGidOf(app), []))

@@ -1,7 +1,7 @@
-/** Whether a file that is open, and its log, are still what their paths name. */
+/** Detects that an open SQLite file or its WAL has been deleted or replaced. */
 import { statSync } from 'node:fs'
 
-/** How often the file system is asked, at most, in milliseconds. */
+/** The minimum interval between two checks of the file system, in milliseconds. */
 const everyMs = 100
 
 export class FileIdentity {
@@ -14,13 +14,16 @@ export class FileIdentity {
     this.#known = this.#paths.map(identityOf)
   }
 
-  /** The path whose file was deleted or replaced; null when all is well, or was a moment ago. */
+  /**
+   * Returns the path whose file was deleted or replaced. Returns null if no file has changed, or if the last check was
+   * less than `everyMs` ago.
+   */
   lostPath(): string | null {
     const now = performance.now()
     if (now - this.#checkedAt < everyMs) return null
     this.#checkedAt = now
     const found = this.#paths.map(identityOf)
-    // A log that was not there yet is learned when it is.
+    // A WAL that did not exist at the last check is not lost. Its identity is recorded once it appears.
     const lost = this.#paths.find((_, index) => this.#known[index] !== null && this.#known[index] !== found[index])
     this.#known = found
     return lost ?? null

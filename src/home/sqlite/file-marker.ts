@@ -1,12 +1,12 @@
 /**
- * The mark of a SQLite file: whose it is, and how far it has come. Every commit
- * of home changes the mark of home's own file, and that of each file it changes,
- * in the same transaction; so the mark tells the truth after any crash.
+ * The *file marker* is a row in each SQLite file that records which home the file belongs to, and the file's last
+ * batch. Every commit of home updates the marker of home and of each file that it changes, in the same transaction as
+ * the changes. So the marker is correct after any crash.
  *
- * `batch` counts the commits of home. `moved` is a batch that the file itself
- * has, without its log. When a log is begun anew, everything before it is in the
- * file; so a file whose own mark, read without the log, is below `moved` is an
- * old copy that was put beside a newer log. SQLite would open the two without a word.
+ * `batch` counts the commits of home. `moved` is a batch that has been checkpointed from the WAL into the main file.
+ * When SQLite restarts a WAL, all earlier commits are in the main file. So if the marker that is read without the WAL
+ * has a batch below `moved`, the main file is an old copy that was placed next to a newer WAL. SQLite would open such a
+ * pair without an error.
  */
 import { pathToFileURL } from 'node:url'
 import { crc32 } from 'node:zlib'
@@ -15,34 +15,34 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { lastVersion, refuseNewer, type Tables } from '../../connections/migration-steps.ts'
 import { homeTables, markerSignature, secondaryTables } from './tables.ts'
 
-/** What the mark needs of the file that it stands in. */
+/** The operations on a SQLite file that are needed to write its file marker. */
 interface MarkedFile {
   readonly name: string
   readonly path: string
-  /** As this process has it. */
+  /** This process's in-memory copy of the file marker. */
   marker: FileMarker | null
   run(text: string): StatementSyncInstance
   afterCommit(action: () => void): void
 }
 
 export interface FileMarker {
-  /** The identity of home: made with it, and never again. */
+  /** The identity of home. It is generated once, when home is created. */
   readonly home: string
-  /** The name of the database in its app. */
+  /** The name that the app uses for this database. */
   readonly name: string
   readonly epoch: number
   readonly batch: number
   readonly moved: number
 
-  /** The highest position that was given out. Null in a file that is not home, as all that follows. */
+  /** The highest position that has been assigned to a command. This field and all following fields are null in a file other than home. */
   readonly position: number | null
-  /** How long home was open in all its life, in milliseconds: the clock that outcomes expire by. */
+  /** The total time that home has been open since its creation, in milliseconds. Outcomes expire by this clock. */
   readonly openMs: number | null
-  /** 1 while an owner has it open: the next owner finds 1 after a crash. */
+  /** 1 while an owner has home open. A new owner that finds 1 knows that the previous owner crashed. */
   readonly open: number | null
-  /** The command that is tried alone. */
+  /** The position of the command that is being retried alone, or null if there is none. */
   readonly tried: number | null
-  /** The queue that commands come from. */
+  /** The name of the queue that the app's commands go through, or null if there is none. */
   readonly queue: string | null
 }
 
@@ -54,7 +54,7 @@ function crcOf({ home, name, epoch, batch, moved, position, openMs, open, tried,
   return crc32(`${home} ${name} ${epoch} ${batch} ${moved} ${position} ${openMs} ${open} ${tried} ${queue}`)
 }
 
-/** The mark as a connection sees it; null when there is none. Throws 'data-version' and 'data-corrupt'. */
+/** Reads the file marker through a connection. Returns null if the file has no marker. Throws 'data-version' or 'data-corrupt'. */
 export function readMarker(database: DatabaseSyncInstance, path: string): FileMarker | null {
   if (database.prepare("select 1 from sqlite_master where name = 'headrace_home'").get() === undefined) return null
   const row = database.prepare('select * from headrace_home').get() as MarkerRow | undefined
@@ -70,10 +70,13 @@ export function readMarker(database: DatabaseSyncInstance, path: string): FileMa
   return marker
 }
 
-/** What the first release had for a mark: a row for each journal that has written the file. */
+/** The table that the first release used instead of a file marker. It has one row for each journal that has written to the file. */
 export const journalTable = 'headrace_partition'
 
-/** The batch that the file has of each, by the identity of the journal and the name of the database. */
+/**
+ * Returns the last batch that the file received from each journal. The map's keys consist of the journal's identity and
+ * the database name.
+ */
 export function journalMarkers(database: DatabaseSyncInstance): Map<string, number> {
   if (database.prepare("select 1 from pragma_table_info(?) where name = 'scope'").get(journalTable) === undefined) return new Map()
   const rows = database.prepare(`select scope, batch from ${journalTable}`).all() as { scope: string; batch: number }[]
@@ -81,8 +84,8 @@ export function journalMarkers(database: DatabaseSyncInstance): Map<string, numb
 }
 
 /**
- * Opens the bytes of a file alone: no log, and no lock. Not by node:fs: a process
- * that closes a file by itself loses all locks that SQLite holds for it there.
+ * Opens only the main database file, without its WAL and without locks. Do not read the file with node:fs instead:
+ * closing that descriptor would release all locks that SQLite holds on the file in this process.
  */
 export function openImmutable(path: string): DatabaseSyncInstance {
   return new DatabaseSync(immutableUrl(path), { readOnly: true })
@@ -94,7 +97,10 @@ export function immutableUrl(path: string): URL {
   return url
 }
 
-/** The batch that the file itself has, without its log; null when that cannot be read, as in the middle of a checkpoint. */
+/**
+ * Returns the last batch in the main database file, ignoring the WAL. Returns null if the batch cannot be read, for
+ * example during a checkpoint.
+ */
 export function batchWithoutWal(path: string): number | null {
   let database: DatabaseSyncInstance | null = null
   try {
@@ -107,7 +113,7 @@ export function batchWithoutWal(path: string): number | null {
   }
 }
 
-/** Writes the first mark of a file. */
+/** Inserts the file marker into a file that has none yet. */
 export function insertMarker(file: MarkedFile, marker: FileMarker): void {
   const { home, name, epoch, batch, moved, position, openMs, open, tried, queue } = marker
   file
@@ -133,7 +139,10 @@ export function insertMarker(file: MarkedFile, marker: FileMarker): void {
   })
 }
 
-/** Moves the mark, in the transaction of what it tells of. Throws 'fenced' when another owner has moved it. */
+/**
+ * Updates the file marker. Must run in the same transaction as the changes that the marker describes. Throws 'fenced'
+ * if another owner has updated the marker.
+ */
 export function updateMarker(file: MarkedFile, change: Partial<Omit<FileMarker, 'home' | 'name'>>): void {
   const before = file.marker as FileMarker
   const marker = { ...before, ...change }

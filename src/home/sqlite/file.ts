@@ -1,14 +1,12 @@
 /**
- * One SQLite file of an app: its connection for writing, one transaction at a
- * time, and the mark that says whose it is and how far it has come.
+ * One SQLite file of an app. Holds the file's write connection, which runs one transaction at a time, and its file
+ * marker, which records the file's home and last batch.
  *
- * What must hold:
- * - Nothing runs outside of its transaction: SQLite undoes a transaction by
- *   itself on some errors, and a statement after that would be true at once, and
- *   alone.
- * - Another program's lock is waited for by timer, never inside SQLite: that
- *   would hold the event loop.
- * - What the tables of Headrace keep in memory changes only after the commit.
+ * Invariants:
+ * - No statement runs outside its transaction. SQLite rolls back a transaction automatically on some errors, and a
+ *   later statement would then run in autocommit mode.
+ * - Another program's lock is awaited by retrying on a timer. Waiting inside SQLite would block the event loop.
+ * - The in-memory state of Headrace's tables changes only after the commit.
  */
 import { statSync } from 'node:fs'
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
@@ -23,25 +21,27 @@ import { FileIdentity } from './file-identity.ts'
 import type { FileMarker } from './file-marker.ts'
 
 const cacheKiB = 64 * 1024
-/** How long another program's lock on the file is waited for, in milliseconds; then 'sql-busy'. */
+/** How long to wait for another program's lock on the file before throwing 'sql-busy', in milliseconds. */
 const lockWaitMsMax = 1_000
 /**
- * Pages of the log after which it is moved into the file. SQLite has made room
- * for the index of 4,062 pages when it opens a log: beyond them a full disk could
- * fail a commit that is on disk already.
+ * The WAL is checkpointed when it reaches this many pages. SQLite allocates index space for 4,062 pages when it opens a
+ * WAL. Beyond that size, a full disk could fail a commit that is already on disk.
  */
 const walPagesMax = 3_000
 /**
- * A try to move a log sorts all of it, also when a reader lets nothing be moved. So a log that
- * is held up at this length is left alone for a time that grows with it: a millisecond for so many pages.
+ * Each checkpoint attempt sorts the whole WAL, even if a reader prevents any progress. So if at least `blockedPagesMin`
+ * pages remain after a checkpoint, the next attempt is delayed by one millisecond per `blockedPagesPerMs` pages.
  */
 const blockedPagesMin = 2 * walPagesMax
 const blockedPagesPerMs = 100
-/** A log that a reader has held up is cut to this again, in bytes. */
+/** A WAL that has grown because a reader blocked checkpoints is truncated back to this size, in bytes. */
 const walSizeLimitBytes = 64 * 1024 ** 2
-/** … by so much each time that it begins anew: the commit waits until the file system has freed it. */
+/**
+ * The maximum number of bytes by which the WAL shrinks each time that SQLite restarts it. The limit exists because the
+ * commit waits until the file system has freed the space.
+ */
 const walShrinkBytesMax = 16 * 1024 ** 2
-/** Rows of one insert; what is left goes by the next smaller size. */
+/** The numbers of rows per INSERT statement. Rows that do not fill a statement use the next smaller size. */
 const insertSizes = [32, 8, 1]
 
 export class AppFile {
@@ -52,13 +52,13 @@ export class AppFile {
   #writer: SqliteWriter | null = null
   #methods: DatabaseMethods | null = null
   #identity: FileIdentity | null = null
-  /** What is to be done in memory when the open transaction commits. */
+  /** The in-memory updates to run when the open transaction commits. */
   #afterCommit: (() => void)[] = []
-  /** Until when a log that is held up is left alone, on `performance.now()`. */
+  /** The time until which checkpoints of a blocked WAL are skipped, on the `performance.now()` clock. */
   #checkpointPausedUntil = 0
   marker: FileMarker | null
 
-  /** Until `open` the file is only read: a start that is refused then has changed nothing. */
+  /** The file stays read-only until `open` is called, so a start that is refused before that call changes nothing. */
   constructor({ name, path }: FileOptions, { marker, reader }: CheckedFile) {
     this.name = name
     this.path = path
@@ -66,7 +66,7 @@ export class AppFile {
     this.#database = reader
   }
 
-  /** Opens the file to write. A commit is on disk when it returns. */
+  /** Opens the file for writing, in a mode in which every commit is on disk when it returns. */
   async open(): Promise<void> {
     const reader = this.#database
     const options = { synchronous: 'full', cacheKiB, busyTimeoutMs: 0, ownCheckpoints: true } as const
@@ -80,12 +80,12 @@ export class AppFile {
     this.#identity = new FileIdentity(this.path)
   }
 
-  /** From now on home remembers what this file commits: its commits do not wait for the disk. */
+  /** Makes this file's commits return without waiting for fsync. Call it once home stores the redo of this file's changes. */
   relaxSync(): void {
     this.#openWriter.setSynchronous('normal')
   }
 
-  /** False for a file that was not there, until it is opened to write. */
+  /** False if the file did not exist at startup and has not yet been opened for writing. */
   get exists(): boolean {
     return this.#database !== null
   }
@@ -100,13 +100,13 @@ export class AppFile {
     return this.#writer
   }
 
-  /** What handlers do with the file. */
+  /** The database methods that handlers call on this file. */
   get methods(): DatabaseMethods {
     if (this.#methods === null) throw new HeadraceError('internal', `SQLite '${this.name}' is not open for writing.`)
     return this.#methods
   }
 
-  /** Prepared once per text; the texts of Headrace are few. */
+  /** Returns the prepared statement for an SQL text, and caches it. The cache stays small, because Headrace uses few distinct texts. */
   run(text: string): StatementSyncInstance {
     const known = this.#statements.get(text)
     if (known !== undefined) return known
@@ -115,7 +115,10 @@ export class AppFile {
     return statement
   }
 
-  /** Inserts rows, many in a statement: the run of a statement costs as much as a row. `head` is the text up to `values`. */
+  /**
+   * Inserts many rows per statement, because executing a statement costs as much as inserting a row. `head` is the SQL
+   * text before `values`.
+   */
   insertRows(head: string, rows: readonly (readonly (string | number | null)[])[]): void {
     let next = 0
     for (const count of insertSizes) {
@@ -128,14 +131,14 @@ export class AppFile {
     }
   }
 
-  /** Waits for other programs that write to the file. Throws 'sql-busy'. */
+  /** Begins a transaction, and first waits for other programs that are writing to the file. Throws 'sql-busy' if the wait times out. */
   async begin(waitMs?: number): Promise<void> {
     this.#checkpointIfDue()
     await retryWhileLocked(this.name, () => this.#openWriter.begin(), waitMs)
     this.#afterCommit = []
   }
 
-  /** One transaction of Headrace's own, that waits as `begin` does. */
+  /** Runs Headrace's own statements in one transaction. Waits for other programs' locks as `begin` does. */
   async write(action: () => void | Promise<void>): Promise<void> {
     await this.begin()
     try {
@@ -147,12 +150,15 @@ export class AppFile {
     }
   }
 
-  /** A transaction without a pause between its begin and its commit, so that several may be asked for at once. Changes nothing in memory. */
+  /**
+   * Runs a whole transaction synchronously, so that concurrent callers cannot interleave. Does not run the
+   * `afterCommit` actions that update in-memory state.
+   */
   writeSync<T>(action: () => T): T {
     return this.#openWriter.transaction(action)
   }
 
-  /** Makes the tables of the app. Waits for other programs as `begin` does. */
+  /** Creates the app's tables. Waits for other programs' locks as `begin` does. */
   applySchema(schema: Schema | null): Promise<void> {
     return retryWhileLocked(this.name, () => applyUserSchema(this.name, this.database, schema))
   }
@@ -165,7 +171,7 @@ export class AppFile {
     this.run(`${action} headrace`).run()
   }
 
-  /** Does something in memory once the open transaction has committed. */
+  /** Registers an in-memory update to run after the open transaction has committed. */
   afterCommit(action: () => void): void {
     this.#afterCommit.push(action)
   }
@@ -175,20 +181,23 @@ export class AppFile {
     this.runCommitHooks()
   }
 
-  /** Changes memory as the commit would. Before the commit, only for who drops that memory when the transaction fails. */
+  /**
+   * Runs the in-memory updates that `afterCommit` has registered. Call it before the commit only if you discard the
+   * in-memory state when the transaction fails.
+   */
   runCommitHooks(): void {
     const after = this.#afterCommit
     this.#afterCommit = []
     for (const action of after) action()
   }
 
-  /** Undoes the open transaction, if there is one. */
+  /** Rolls back the open transaction, if there is one. */
   rollback(): void {
     this.#afterCommit = []
     this.#writer?.rollback()
   }
 
-  /** Throws 'storage-failed' when the file or its log was deleted or replaced: what is committed would be gone with it. */
+  /** Throws 'storage-failed' if the file or its WAL was deleted or replaced, because commits would be lost with the old file. */
   assertNotReplaced(): void {
     const path = this.#identity?.lostPath() ?? null
     if (path === null) return
@@ -199,12 +208,12 @@ export class AppFile {
     )
   }
 
-  /** Moves the log into the file, as far as readers let it, and never waits for them. True when the file has everything. */
+  /** Checkpoints as much of the WAL as readers allow, and never waits for them. Returns true if all commits are then in the main file. */
   checkpoint(): boolean {
     return this.#checkpointPassive(this.#runCheckpoint('noop')) === 0
   }
 
-  /** Moves the log into the file and empties it, unless somebody reads. */
+  /** Checkpoints and truncates the WAL, unless a reader is using it. */
   truncateWal(): void {
     this.#runCheckpoint('truncate')
   }
@@ -214,26 +223,29 @@ export class AppFile {
     else this.#writer.close()
     this.#writer = null
     this.#database = null
-    // The driver keeps a connection while there are statements of it.
+    // The driver holds a connection open as long as any of its prepared statements exists.
     this.#statements.clear()
   }
 
   /**
-   * Before a transaction: keeps the log within its bound, and notes when the file
-   * itself has everything, whoever moved it there. Then the next commit may begin
-   * the log anew (file-marker.ts).
+   * Runs before each transaction, and checkpoints the WAL if it has reached its size limit. Also records in the file
+   * marker when all commits are in the main file, even if another process ran the checkpoint. The next commit may then
+   * restart the WAL (file-marker.ts).
    */
   #checkpointIfDue(): void {
     const pages = this.#runCheckpoint('noop')
     try {
       if (pages >= walPagesMax) this.#checkpointPassive(pages)
     } catch (error) {
-      // A full disk: everything stays in the log for now.
+      // If the disk is full, the pages stay in the WAL until a later checkpoint.
       if (!isDiskFull(error)) throw error
     }
   }
 
-  /** Takes and returns the pages of the log that the file does not have. The pause also lets a backup move the log that it has held up. */
+  /**
+   * Runs a passive checkpoint. `pages` and the result are the numbers of WAL pages that are not yet checkpointed,
+   * before and after. The pause after a blocked checkpoint also lets a backup checkpoint the WAL that it has blocked.
+   */
   #checkpointPassive(pages: number): number {
     if (pages >= blockedPagesMin && performance.now() < this.#checkpointPausedUntil) return pages
     this.#limitWalShrink()
@@ -248,16 +260,16 @@ export class AppFile {
       this.database.exec(`pragma journal_size_limit = ${Math.max(walSizeLimitBytes, bytes - walShrinkBytesMax)}`)
   }
 
-  /** Returns the pages of the log that the file does not have. */
+  /** Returns the number of WAL pages that are not yet in the main file. */
   #runCheckpoint(mode: 'noop' | 'passive' | 'truncate'): number {
     const { log, checkpointed } = this.#checkpoint(mode)
-    // Another program moves the log at this moment, and SQLite says -1 for both: how far it comes is not known.
+    // SQLite returns -1 for both counts while another program is running a checkpoint. The progress of that checkpoint is unknown.
     if (log < 0) return Number.POSITIVE_INFINITY
     if (log === checkpointed && this.marker !== null) this.marker = { ...this.marker, moved: this.marker.batch }
     return log - checkpointed
   }
 
-  /** What fails in here is the fault of no command. */
+  /** Runs a checkpoint. A failure is reported as an internal error, because no command is at fault. */
   #checkpoint(mode: 'noop' | 'passive' | 'truncate'): WalPages {
     try {
       return this.#openWriter.checkpoint(mode)
@@ -267,7 +279,7 @@ export class AppFile {
   }
 }
 
-/** Tries again, by timer, while another program writes to the file. Throws 'sql-busy'. */
+/** Retries `action` on a timer while another program is writing to the file. Throws 'sql-busy' after `waitMs`. */
 export function retryWhileLocked<T>(name: string, action: () => T, waitMs = lockWaitMsMax): Promise<T> {
   return retryWhileBusy(name, performance.now() + waitMs, action)
 }
@@ -276,7 +288,10 @@ export function isDiskFull(error: unknown): boolean {
   return sqliteError('', error).code === 'disk-full'
 }
 
-/** An error of a statement that is Headrace's own: it is never a caller's fault. */
+/**
+ * Translates an error from one of Headrace's own statements. Such an error is never a caller's fault, so 'sql-failed'
+ * becomes 'storage-failed'.
+ */
 export function internalSqlError(name: string, error: unknown): HeadraceError {
   const known = sqliteError(name, error)
   return known.code === 'sql-failed' ? new HeadraceError('storage-failed', known.message, { cause: error }) : known

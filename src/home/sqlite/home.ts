@@ -1,4 +1,7 @@
-/** Home in a SQLite file of the app: the calls of the contract, as reads of its records (records/records.ts) and commits (commits.ts). */
+/**
+ * Implements the `Home` contract on one of the app's SQLite files. The methods read the stored records
+ * (records/records.ts), or change them in a commit (commits.ts).
+ */
 import type { DecisionLog } from '../../databases/participant-contract.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
@@ -22,7 +25,7 @@ import type { FileMarker } from './file-marker.ts'
 import type { Records } from './records/records.ts'
 import { spaceOf } from './disk-space.ts'
 
-/** What the start found (start.ts). */
+/** The state of home that was found at startup (start.ts). */
 export interface StartState extends HomeFiles {
   readonly redone: number
   readonly interrupted: boolean
@@ -60,7 +63,8 @@ export class SqliteHome implements DecidingHome {
   }
 
   async append(entries: readonly Entry[]): Promise<KnownId[]> {
-    // Not always the last: a command that somebody wants safe may come after later ones.
+    // The last entry does not always have the highest position. A command that a caller wants persisted may be appended after
+    // newer commands.
     const position = entries.reduce((highest, entry) => Math.max(highest, entry.position), this.#commits.position)
     const append = (): KnownId[] => {
       const known = this.#records.append(entries)
@@ -176,7 +180,8 @@ export class SqliteHome implements DecidingHome {
   }
 
   async #prune(): Promise<number> {
-    // What the caller has allowed to be forgotten: each write may wait long for a batch.
+    // Compute the cutoff once, now. Each write may wait a long time for a batch, and the caller has only allowed deleting the
+    // outcomes that have expired by now.
     const dueMs = this.#commits.openMs - this.#retentionMs
     for (const file of this.#commits.files) this.#commits.read(() => file.assertNotReplaced())
     const { pages } = this.#records.outcomes
@@ -184,7 +189,8 @@ export class SqliteHome implements DecidingHome {
     if (pages.isTailOverdue(this.#commits.openMs, this.#retentionMs)) await this.#commits.write(() => pages.flushTail())
     const due = () => pages.oldest(dueMs)
     const end = pages.last ?? 0
-    // Rows that have only outcomes of dead letters give no room, and 0 would say that nothing is due. Their new pages have a later turn.
+    // Continue until some outcomes are deleted, because a result of 0 means that nothing has expired. Rows that hold only
+    // outcomes of dead letters free no space: these outcomes are rewritten to new pages, which a later call handles.
     while ((this.#commits.read(due)?.last ?? Infinity) <= end) {
       const dropped = await this.#commits.write(() => this.#records.dropSome(due(), this.#commits.openMs))
       if (dropped > 0) return dropped

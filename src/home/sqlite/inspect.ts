@@ -1,4 +1,4 @@
-/** Home as it is on disk, for the command line and the choice of home: only read, beside a node or without one. */
+/** Read-only access to a home file, for the command line and for choosing an app's home. Works whether or not a node is running. */
 import { readdirSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
@@ -14,7 +14,7 @@ import { readLocations } from './database-locations.ts'
 import { Records } from './records/records.ts'
 import { spaceOf } from './disk-space.ts'
 
-/** How long a program that holds a whole file is waited for, in milliseconds. */
+/** How long to wait for a program that holds an exclusive lock on the file, in milliseconds. */
 const busyMs = 250
 
 export interface ReadOnlyHome {
@@ -25,8 +25,11 @@ export interface ReadOnlyHome {
 }
 
 /**
- * Null when the file is not there, or is not home. Throws what a start would refuse it with. Each read sees what is
- * committed by then; `forOutcomes` sees one moment instead, in which no page is dropped, and can look ids up.
+ * Opens a home file read-only. Returns null if the file does not exist or is not a home. Throws the same errors with
+ * which a start would refuse the file.
+ *
+ * By default, each read sees the latest committed data. With `forOutcomes`, ids can be looked up, and all reads see one
+ * snapshot, so that no page of ids is deleted between reads.
  */
 export function openHomeReadOnly(path: string, forOutcomes = false): ReadOnlyHome | null {
   const options = { name: 'home', path, schema: null }
@@ -51,7 +54,10 @@ export function openHomeReadOnly(path: string, forOutcomes = false): ReadOnlyHom
   }
 }
 
-/** The files in a folder that are homes, one for each app that has its data there; or the file that is named itself. */
+/**
+ * Returns the home files in the folder `data`, one for each app that stores its data there. If `data` is a file, only
+ * that file is checked.
+ */
 export function homesIn(data: string): string[] {
   const found = statSync(data, { throwIfNoEntry: false })
   if (found === undefined) return []
@@ -60,20 +66,23 @@ export function homesIn(data: string): string[] {
 }
 
 export interface HomeSummary {
-  /** Of the home that the file belongs to. */
+  /** The identity of the home that the file belongs to. */
   readonly identity: string
   readonly isHome: boolean
-  /** Whether it is a home that has taken a command. A start that was refused leaves one that has not. */
+  /** True if the file is a home that has accepted at least one command. A refused start leaves an unused home behind. */
   readonly isUsed: boolean
-  /** The other databases that the last start of a home had. */
+  /** The names of the app's other databases at the last start of this home. */
   readonly databases: readonly string[]
-  /** Of the apps that have started on a home. */
+  /** The claims of the apps that have started on this home, one per app name. */
   readonly claims: readonly string[]
-  /** The `outcomesMax` that the app had when home took its journal over. */
+  /** The app's `outcomesMax` from the time when home imported the app's journal. Null if no journal was imported. */
   readonly firstOutcomesMax: number | null
 }
 
-/** What a file says of itself; null when it has no mark that can be read. Whoever opens it is told what is wrong with it. */
+/**
+ * Reads which home a file belongs to, and a summary if the file is itself a home. Returns null if the file has no
+ * readable file marker. Errors are ignored here, and are reported when the file is opened for use.
+ */
 export function readHomeSummary(path: string): HomeSummary | null {
   return tryRead(path, (database) => {
     const marker = readMarker(database, path)
@@ -93,7 +102,7 @@ export function readHomeSummary(path: string): HomeSummary | null {
   })
 }
 
-/** The identities of the journals that have written a file. */
+/** Returns the identities of the journals that have written to a file. */
 export function journalsOf(path: string): string[] {
   return tryRead(path, (database) => [...journalMarkers(database).keys()].map((scope) => scope.slice(0, scope.indexOf('/')))) ?? []
 }
@@ -101,7 +110,7 @@ export function journalsOf(path: string): string[] {
 function tryRead<T>(path: string, read: (database: DatabaseSyncInstance) => T): T | null {
   let database: DatabaseSyncInstance | null = null
   try {
-    // SQLite would delete the log beside an empty file.
+    // Do not open an empty file, because SQLite would delete the WAL next to it.
     if (statSync(path).size === 0) return null
     database = openToRead(path)
     database.exec(`pragma busy_timeout = ${busyMs}`)

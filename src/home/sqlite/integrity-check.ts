@@ -1,7 +1,6 @@
 /**
- * Looks at a file before anything may write to it. SQLite itself would take some
- * of what is refused here without a word: a log with damage in its middle, and an
- * old copy of a file beside a newer log.
+ * Checks a SQLite file before anything may write to it. SQLite itself would silently accept some of the files that are
+ * refused here: a WAL that is damaged in the middle, and an old copy of a file next to a newer WAL.
  */
 import { existsSync, statSync } from 'node:fs'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
@@ -16,38 +15,40 @@ import { batchWithoutWal, type FileMarker, readMarker } from './file-marker.ts'
 import { markerSignature } from './tables.ts'
 import { examineWal, isDamaged } from './wal-check.ts'
 
-/** A database of the app, as it is opened. */
+/** The options for opening one of the app's SQLite databases. */
 export interface FileOptions {
   readonly name: string
   readonly path: string
-  /** What makes the tables of the app. */
+  /** The schema that creates the app's tables. */
   readonly schema: Schema | null
 }
 
 export interface CheckedFile {
-  /** Null for a file that is new to Headrace. */
+  /** Null if Headrace has not used the file before. */
   readonly marker: FileMarker | null
   /**
-   * A connection that only reads, and null for a file that is not there. Closing
-   * it changes nothing, while the last connection that can write moves the log
-   * into the file when it is closed.
+   * A read-only connection, or null if the file does not exist. Closing a read-only connection changes nothing, whereas
+   * closing the last writable connection would checkpoint the WAL.
    */
   readonly reader: DatabaseSyncInstance | null
 }
 
-/** Throws 'data-corrupt', 'data-diverged', 'data-version', 'database-claimed', 'schema-differs'. */
+/**
+ * Checks a SQLite file and opens it read-only. Throws 'data-corrupt', 'data-diverged', 'data-version',
+ * 'database-claimed' or 'schema-differs'.
+ */
 export function checkIntegrity({ name, path, schema }: FileOptions, isHome: boolean): CheckedFile {
   const refuse = (code: 'data-corrupt' | 'data-diverged', why: string): never => {
     throw new HeadraceError(code, `SQLite '${name}' (${path}) ${why} Nothing was changed.`, { details: { database: name, path } })
   }
-  // It may leave the file empty.
+  // Roll back a leftover rollback journal before checking the size, because the rollback may leave the file empty.
   rollBackJournal(path)
   const wal = examineWal(`${path}-wal`, markerSignature)
   if (!existsSync(path) || statSync(path).size === 0) {
     if (wal !== null) refuse('data-diverged', `is missing, but its WAL ${path}-wal exists. Restore both files from the same backup.`)
     return { marker: null, reader: null }
   }
-  // The other files may lose the end of their logs by right: home has its redo.
+  // Check only home's WAL. The other files may lose the end of their WAL without harm, because home has their redo.
   if (isHome && isDamaged(wal))
     refuse(
       'data-corrupt',
@@ -58,7 +59,8 @@ export function checkIntegrity({ name, path, schema }: FileOptions, isHome: bool
     reader = openToRead(path)
     refuseCoordinatorFile(name, path, reader)
     const marker = readMarker(reader, path)
-    // Asked after the mark, since a node may be writing: the file only gets more.
+    // Read the main file's batch after the file marker, because a node may be writing. The main file's batch only increases, so
+    // this order causes no false alarm.
     const fileBatch = batchWithoutWal(path)
     if (marker !== null && fileBatch !== null && fileBatch < marker.moved)
       refuse(
@@ -77,7 +79,7 @@ export function checkIntegrity({ name, path, schema }: FileOptions, isHome: bool
   } catch (error) {
     reader?.close()
     const known = sqliteError(name, error)
-    // SQLite's own words name neither the file nor a remedy.
+    // SQLite's own error message names neither the file nor a remedy.
     throw known !== error && known.code === 'data-corrupt' ? corruptFileError({ name, path }, errorMessage(error), known) : known
   }
 }

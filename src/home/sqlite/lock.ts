@@ -1,7 +1,7 @@
 /**
- * One process has a home open at a time: it holds a lock on a file beside home.
- * Whoever only looks at the files of an app that does not run shares that lock. A
- * start is refused beside a node, and waits for those who look.
+ * Ensures that only one process has a home open at a time. That process holds an exclusive lock on a file next to home.
+ * A program that only reads the files of a stopped app, such as a backup, holds the lock in shared mode. A start is
+ * refused if a node holds the lock, and waits if the lock is held in shared mode.
  */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { openToWrite } from '../../connections/sqlite/file.ts'
@@ -12,13 +12,13 @@ import { retry } from '../../std/async/retry.ts'
 import { inheritPermissions } from '../../std/os/private-files.ts'
 import { openImmutable } from './file-marker.ts'
 
-/** Longest wait for those who look, which read all logs of the app, in milliseconds. */
+/** The maximum wait for programs that hold home's lock in shared mode, in milliseconds. These programs read all WAL files of the app. */
 const readerWaitMsMax = 30_000
-/** First and longest pause between two tries, in milliseconds. */
+/** The initial and the maximum delay between two attempts, in milliseconds. */
 const retryBaseMs = 2
 const retryMaxMs = 50
 
-/** Returns the way to give the lock back. Throws 'data-in-use'. */
+/** Acquires the exclusive lock on home, and returns a function that releases it. Throws 'data-in-use'. */
 export function lockHome(path: string): () => void {
   try {
     return lockFile(`${path}.lock`, path)
@@ -38,13 +38,16 @@ export function lockHome(path: string): () => void {
   }
 }
 
-/** As `lockHome`, once those who look have ended. */
+/** Like `lockHome`, but first waits for programs that hold the lock in shared mode, such as a backup. */
 export function lockHomeAfterReaders(path: string, signal?: AbortSignal): Promise<() => void> {
   const shouldRetry = (error: unknown): boolean => HeadraceError.is(error) && error.details?.['isRead'] === true
   return retry(() => lockHome(path), { shouldRetry, signal, maxElapsedMs: readerWaitMsMax, baseMs: retryBaseMs, maxMs: retryMaxMs })
 }
 
-/** Keeps nodes from starting for a moment. Returns the way to give the lock back; null when a node has it. */
+/**
+ * Acquires home's lock in shared mode, which prevents nodes from starting meanwhile. Returns a function that releases
+ * the lock, or null if a node holds the lock.
+ */
 export function acquireSharedLock(path: string): (() => void) | null {
   const lock = `${path}.lock`
   let database: DatabaseSyncInstance | null = null

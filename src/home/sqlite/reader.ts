@@ -1,4 +1,4 @@
-/** Reads committed data of a SQLite file, beside its owner, in any process. */
+/** Reads the committed data of a SQLite file from any process, while the owner may be writing to the file. */
 import { openDatabase } from '../../connections/sqlite/file.ts'
 import type { ReadDatabase } from '../../databases/contract.ts'
 import { readHandle } from '../../databases/sqlite/handle.ts'
@@ -17,7 +17,7 @@ export function openFileReader({ name, path }: FileOptions): FileReader {
   const database = openDatabase(name, path, { synchronous: 'normal', readOnly: true, cacheKiB, busyTimeoutMs: 0 })
   const methods = new DatabaseMethods(name, database, { readOnly: true })
   return {
-    // A reader waits for nobody, but for the moment in which a log is opened or ended.
+    // A reader is never blocked by writers, except briefly while the WAL is being opened or closed.
     database: readHandle((method) => retryWhileLocked(name, () => methods.run(method))),
     close: () => database.close(),
   }

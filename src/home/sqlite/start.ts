@@ -1,14 +1,13 @@
 /**
- * Opens home and the other files of an app. First everything is looked at, and
- * nothing is written; a start that is refused leaves every byte as it was. Then
- * home is taken, and each file is brought to where home says it is.
+ * Opens home and the app's other SQLite files. All files are checked before anything is written, so a start that fails
+ * these checks changes nothing. Then the node takes over home, and brings each other file up to date with home.
  *
- * What the mark of another file can say (file-marker.ts):
- * - the same home, as far as home or behind it: it gets the redo that it lacks;
- * - behind the redo that is left, or none though home knows the file: the file
- *   is an old copy or another one: refused;
- * - another home: refused;
- * - ahead of home: home has lost commits: refused.
+ * The file marker of each other file (file-marker.ts) determines what happens:
+ * - If the file belongs to this home and is not ahead of it, any missing redo is applied.
+ * - If the file is older than the remaining redo, or has no marker although home lists it, the start is refused. The
+ *   file is an old copy or a different file.
+ * - If the file belongs to another home, the start is refused.
+ * - If the file is ahead of home, the start is refused, because home has lost commits.
  */
 import { randomInt, randomUUID } from 'node:crypto'
 import { statfsSync } from 'node:fs'
@@ -32,29 +31,36 @@ import { homeTables, secondaryTables } from './tables.ts'
 import { RedoLog } from './redo/redo-log.ts'
 import { lacksSteps, runSqliteSteps } from '../../connections/sqlite/migration-steps.ts'
 
-/** Less than this, in bytes, and the index of a log may not fit. */
+/** With fewer free bytes than this on the disk, SQLite may be unable to create the index of a WAL. */
 const freeBytesMin = 256 * 1024
-/** A start raises the epoch by this at least, and by less than twice as much. */
+/** Each start raises the epoch by at least this amount, and by less than twice this amount. */
 const epochStep = 2 ** 16
 
 export interface SqliteHomeOptions extends Pick<HomeOptions, 'outcomeRetentionMs' | 'queue' | 'stopping'> {
-  /** Neither is given for a copy. */
+  /** `app` and `dataDir` are both omitted when a backup copy is opened. */
   readonly app?: string
   readonly dataDir?: string
   readonly home: FileOptions
   /** The other SQLite files of the app. */
   readonly others: readonly FileOptions[]
   /**
-   * The app's databases on servers. Null for a copy that is only brought to its
-   * end (backup/backup.ts): it keeps what home says of the databases, begins a history of its
-   * own, and looks no id up. It keeps the version of its tables, so that it is a way back.
+   * The names of the app's databases on servers, or null if the files are a backup copy that is opened only to apply
+   * its redo (backup/backup.ts).
+   *
+   * A copy keeps the database locations that home has stored, continues with batch numbers that differ from the
+   * original's, and looks up no ids. Its tables are not migrated, so that the copy can be used to return to an earlier
+   * release.
    */
   readonly servers: readonly string[] | null
 }
 
 const isCopy = ({ servers }: SqliteHomeOptions): boolean => servers === null
 
-/** Throws 'data-unreadable', 'data-in-use', 'data-corrupt', 'data-diverged', 'data-version', 'queue-differs', 'table-without-key', 'database-unfit', 'schema-differs', 'disk-full', 'sql-failed'. */
+/**
+ * Opens home and the app's other SQLite files. Throws 'data-unreadable', 'data-in-use', 'data-corrupt',
+ * 'data-diverged', 'data-version', 'queue-differs', 'table-without-key', 'database-unfit', 'schema-differs',
+ * 'disk-full' or 'sql-failed'.
+ */
 export async function openSqliteHome(options: SqliteHomeOptions): Promise<SqliteHome> {
   for (const { path } of [options.home, ...options.others]) prepareFolder(dirname(path))
   const release = await lockHomeAfterReaders(options.home.path, options.stopping).catch((error: unknown) => {
@@ -82,7 +88,10 @@ export async function openSqliteHome(options: SqliteHomeOptions): Promise<Sqlite
   }
 }
 
-/** SQLite says many things when there is no room for the files that it makes at the start. */
+/**
+ * Converts a storage error to 'disk-full' if the disk is nearly full. SQLite reports various other errors when it has
+ * no space for the files that it creates at startup.
+ */
 function asDiskFull(path: string, error: unknown): unknown {
   if (!HeadraceError.is(error) || !['storage-failed', 'data-unreadable'].includes(error.code)) return error
   const { bavail, bsize } = statfsSync(dirname(path))
@@ -116,13 +125,13 @@ async function start(options: SqliteHomeOptions, home: AppFile, others: readonly
     if (secondaries.size > 0) crashPoint('redo.between-files')
     const secondary = new SecondaryFile(file)
     await file.open()
-    // Redo moves the mark, so the mark gets its steps first.
+    // Applying redo updates the file marker, so migrate the marker's table first.
     if (file.marker !== null && lacksSteps(file.database, secondaryTables, file.path))
       await file.write(() => runSqliteSteps(file.database, secondaryTables, file.path))
-    // What it lacks was written to the tables as they were, before this version of the app changes them.
+    // Apply the redo before this version of the app changes the schema, because the redo was recorded against the old tables.
     redone += await applyMissingRedo(secondary, records)
     await file.applySchema(schema)
-    // A copy runs no batch, and no schema that could repair its tables.
+    // Skip the check for a backup copy. A copy runs no batches, and has no schema that could repair its tables.
     if (!isCopy(options)) secondary.checkTables()
     await claim(file, home.marker as FileMarker)
     file.relaxSync()
@@ -133,7 +142,7 @@ async function start(options: SqliteHomeOptions, home: AppFile, others: readonly
   return { file: home, secondaries, records, redone, interrupted: before?.open === 1, lastAttempted }
 }
 
-/** The records of older tables are read after their steps. */
+/** Loads home's records. If the tables still need migration steps, `loaded` is null, and the records are loaded after the migration. */
 function loadRecords(
   home: AppFile,
   marker: FileMarker,
@@ -148,7 +157,7 @@ function loadRecords(
   }
 }
 
-/** Raises the epoch, so that an older owner is refused from now on; home gets the steps that it lacks. */
+/** Raises home's epoch, so that older owners can no longer commit, and runs home's missing migration steps. */
 async function takeOver(home: AppFile, options: SqliteHomeOptions, loaded: Records | null): Promise<Records> {
   const { app, queue, others, servers } = options
   await home.open()
@@ -169,24 +178,24 @@ async function takeOver(home: AppFile, options: SqliteHomeOptions, loaded: Recor
 }
 
 /**
- * A copy of home and its original begin with the same epoch, and must not write to
- * a server under the same one. Two starts raise it further than one: a copy that
- * has missed more than the last start is refused for sure.
+ * Raises the epoch by a random amount. A copy of home and its original start from the same epoch, and must not write to
+ * a server under the same new epoch. Two starts always raise the epoch more than one start does, so a copy that has
+ * missed at least two starts is always refused.
  */
 function nextEpoch(epoch: number): number {
   return epoch + epochStep + randomInt(epochStep)
 }
 
 /**
- * The number with which a copy goes on. The original goes on too, and both would
- * give the same numbers to other batches: then a file of the one would pass for a
- * file of the other. No app commits as fast as this number grows with the time.
+ * Returns the batch number at which a backup copy continues. The original also continues, and if both used the same
+ * numbers for different batches, a file of the copy could be mistaken for a file of the original. So the number is
+ * derived from the clock, and grows faster than any app commits.
  */
 function firstBatchOfCopy(batch: number): number {
   return Math.max(batch + 1, Math.min(Date.now(), 2 ** 42) * 2 ** 10)
 }
 
-/** Gives a file the redo that it lacks. Returns how many batches that were. */
+/** Applies the redo that a file is missing, and returns the number of batches applied. */
 async function applyMissingRedo(secondary: SecondaryFile, { redo }: Records): Promise<number> {
   const { name, marker } = secondary.file
   const missing = marker === null ? [] : redo.after(name, marker.batch)
@@ -196,7 +205,10 @@ async function applyMissingRedo(secondary: SecondaryFile, { redo }: Records): Pr
   return missing.length
 }
 
-/** Takes a file that has all that home has for this epoch. */
+/**
+ * Writes home's current epoch and batch into a file's marker, and creates the marker if necessary. The file must
+ * already have all of its redo.
+ */
 async function claim(file: AppFile, { home, epoch, batch }: FileMarker): Promise<void> {
   await file.write(() => {
     if (file.marker !== null) updateMarker(file, { epoch, batch })
@@ -208,7 +220,7 @@ async function claim(file: AppFile, { home, epoch, batch }: FileMarker): Promise
   })
 }
 
-/** Brings every file to disk. Then home relies on them, and its redo is not needed any more. */
+/** Syncs every file other than home to disk. Home then relies on these files, and deletes their redo. */
 async function dropRedo(home: AppFile, secondaries: ReadonlyMap<string, SecondaryFile>, { redo }: Records): Promise<void> {
   const batches = new Map<string, number>()
   for (const { file } of secondaries.values()) if (file.checkpoint()) batches.set(file.name, (file.marker as FileMarker).batch)
@@ -248,7 +260,10 @@ function refuseMismatchedFile({ name, path, marker }: AppFile, home: FileMarker 
     )
 }
 
-/** A file of the first release needs the journal that lay beside it: a new home would know none of its ids. */
+/**
+ * Refuses a file that the first release wrote if the journal from the same folder is missing. A new home would not know
+ * the ids of the commands that were already applied to the file.
+ */
 function refuseWithoutJournal(file: AppFile, dataDir: string | undefined): void {
   const { name, path } = file
   if (dataDir === undefined || dirname(path) !== resolve(dataDir) || !file.exists || journalMarkers(file.database).size === 0) return

@@ -1,11 +1,14 @@
 /**
- * The tables of home in a SQLite file, and those of the app's other files, as steps
- * (`connections/migration-steps.ts`). A change of a text that home keeps is a step, too. A change
- * of the mark is a step in both lists.
+ * Defines Headrace's tables in a SQLite home and in the app's other SQLite files, as migration steps
+ * (`connections/migration-steps.ts`). A change to the format of any text that home stores also needs a step. A change
+ * to the file marker needs a step in both lists.
  */
 import type { Tables, VersionRecord } from '../../connections/migration-steps.ts'
 
-/** Stands in the page of the mark, so that a commit of Headrace can be told in a log (wal-check.ts). The version follows it. */
+/**
+ * The prefix of the file marker's `format` column, which is followed by the version. wal-check.ts searches WAL pages
+ * for this text to recognize Headrace's commits.
+ */
 export const markerSignature = 'headrace-mark-'
 
 const markerOfVersion1 = `create table headrace_home (
@@ -54,13 +57,13 @@ create table headrace_decision (
 ) without rowid;
 create table headrace_place (name text primary key not null, file text) without rowid;`
 
-/** Find the few among the many that wait. */
+/** Partial indexes that find a few rows among many: commands that are not parked, dead letters that block a key, and dead events. */
 const waitingIndexes = `
 create index headrace_command_ready on headrace_command (position) where parked = 0;
 create index headrace_dead_letter_blocking on headrace_dead_letter (key) where blocks = 1;
 create index headrace_event_dead on headrace_event (n) where substr(event, 1, 11) = '{"refusal":';`
 
-/** A new file gets its version with its first mark. */
+/** The version of the tables is stored in the file marker. A new file gets its version when its marker is inserted. */
 const versionInMarker: VersionRecord = {
   table: 'headrace_home',
   read: `(select substr(format, ${markerSignature.length + 1}) + 0 from headrace_home)`,
@@ -71,7 +74,7 @@ export const homeTables: Tables = {
   name: 'the tables of home',
   steps: [
     { version: 1, sql: markerOfVersion1 + recordsOfVersion1 },
-    // New pages have longer fingerprints (records/id-pages.ts).
+    // From version 2 on, new pages of ids have longer fingerprints (records/id-pages.ts).
     { version: 2, sql: `alter table headrace_id_page add column bits integer;${waitingIndexes}` },
     {
       version: 3,
@@ -82,7 +85,7 @@ export const homeTables: Tables = {
   newerCode: 'data-version',
 }
 
-/** Of a file beside home. */
+/** Headrace's tables in a SQLite file other than home. */
 export const secondaryTables: Tables = {
   name: 'the tables of Headrace',
   steps: [{ version: 1, sql: markerOfVersion1 }],

@@ -1,29 +1,31 @@
 /**
- * Looks for damage in a write-ahead log before SQLite opens it.
+ * Detects damage in a write-ahead log (WAL) before SQLite opens it.
  *
- * SQLite reads a log up to the first frame whose checksum is wrong, and takes
- * the rest for a torn tail. That is right for the last transaction, which no
- * fsync had confirmed yet; but damage in the middle would silently take away
- * everything behind it, acknowledged commits included. With synchronous=FULL
- * at most the last transaction can be torn. So when frames of more than one
- * further commit stand behind the first bad frame, the log is damaged, not torn.
- * Other programs may write to the file without fsync, so only commits that hold
- * a page with the sign of Headrace are counted there.
+ * SQLite reads a WAL up to the first frame with a wrong checksum, and discards the rest as a torn write. That is
+ * correct for the last transaction, which no fsync has confirmed. But damage in the middle would silently discard all
+ * later frames, including acknowledged commits.
+ *
+ * With synchronous=FULL, only the last transaction can be torn. So if frames of more than one commit follow the first
+ * bad frame, the WAL is damaged and not merely torn. Other programs may write to the file without fsync, so later
+ * commits count only if one of their pages contains Headrace's signature.
  *
  * Format: https://www.sqlite.org/fileformat2.html#the_write_ahead_log
  */
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
 
 export interface WalReport {
-  /** Frames that are whole, from the start. */
+  /** The number of consecutive valid frames at the start of the WAL. */
   readonly goodFrames: number
-  /** The first frame that is not whole though this log wrote it, -1 for the header; null when there is none. */
+  /** The index of the first invalid frame of the current WAL, or -1 if the header is invalid. Null if no commit is affected. */
   readonly badFrame: number | null
-  /** Commits of this log at or behind the bad frame. */
+  /** The number of commits in the current WAL at or after the first invalid frame. */
   readonly commitsBehind: number
 }
 
-/** Whether acknowledged commits would be taken away: a torn writing takes at most the last one, and never the header. */
+/**
+ * Returns true if SQLite would discard acknowledged commits. A torn write affects at most the last commit, and never
+ * the header of a WAL that has commits.
+ */
 export function isDamaged(report: WalReport | null): report is WalReport & { readonly badFrame: number } {
   if (report === null || report.badFrame === null) return false
   return report.commitsBehind > (report.badFrame < 0 ? 0 : 1)
@@ -31,14 +33,18 @@ export function isDamaged(report: WalReport | null): report is WalReport & { rea
 
 export const headerBytes = 32
 export const frameHeaderBytes = 24
-/** The page size that SQLite gives a new file. */
+/** SQLite's default page size for a new file. */
 const pageBytesDefault = 4096
 
-/** Reads the log at `path`; null when there is none or it is empty. Behind a bad frame only commits that wrote `signature` are counted. */
+/**
+ * Checks the WAL at `path`. Returns null if the WAL is missing or empty. After an invalid frame, only commits whose
+ * pages contain `signature` are counted.
+ */
 export function examineWal(path: string, signature = ''): WalReport | null {
   const first = readWal(path, signature)
   if (!isDamaged(first)) return first
-  // A node may have written on from what was the end of the log when it was read. Damage stays where it is.
+  // Read the WAL again, because a running node may have appended frames during the first read, which looks like damage. Real
+  // damage is at the same frame both times.
   const second = readWal(path, signature)
   return second === null || second.badFrame === first.badFrame ? second : { ...second, badFrame: null, commitsBehind: 0 }
 }
@@ -75,7 +81,7 @@ function examine(file: number, header: Buffer, size: number, signature: string):
   let goodFrames = 0
   let badFrame: number | null = null
   let commitsBehind = 0
-  // The commit that the bad frame is of counts, whoever made it.
+  // The commit that contains the invalid frame always counts, even if another program wrote it.
   let hasSignature = true
   for (let index = 0; headerBytes + (index + 1) * frameBytes <= size; index++) {
     readSync(file, frame, 0, frameBytes, headerBytes + index * frameBytes)
@@ -91,7 +97,7 @@ function examine(file: number, header: Buffer, size: number, signature: string):
       }
       badFrame = index
     }
-    // Frames of an older log have other salts.
+    // Skip frames that are left over from before the WAL was restarted. These frames have different salts.
     if (!ours) continue
     hasSignature ||= frame.includes(signature)
     if (!isCommit(frame)) continue
@@ -102,11 +108,12 @@ function examine(file: number, header: Buffer, size: number, signature: string):
 }
 
 /**
- * SQLite ignores a log whose header is wrong, with all its commits. It is wrong
- * by right when the first writing of a log was torn: then its frames do not go
- * with it. When they do, by their salts or by the checksum that goes on from
- * the header's, the header was whole once, and has been damaged. So it is when
- * it is all zeros before frames: with synchronous=FULL it is on disk first.
+ * Checks a WAL whose header is invalid. SQLite would ignore such a WAL, with all of its commits.
+ *
+ * The invalid header is harmless if the first write to the WAL was torn. In that case the frames do not match the
+ * header. If the frames do match, by their salts or by a checksum that continues the header's checksum, the header was
+ * once valid and has been damaged. An all-zero header that is followed by frames is also damage, because with
+ * synchronous=FULL the header reaches the disk first.
  */
 function examineWithoutHeader(file: number, header: Buffer, size: number, signature: string): WalReport | null {
   const declaredPageBytes = header.readUInt32BE(8)
@@ -137,7 +144,7 @@ function examineWithoutHeader(file: number, header: Buffer, size: number, signat
   return commitsBehind === 0 ? null : { goodFrames: 0, badFrame: -1, commitsBehind }
 }
 
-/** The last frame of a commit names the size of the database. */
+/** Only the last frame of a commit contains the size of the database. In all other frames, that field is zero. */
 function isCommit(frame: Buffer): boolean {
   return frame.readUInt32BE(4) !== 0
 }

@@ -1,12 +1,14 @@
 /**
- * The calls of one key that come while a transaction is on its way share the next one.
+ * Batches lock calls for etcd. All calls for a key that arrive while a transaction is in flight share the next
+ * transaction. A *lane* holds the pending calls of one key.
  *
- *   waiting ──> in a round ──> answered, or failed with its round
- *      └── put off ──┘ when it must queue and this client does not listen
+ *   waiting ──> in a round ──> resolved, or failed with its round
+ *      └─ postponed ─┘ if the call must queue and this client is not listening
  *
- * What must hold:
- * - No round waits for the inbox or fails with it: holders need none.
- * - A call that is put off stays in front of those that came after it.
+ * Invariants:
+ * - No round waits for the client's inbox (see `notifications.ts`) to open, or fails because it cannot be opened.
+ *   Holders need no inbox.
+ * - A postponed call stays ahead of the calls that arrived after it.
  */
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
@@ -16,17 +18,23 @@ import type { StateChange } from './state.ts'
 import type { LockStore } from './store.ts'
 import type { EtcdLockNotifications } from './notifications.ts'
 
-/** Calls that wait for the next transaction of one key. */
+/** The maximum number of calls that may wait for the next transaction of one key. */
 const callsMax = 50_000
 
-/** Runs again after each conflict; what it has found last is true. `mayBeDone` is that of `LockStore.change`. */
+/**
+ * Applies one call to a lock's state. The function runs again after each conflict, and only the result of its last run
+ * is valid. `mayBeDone` is passed through from `LockStore.change`.
+ */
 export type BatchedWork = (change: StateChange, mayBeDone: boolean, mayQueue: boolean) => 'answered' | 'must-listen'
 
 interface Call {
   readonly operation: string
   readonly work: BatchedWork
   readonly done: Deferred<StateChange>
-  /** Of the inbox, for this call. One that is lost after it has opened tells a gap, so the call may queue all the same. */
+  /**
+   * The state of the client's notification inbox, as seen by this call. The call may queue even if the inbox is lost
+   * after it has opened, because that loss makes all waiters repeat their requests.
+   */
   inboxState: 'unasked' | 'asked' | 'opened' | 'failed'
 }
 
@@ -45,7 +53,7 @@ export class CallBatcher {
     this.#notifications = notifications
   }
 
-  /** Gives the change in which `work` was answered. */
+  /** Adds `work` to the key's next transaction. Returns the state change in which `work` completed. */
   async run(operation: string, key: string, work: BatchedWork): Promise<StateChange> {
     const lane: Lane = this.#lanes.get(key) ?? { calls: [], coalescer: new Coalescer(() => this.#runBatch(key, lane)) }
     if (lane.calls.length >= callsMax)
@@ -70,7 +78,7 @@ export class CallBatcher {
       const unresolved = postponed.length === 0 ? null : new Set(postponed)
       for (const call of calls) if (unresolved?.has(call) !== true) call.done.resolve(change)
       if (unresolved !== null) this.#postpone(lane, postponed)
-      // If that fails, the waiters that are left ask again by themselves.
+      // Serve the remaining waiters in another transaction. If that transaction fails, the waiters poll the engine themselves.
       if (change.isUnfinished) detach(this.run('serving a lock', key, serveWaiters).catch(() => {}))
     } catch (error) {
       for (const { done } of calls) done.reject(error)

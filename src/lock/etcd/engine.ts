@@ -1,12 +1,12 @@
 /**
- * Locks on etcd. The rules are in `state.ts`, the transactions in `store.ts`, the pushes in `notifications.ts`.
- * `call-batching.ts` gathers the calls of a key.
+ * The lock engine for etcd. The rules are in `state.ts`, the transactions in `store.ts`, and the notifications in
+ * `notifications.ts`. `call-batching.ts` batches the calls for each key.
  *
- * | key after the prefix | what | etcd deletes it |
+ * | etcd key after the prefix | content | when etcd deletes the key |
  * |---|---|---|
- * | `lock/KEY` | the state of a key (`state-encoding.ts`) | when it has been idle for `tokenMemoryMs` (`key-leases.ts`) |
- * | `claim/LENGTH/KEY/CLIENT` | a claim to the next write of a busy key (`write-queue.ts`) | as an idle key, unless a client has removed it |
- * | `client/CLIENT` | the inbox of a client that has waited | when the client has been silent for `clientTtlMs` |
+ * | `lock/KEY` | the state of a lock (`state-encoding.ts`) | after the lock has been idle for `tokenMemoryMs` (`key-leases.ts`) |
+ * | `claim/LENGTH/KEY/CLIENT` | a claim to the next write of a contended lock (`write-queue.ts`) | like an idle lock, unless a client removes the claim first |
+ * | `client/CLIENT` | the notification inbox of a client that has waited for a lock | after the client has been unresponsive for `clientTtlMs` |
  */
 import {
   type EtcdConnection,
@@ -25,11 +25,11 @@ import { LockStore } from './store.ts'
 import { EtcdLockNotifications } from './notifications.ts'
 
 export interface EtcdLocksOptions extends EtcdConnectionOptions {
-  /** How many may wait for one key: 1 to 10000. Default: 1000. */
+  /** The maximum number of waiters for one key: 1 to 10000. Default: 1000. */
   readonly waitersMax?: number | undefined
-  /** How long the last token of a key is kept after its last use, in milliseconds. Default: ten minutes. */
+  /** How long the last fencing token of a key is retained after the key's last use, in milliseconds. Default: ten minutes. */
   readonly tokenMemoryMs?: number | undefined
-  /** How long a process may be silent before its waiters lose their places, in milliseconds. Default: 5000. */
+  /** How long a process may be unresponsive before its waiters lose their places in the queue, in milliseconds. Default: 5000. */
   readonly clientTtlMs?: number | undefined
 }
 
@@ -41,7 +41,7 @@ const boundTable = {
 
 type Counts = Pick<LockState, 'lastSerial' | 'breaks'>
 
-/** Locks on etcd: `createLocks(etcdLocks({ url }))`. */
+/** Creates a lock engine for etcd: `createLocks(etcdLocks({ url }))`. */
 export function etcdLocks(options: EtcdLocksOptions = {}): LockEngine {
   return new EtcdLockEngine(options)
 }
@@ -99,7 +99,8 @@ class EtcdLockEngine implements LockEngine {
       if (mayBeDone) unconfirmed = lastAttempt ?? unconfirmed
       const wasThere = change.release(id)
       lastAttempt = wasThere ? { lastSerial, breaks } : null
-      // A release whose answer was lost finds nothing the second time. That is its own doing, unless a break or a loss of data came between.
+      // If the response to a release was lost, the retry finds no holder. Assume that the first attempt removed the holder,
+      // unless the lock was broken or etcd lost data in between.
       const hasEnded = unconfirmed !== null && breaks === unconfirmed.breaks && lastSerial >= unconfirmed.lastSerial
       result = { tokenBefore: lastToken, held: wasThere || hasEnded }
       return 'answered'
@@ -108,7 +109,7 @@ class EtcdLockEngine implements LockEngine {
   }
 
   async break(key: string, id?: string): Promise<number> {
-    // On a state from before this call, an earlier break would pass for this one.
+    // Refresh the cached state first. With a stale state, an earlier break could be mistaken for this one.
     await this.status(key)
     let lastAttempt = { holders: [] as readonly string[], breaks: 0 }
     let unconfirmed: typeof lastAttempt | null = null
@@ -116,7 +117,7 @@ class EtcdLockEngine implements LockEngine {
     await this.#runBatched('breaking a lock', key, (change, mayBeDone) => {
       const { holders, breaks } = change.state
       if (mayBeDone && lastAttempt.holders.length > 0) unconfirmed = lastAttempt
-      // A break whose answer was lost must not hit those who have got the lock by it.
+      // If the response to a break was lost, the retry must not break the holders that acquired the lock because of that break.
       if (unconfirmed !== null && breaks !== unconfirmed.breaks) broken ??= unconfirmed.holders
       lastAttempt = { holders: broken ?? [...holders.keys()].filter((holder) => id === undefined || holder === id), breaks }
       change.break(lastAttempt.holders)
@@ -145,6 +146,9 @@ class EtcdLockEngine implements LockEngine {
   }
 }
 
-/** Without a write, a grant that another client has worked out before this call may still follow it. */
+/**
+ * Drops `tokenBefore` from the result if the call wrote nothing. In that case, a grant that another client computed
+ * before this call may still commit after it.
+ */
 const withReliableToken = (result: LockEnd, { mustWrite }: StateChange): LockEnd =>
   mustWrite ? result : { held: result.held, tokenBefore: null }

@@ -1,38 +1,41 @@
 /**
- * The leases of etcd that the keys of locks are attached to. They are never renewed, and serve twice:
+ * Manages the etcd leases to which the lock keys are attached. These leases are never renewed, and have two purposes:
  *
- * - etcd deletes a key when its lease ends, so an idle key is forgotten. The lease outlasts
- *   every holder and waiter in the value. All writes of some seconds share one.
- * - The age of a lease is the only time that etcd tells. By it, a process that has just
- *   started learns that a holder died long ago, and need not watch its whole lease go by.
+ * - etcd deletes a key when its lease expires, which removes idle locks. The lease outlasts every holder and waiter in
+ *   the key's value. All writes within a few seconds share one lease.
+ * - The age of a lease is the only time information that etcd provides. A newly started process uses the age to detect
+ *   that a holder died long ago, so it does not have to wait for the holder's full lease duration.
  */
 import { dropOldest } from '../../std/collections/drop-oldest.ts'
 import type { EtcdConnection } from '../../connections/etcd/connection.ts'
 import { ageOfLease, grantLease } from '../../connections/etcd/requests.ts'
 
-/** For how long a lease is used for new writes. */
+/** How long an etcd lease is reused for new writes. */
 const leaseReuseMs = 10_000
-/** Leases whose age is remembered. */
+/** The maximum number of etcd leases whose start time is cached. */
 const trackedLeasesMax = 1_000
 
 export interface KeyLease {
   readonly id: bigint
-  /** When it was asked for, on the monotonic clock and on the wall clock. */
+  /** The time at which the lease was requested, on the monotonic clock. `requestedWallMs` is the same moment on the wall clock. */
   readonly requestedAt: number
   readonly requestedWallMs: number
 }
 
-/** At most; by the wall clock, too, because the monotonic clock stands still while the machine sleeps. */
+/**
+ * Returns an upper bound on the age of an etcd lease. Checks the wall clock too, because the monotonic clock stops
+ * while the machine is suspended.
+ */
 export const ageMsOf = ({ requestedAt, requestedWallMs }: KeyLease, now: number): number =>
   Math.ceil(Math.max(now - requestedAt, Date.now() - requestedWallMs))
 
 export class KeyLeases {
   readonly #connection: EtcdConnection
   readonly #tokenMemoryMs: number
-  /** By the time for which they keep a key: `tokenMemoryMs`, doubled some times. */
+  /** The etcd leases in use, indexed by how long they retain a key. That time is `tokenMemoryMs` multiplied by a power of two. */
   readonly #current = new Map<number, KeyLease>()
   readonly #granting = new Map<number, Promise<void>>()
-  /** By lease: when it had begun for sure, on our clock. */
+  /** For each lease id, a time on this process's clock by which the lease had certainly started. */
   readonly #startTimes = new Map<bigint, Promise<number>>()
 
   constructor(connection: EtcdConnection, tokenMemoryMs: number) {
@@ -40,7 +43,10 @@ export class KeyLeases {
     this.#tokenMemoryMs = tokenMemoryMs
   }
 
-  /** A lease that lasts `ms` from now, and the memory of tokens; null when one must be granted first. */
+  /**
+   * Returns an etcd lease that lasts at least `ms` and at least `tokenMemoryMs` from now. Returns null if a new lease
+   * must be granted first.
+   */
   findLasting(ms: number, now: number): KeyLease | null {
     const lease = this.#current.get(this.#keepMs(ms))
     return lease !== undefined && ageMsOf(lease, now) < leaseReuseMs ? lease : null
@@ -53,12 +59,12 @@ export class KeyLeases {
     return granting
   }
 
-  /** etcd does not know it: it has lost its data, or somebody has revoked the lease. */
+  /** Stops using a lease that etcd does not know, because etcd has lost its data or the lease was revoked. */
   drop(lease: KeyLease): void {
     for (const [keepMs, each] of this.#current) if (each === lease) this.#current.delete(keepMs)
   }
 
-  /** A moment of our clock at which this lease, of any client, had begun. */
+  /** Returns a time on this process's clock by which the etcd lease had started. The lease may belong to any client. */
   fetchStartTime(operation: string, lease: bigint): Promise<number> {
     const known = this.#startTimes.get(lease)
     if (known !== undefined) return known

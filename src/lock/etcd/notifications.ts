@@ -1,14 +1,14 @@
 /**
- * How waiters are woken. A client that waits has an *inbox*: a key that it watches, attached to
- * a lease of etcd that it renews. Whoever grants a lock writes to the inbox in the same
- * transaction, and skips a waiter whose inbox is gone.
+ * Wakes lock waiters on etcd. A waiting client has an *inbox*: an etcd key that the client watches, attached to an etcd
+ * lease that the client renews. The client that grants a lock writes to the waiter's inbox in the same transaction, and
+ * skips a waiter whose inbox no longer exists.
  *
- *   deaf ── open() ──> opening ──> listening ── its lease or its watch is lost ──> deaf
+ *   closed ── open() ──> opening ──> listening ── the lease or the watch is lost ──> closed
  *
- * A watch that breaks goes on after the last change that it has told. When the client becomes
- * deaf it tells a gap: its waiters ask again, and that opens the inbox anew.
+ * An interrupted watch resumes after the last change that it delivered. When the inbox is lost, the client reports that
+ * notifications may be missing (a *gap*). Its waiters then repeat their requests, which reopens the inbox.
  *
- * The end of an inbox takes no lock from a holder, who may be alive and only cut off.
+ * Losing its inbox does not cost a holder its lock, because the holder may be alive and only disconnected.
  */
 import type { EtcdConnection } from '../../connections/etcd/connection.ts'
 import { grantLease, put, renewLease, transaction, type WatchResponse } from '../../connections/etcd/requests.ts'
@@ -70,7 +70,7 @@ export class EtcdLockNotifications {
   }
 
   async #open(): Promise<void> {
-    // One of its own: a busy connection with TLS starves a watch (etcd-io/etcd#15402).
+    // Use a dedicated connection, because a busy TLS connection starves a watch (etcd-io/etcd#15402).
     const connection = this.#mainConnection.duplicate()
     const session = new Lifetime()
     const removeCloseListener = this.#lifetime.onClose(() => session.end())
@@ -80,7 +80,7 @@ export class EtcdLockNotifications {
     })
     try {
       const { lease, seconds } = await connection.call(operation, grantLease(Math.ceil(this.#ttlMs / 1_000)))
-      // A renewal that fails also moves the connection, and so the watch, away from a member that has fallen silent.
+      // A failed lease renewal also moves the connection, and with it the watch, from an unresponsive etcd member to another member.
       session.every((seconds * 1_000) / renewalsPerLease, 'idle', async () => {
         if (!(await connection.call(operation, renewLease(lease)).catch(() => true))) session.end()
       })
@@ -97,18 +97,19 @@ export class EtcdLockNotifications {
     })
   }
 
-  /** Resolves when the watch is set up, and keeps it up until the session ends. */
+  /** Watches the client's inbox key. Resolves when the watch is established, and re-establishes the watch until the session ends. */
   async #watch(connection: EtcdConnection, session: Lifetime, from: bigint): Promise<void> {
     let after = from
     const onWatchResponse = ({ revision, isCompacted, changes }: WatchResponse): void => {
       for (const change of changes) {
         if (change.revision <= after) continue
         after = change.revision
-        // A deleted key has no lease.
+        // A change without a lease means that the inbox key was deleted.
         if (change.lease === 0n) return session.end()
         this.dispatch(parsePushes(change.value))
       }
-      // A revision that went back: etcd was restored from a backup, and would keep silent until it has caught up.
+      // If the revision has decreased, etcd was restored from a backup. The watch would deliver nothing until etcd reaches the
+      // old revision again.
       if (isCompacted || (isResumed && revision < after)) session.end()
     }
     let isResumed = false
@@ -119,7 +120,7 @@ export class EtcdLockNotifications {
         await stream.ended
         await pause(watchPauseMs, session.signal)
         stream = await connection.watch(operation, this.#inbox, after, onWatchResponse)
-        // If etcd has lost data meanwhile, it has lost waiters, too.
+        // Make the waiters repeat their requests. If etcd lost data while the watch was down, it has also lost their queue entries.
         this.reportGap()
       }
     }

@@ -1,6 +1,7 @@
 /**
- * The state of a key as the value that etcd keeps: a JSON array, compressed when it is long.
- * etcd keeps every version until it is compacted, and a queue is written anew at each hand-off.
+ * Encodes the state of a lock as an etcd value. The value is a JSON array, which is compressed if it is long. Size
+ * matters because etcd retains every version until compaction, and the whole queue is rewritten each time the lock
+ * passes to the next holder.
  */
 import { deflateSync, inflateSync } from 'node:zlib'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -12,8 +13,9 @@ const plainBytesMax = 1_024
 const inflatedBytesMax = 8 * 1024 * 1024
 
 /**
- * `own` is the token of a holder, or the `ttlMs` of a waiter. The last two are its origin: a place among
- * the leases, and `endAgeMs` less `leftMs`, which is nearly the same for all of one lease and so compresses well.
+ * One encoded holder or waiter. `own` is a holder's token, or a waiter's `ttlMs`. The last two fields encode the
+ * entry's `Origin`: `place` is an index into the list of etcd leases, and `ageMs` is `endAgeMs` minus `leftMs`. That
+ * difference is nearly the same for all entries of one lease, so it compresses well.
  */
 type Row = readonly [id: string, permits: number, leftMs: number, serial: number, own: number, place: number, ageMs: number]
 type LeaseRow = readonly [lease: string, askedWallMs: number]
@@ -27,21 +29,21 @@ type Header = readonly [
   breaks: number,
 ]
 
-/** When a value was written. */
+/** The time at which a lock's value was written to etcd. */
 interface WriteTime {
-  /** How old the etcd lease of the key was then, at most. */
+  /** An upper bound on the age of the key's etcd lease at the time of the write. */
   readonly leaseAgeMs: number
-  /** By the wall clock of the writer; no promise rests on it. */
+  /** The time of the write on the writer's wall clock. No guarantee depends on this value. */
   readonly wallMs: number
 }
 
 export interface DecodedState extends WriteTime {
   readonly isIdle: boolean
-  /** The state, for one who knows that the value was written at `writtenAt` or earlier. */
+  /** Returns the lock state, given that the value was written no later than `writtenAt`. */
   stateFrom(writtenAt: number): LockState
 }
 
-/** `lease` is the one that the key is attached to. */
+/** Encodes the state of a lock. `lease` is the etcd lease to which the key will be attached. */
 export function encodeState({ limit, lastToken, lastSerial, breaks, holders, queue }: LockState, now: number, lease: KeyLease): Buffer {
   const leaseAgeMs = ageMsOf(lease, now)
   const leases: LeaseRow[] = []
@@ -59,7 +61,7 @@ export function encodeState({ limit, lastToken, lastSerial, breaks, holders, que
   return plain.length <= plainBytesMax ? plain : deflateSync(plain, { level: 1 })
 }
 
-/** Throws 'engine-failed' for what no lock of this version has written. */
+/** Decodes the state of a lock. Throws 'engine-failed' if the value is not a lock in the format of this version. */
 export function decodeState(name: string, bytes: Buffer): DecodedState {
   const parts = parseValue(bytes)
   if (!Array.isArray(parts) || !isHeader(parts[0]) || !areLeases(parts[3]) || !areRows(parts[1], parts[3]) || !areRows(parts[2], parts[3]))

@@ -1,35 +1,45 @@
 /**
- * The state of one key: who holds it, who waits, its last token; and the rules that change it.
- * etcd keeps it as one value, which a client replaces by compare-and-set.
+ * The state of one lock on etcd (its holders, its waiters and its last token), and the rules that change the state.
+ * etcd stores the state as one value, which a client replaces by compare-and-set.
  *
- * etcd has no clock that a client can read. So the value has the time that was *left* when
- * it was written, and each client counts that down on its own monotonic clock, from the
- * moment at which it read the value. `endsAt` is therefore never earlier than the true end,
- * and a holder, which counts from before the write, always gives up first. Clocks need not
- * agree; they must only run alike. Each client that writes what is left adds the age that the
- * value had when it read it, so an entry also keeps its `origin`, which no rewrite changes.
+ * etcd has no clock that a client can read. So the value stores the time that *remained* for each entry when the value
+ * was written. Each client counts that time down on its own monotonic clock, starting when it read the value. `endsAt`
+ * is therefore never earlier than the true expiry. A holder counts from before the write, so it always gives up first.
+ * The clocks need not agree, but they must run at the same rate.
+ *
+ * Each rewrite of the remaining time lengthens it by the age that the value had when the writer read it. To limit this
+ * error, an entry also stores its `origin`: the original expiry, which no rewrite changes.
  */
 import type { LockAnswer, LockRequest, LockStatus } from '../contract.ts'
 
-/** Holders of one key at once; further readers queue. With `waitersMax` it keeps a value below etcd's limit of a request. */
+/**
+ * The maximum number of concurrent holders of one key. Further readers are queued. Together with `waitersMax`, this
+ * limit keeps a value below etcd's request size limit.
+ */
 const holdersMax = 10_000
 
-/** The end of an entry as its first writer knew it. */
+/** The expiry of a holder or waiter, as recorded by the client that first wrote the entry. */
 export interface Origin {
-  /** A lease of etcd, and when it was asked for on the wall clock of that writer. No promise rests on that clock. */
+  /**
+   * The etcd lease against which the expiry is measured. `requestedWallMs` is when that lease was requested, on the
+   * writer's wall clock. No guarantee depends on that clock.
+   */
   readonly lease: bigint
   readonly requestedWallMs: number
-  /** The entry is over, at the latest, when the lease is so old. */
+  /** The entry expires no later than when the etcd lease reaches this age. */
   readonly endAgeMs: number
 }
 
 export interface Entry {
   readonly permits: number
-  /** When the lease, or the wait, is over at the latest, on the clock of this process. */
+  /** The latest time at which the lease or the wait expires, on this process's clock. */
   readonly endsAt: number
-  /** Another one for each grant, extension and call of a waiter: an entry with the same serial has the same end. */
+  /**
+   * A number that changes with each grant, each extension and each request of a waiter. Two readings of an entry with
+   * the same serial have the same expiry.
+   */
   readonly serial: number
-  /** Null when this process has set the end. */
+  /** The expiry as first written to etcd. Null if this process has set the expiry. */
   readonly origin: Origin | null
 }
 
@@ -45,21 +55,24 @@ export interface LockState {
   limit: number
   lastToken: number
   lastSerial: number
-  /** How often holders were broken. By it, a call whose answer was lost tells its own doing from that of others. */
+  /**
+   * How many times the lock was broken. A call whose response was lost uses this counter to distinguish its own effect
+   * from the effects of other calls.
+   */
   breaks: number
   readonly holders: Map<string, Holder>
-  /** In order of arrival. */
+  /** The waiters, in order of arrival. */
   readonly queue: Map<string, Waiter>
 }
 
-/** An id and its token; without a token, its lease was broken. */
+/** A notification for the acquisition `id`. With a token, the lock was granted. Without a token, the lease was broken. */
 export type Push = readonly [id: string, token?: number]
 
 export const freeState = (): LockState => ({ limit: 0, lastToken: 0, lastSerial: 0, breaks: 0, holders: new Map(), queue: new Map() })
 
 const clientOf = (id: string): string => id.slice(0, id.lastIndexOf('/'))
 
-/** Null when nobody holds the key or waits for it. */
+/** Returns the status of a lock, or null if the lock has no holders and no waiters. */
 export function statusOf(key: string, { limit, lastToken, holders, queue }: LockState, now: number): LockStatus | null {
   const live = [...holders].filter(([, { endsAt }]) => endsAt > now)
   const waiting = [...queue.values()].filter(({ endsAt }) => endsAt > now).length
@@ -68,10 +81,13 @@ export function statusOf(key: string, { limit, lastToken, holders, queue }: Lock
   return { key, limit, lastToken, holders: listed, waiting }
 }
 
-/** Clients that are known not to listen, each with the last serial of the key when that was found. */
+/**
+ * The clients that are known not to be listening for notifications. Each client maps to the lock's `lastSerial` at the
+ * time when this was detected.
+ */
 export type DeadClients = Map<string, number>
 
-/** Takes those out of `dead` that have asked since, and all when etcd has lost data. */
+/** Removes a client from `dead` if the client has sent a request since it was marked as dead, or if etcd has lost data since then. */
 export function removeRevivedClients(dead: DeadClients, { queue, lastSerial }: LockState): void {
   if (dead.size === 0) return
   for (const [client, foundAt] of dead) if (lastSerial < foundAt) dead.delete(client)
@@ -80,25 +96,31 @@ export function removeRevivedClients(dead: DeadClients, { queue, lastSerial }: L
 
 export interface ChangeContext {
   readonly now: number
-  /** Microseconds since 1970. */
+  /** The wall clock time, in microseconds since 1970. */
   readonly wallUs: number
   readonly dead: DeadClients
-  /** Clients that one write can address. */
+  /** The maximum number of clients that one etcd transaction can notify. */
   readonly clientsMax: number
 }
 
-/** What some calls make of a state. It is true only when it is written, and all of its `clients` listen. */
+/**
+ * The effect of one or more calls on the state of a lock. The change is valid only if it is written to etcd and all of
+ * its `clients` are listening.
+ */
 export class StateChange {
   readonly state: LockState
-  /** The clients that must listen, each with what it is told. */
+  /** The clients that must be listening for this change to be valid, each with the notifications that it receives. */
   readonly clients = new Map<string, Push[]>()
-  /** False when the answers are true without a write. */
+  /** False if the results of the calls are valid without a write to etcd. */
   mustWrite = false
-  /** Waiters that fit are left, because of `clientsMax`. */
+  /** True if more waiters could be granted the lock, but this change has reached `clientsMax`. */
   isUnfinished = false
   readonly #context: ChangeContext
   #usedPermits = 0
-  /** An acquisition will queue as soon as this client listens; later ones must not overtake it. */
+  /**
+   * True if an acquisition is postponed until this client listens for notifications. Later acquisitions must not
+   * overtake the postponed one.
+   */
   #hasPostponedAcquire = false
 
   constructor(before: LockState, context: ChangeContext) {
@@ -109,7 +131,7 @@ export class StateChange {
     for (const { permits } of this.state.holders.values()) this.#usedPermits += permits
   }
 
-  /** Null when it would have to queue, and may not. */
+  /** Applies a request to acquire the lock. Returns null if the request would have to queue but is not allowed to queue yet. */
   acquire({ id, permits, limit, ttlMs, waitMs, tokenFloor }: LockRequest, waitersMax: number, mayQueue: boolean): LockAnswer | null {
     const { state } = this
     const { now } = this.#context
@@ -118,7 +140,8 @@ export class StateChange {
     this.serveWaiters()
     const holder = state.holders.get(id)
     if (holder !== undefined) {
-      // Nobody knows how much of the lease is left at least, so it is made to last for what the answer says.
+      // No lower bound on the remaining lease time is known. So extend the lease, to make sure that it lasts for the
+      // `remainingMs` in the response.
       state.holders.set(id, { ...holder, endsAt: Math.max(holder.endsAt, now + ttlMs), serial: this.#nextSerial(), origin: null })
       return { state: 'granted', token: holder.token, remainingMs: ttlMs }
     }
@@ -133,8 +156,9 @@ export class StateChange {
     }
     this.#hasPostponedAcquire ||= !mayQueue
     if (this.#hasPostponedAcquire) return null
-    // A waiter counts its lease from this call. The write voids a grant that another client has worked out earlier,
-    // and the serial tells a client that has found the inbox gone that the waiter is back.
+    // Write the waiter even if it is already queued, because the waiter counts its lease from this call. The write invalidates
+    // any grant that another client computed earlier. The new serial shows a client that found the waiter's inbox missing that
+    // the waiter is back.
     state.queue.set(id, { ...(waiter ?? { permits, ttlMs, endsAt: now + waitMs, origin: null }), serial: this.#nextSerial() })
     return { state: 'queued', endsInMs: this.#endsInMs(), tokenBefore }
   }
@@ -157,11 +181,11 @@ export class StateChange {
     const broken = ids.filter((id) => this.#removeHolder(id))
     if (broken.length > 0) this.state.breaks += 1
     this.serveWaiters()
-    // A holder that is not told finds out at its next extension.
+    // A holder that is not notified learns of the break at its next extension.
     for (const id of broken) if (!this.#context.dead.has(clientOf(id))) this.#pushesFor(id)?.push([id])
   }
 
-  /** Serves the waiters while the first of them fits. */
+  /** Grants the lock to the waiters in order, as long as enough permits are free for the first waiter. */
   serveWaiters(): void {
     const { queue, limit } = this.state
     for (const [id, { permits, ttlMs }] of queue) {
@@ -171,7 +195,8 @@ export class StateChange {
         continue
       }
       if (!this.#fits(permits)) {
-        // With a part of the limit free, a dead waiter in front would block others that fit.
+        // If some permits are free, check that the first waiter's client is alive. A dead waiter would block later waiters that
+        // need fewer permits.
         if (this.#usedPermits < limit) this.#pushesFor(id)
         return
       }
@@ -212,7 +237,10 @@ export class StateChange {
     return this.state.lastSerial
   }
 
-  /** The pushes to the client of this id; null when there is no room for another client. */
+  /**
+   * Returns the list of notifications for the client of the acquisition `id`. Returns null if adding that client would
+   * exceed `clientsMax`.
+   */
   #pushesFor(id: string): Push[] | null {
     const client = clientOf(id)
     if (!this.clients.has(client) && this.clients.size < this.#context.clientsMax) this.clients.set(client, [])
@@ -226,5 +254,5 @@ export class StateChange {
   }
 }
 
-/** Rounded up, but not for the error of a sum of fractions. */
+/** Returns the milliseconds until `endsAt`, rounded up. The small tolerance prevents a floating-point error from adding a millisecond. */
 export const leftMs = (endsAt: number, now: number): number => Math.ceil(endsAt - now - 1e-3)

@@ -1,14 +1,15 @@
 /**
- * Reads the states of keys, and changes them by compare-and-set.
+ * Reads lock states from etcd, and changes them by compare-and-set.
  *
- * A change is first tried on the state that this client saw last, so a lock that nobody else
- * uses takes one request. When the comparison fails, its answer brings the state of now.
- * A client that fails again takes its place in the line of `write-queue.ts`.
+ * A change is first attempted on the last state that this client has seen, so an uncontended lock needs one request. If
+ * the comparison fails, the response contains the current state. If the comparison fails again, the client joins the
+ * queue of writers in `write-queue.ts`.
  *
- * What must hold:
- * - every answer is confirmed by a transaction, also one that changes nothing;
- * - a write that arrives twice, or late, fails its comparison;
- * - a grant and its push are one transaction, which demands that the waiter's client listens.
+ * Invariants:
+ * - Every result is confirmed by an etcd transaction, even if the call changes nothing.
+ * - A duplicate or late write fails its comparison.
+ * - A grant and its notification are written in one transaction, which succeeds only if the waiter's client is
+ *   listening.
  */
 import type { CallResult, EtcdConnection } from '../../connections/etcd/connection.ts'
 import { hasFailureReason, mayBeApplied } from '../../connections/etcd/errors.ts'
@@ -31,22 +32,31 @@ import { StateChange, type DeadClients, type Entry, freeState, type LockState, r
 import { decodeState, encodeState } from './state-encoding.ts'
 import { type EtcdLockNotifications, inboxOf } from './notifications.ts'
 
-/** Keys whose last state is remembered; those that were used longest ago go first. */
+/** The maximum number of keys whose last state is cached. The least recently used keys are evicted first. */
 const cachedKeysMax = 10_000
-/** Keys in one request of a listing. */
+/** The number of keys that a listing fetches per request. */
 const pageKeys = 1_000
-/** etcd is not asked for the age of a value that seems younger than this: it tells only whole seconds. */
+/** If a value seems younger than this, its age is not queried from etcd, because etcd reports ages only in whole seconds. */
 const freshMs = 1_000
-/** Leases whose age one reading asks for, for the holders and for the waiters; those in front go first. */
+/**
+ * The maximum number of etcd leases whose age one read queries. The limit applies to holders and to waiters separately,
+ * and earlier entries have priority.
+ */
 const originsMax = 16
-/** A change begins no further request after so many times `timeoutMs`. */
+/** A state change sends no further request after this multiple of `timeoutMs` has elapsed. */
 const timeoutsMax = 2
-/** Failed comparisons after which a change claims its turn. The first may only mean that the remembered state was old. */
+/**
+ * The number of failed comparisons after which a client queues for its turn to write. The first failure may only mean
+ * that the cached state was stale.
+ */
 const conflictsMax = 2
-/** Beside the two comparisons of the key itself, and that of its claims. */
+/**
+ * The maximum number of clients that one transaction can notify. Each client needs one comparison, and three
+ * comparisons are reserved: two for the lock key and one for the claims in its write queue.
+ */
 const clientsMax = operationsMax - 3
 
-/** A key as this client saw it. */
+/** A lock key as this client last saw it in etcd. */
 interface KeySnapshot {
   readonly revision: bigint
   readonly lease: bigint
@@ -55,16 +65,16 @@ interface KeySnapshot {
 
 interface Attempt {
   readonly now: number
-  /** Without one it only confirms. */
+  /** The etcd lease for the write. If undefined, the transaction only confirms the state and does not write it. */
   readonly lease: KeyLease | undefined
-  /** Gets those who are found not to listen. */
+  /** Collects the clients that the attempt finds not to be listening. */
   readonly dead: DeadClients
   readonly claim: bigint | null
 }
 
 const absent: KeySnapshot = { revision: 0n, lease: 0n, state: freeState() }
 
-/** Makes its calls on a change. `mayBeDone`: the change that it made before may have been written, although etcd did not say so. */
+/** Applies calls to a state change. `mayBeDone` is true if the previous attempt may have been written, although etcd did not confirm it. */
 type Work = (change: StateChange, mayBeDone: boolean) => void
 
 export class LockStore {
@@ -85,7 +95,7 @@ export class LockStore {
     this.#writeQueue = new WriteQueue(connection, this.#leases, client)
   }
 
-  /** Runs `work` until its change is true, and returns that change. One at a time for a key. */
+  /** Runs `work` repeatedly until etcd confirms the resulting change, and returns that change. Only one call per key may run at a time. */
   async change(operation: string, key: string, work: Work): Promise<StateChange> {
     const deadline = performance.now() + timeoutsMax * this.#connection.timeoutMs
     const dead: DeadClients = new Map()
@@ -98,7 +108,8 @@ export class LockStore {
       const change = new StateChange(snapshot.state, { now, wallUs: Date.now() * 1_000, dead, clientsMax })
       work(change, mayBeDone)
       mayBeDone = false
-      // The state was read within this call. Whether the first waiter listens is left to those who keep the key busy.
+      // Nothing must be written, and the state was read during this call, so no further transaction is needed. On a contended
+      // key, leave it to the other writers to check whether the first waiter is listening.
       if (!change.mustWrite && claim === null && conflicts > (change.clients.size === 0 ? 0 : conflictsMax)) return change
       const lastsMs = lastEndOf(change.state, now) - now
       const lease = change.mustWrite ? this.#leases.findLasting(lastsMs, now) : undefined
@@ -110,7 +121,7 @@ export class LockStore {
         ;({ snapshot, mayBeDone } = attempt)
         if (attempt.isConflict) conflicts += 1
         const roundTripMs = performance.now() - now
-        // A client that was found dead is reason enough for a failure.
+        // A newly detected dead client already explains the failed comparison, so that case does not join the write queue.
         if ((change.mustWrite || claim !== null) && conflicts >= conflictsMax && dead.size === deadBefore) {
           const turn: Turn | null = await this.#writeQueue.wait(operation, key, this.#prefix + key, { claim, roundTripMs, deadline })
           claim = turn?.claim ?? null
@@ -131,7 +142,7 @@ export class LockStore {
     return statusOf(key, (await this.#read(operation, key, found[0]?.[0], performance.now())).state, performance.now())
   }
 
-  /** Walks over the idle keys, too. */
+  /** Lists the locks that have holders or waiters. The scan also has to read the idle keys. */
   async list(max: number): Promise<LockStatus[]> {
     const operation = 'listing locks'
     const locks: LockStatus[] = []
@@ -153,7 +164,10 @@ export class LockStore {
     }
   }
 
-  /** One transaction. `isConflict`: its comparison failed, and `snapshot` is what it has read. */
+  /**
+   * Sends one etcd transaction. In the result, `isConflict` is true if the comparison failed, and `snapshot` is then
+   * the state that the transaction read.
+   */
   async #attemptTransaction(
     operation: string,
     key: string,
@@ -168,7 +182,7 @@ export class LockStore {
       .map(([client, pushes]) => ({ client, pushes, inbox: inboxOf(this.#connection.prefix, client) }))
     const writes = others.flatMap(({ inbox, pushes }) => (pushes.length === 0 ? [] : [put(inbox, JSON.stringify(pushes), 'same')]))
     if (lease !== undefined) writes.push(put(name, encodeState(change.state, now, lease), lease.id))
-    // The lease, too: after a loss of data, etcd gives the same revisions again.
+    // Compare the lease as well as the revision, because etcd reuses revision numbers after it has lost data.
     const unchanged = [when.revisionIs(name, snapshot.revision), when.leaseIs(name, snapshot.lease)]
     if (lease !== undefined) unchanged.push(this.#writeQueue.writeCondition(key, claim))
     if (claim !== null) writes.push(this.#writeQueue.removeClaimOperation(key))
@@ -180,7 +194,8 @@ export class LockStore {
     try {
       sent = await this.#connection.write(operation, request)
     } catch (error) {
-      // Waiters of this process are told by it, not by etcd.
+      // Waiters in this process are notified locally, not through etcd. If the write may have been applied, they must repeat
+      // their requests.
       if (ownPushes.length > 0 && mayBeApplied(error)) this.#notifications.reportGap()
       if (lease === undefined || !hasFailureReason('lease-unknown', error)) throw error
       this.#leases.drop(lease)
@@ -199,7 +214,10 @@ export class LockStore {
     return { snapshot: found, mayBeDone: wasRetried, isConflict: true }
   }
 
-  /** Each end is the earliest of those that are safe: by this reading, by the age of the value, by earlier readings, and by its origin. */
+  /**
+   * Decodes and caches the state of a lock. Each entry gets the earliest expiry that is safe, based on four sources:
+   * the time of this read, the age of the value, earlier reads, and the entry's `origin`.
+   */
   async #read(operation: string, key: string, item: KeyValue | undefined, readAt: number): Promise<KeySnapshot> {
     if (item === undefined) {
       this.#snapshots.delete(key)
@@ -217,7 +235,10 @@ export class LockStore {
     return this.#cacheSnapshot(key, { revision: item.revision, lease: item.lease, state })
   }
 
-  /** The wall clock only tells which ends are worth a question to etcd. */
+  /**
+   * Moves the expiry of each entry earlier if its `origin` proves an earlier expiry. The wall clock is used only to
+   * select the entries that are worth a query to etcd.
+   */
   async #tightenEndsByOrigin<E extends Entry>(operation: string, entries: Map<string, E>): Promise<void> {
     const wallOffsetMs = Date.now() - performance.now()
     const leasesToCheck = new Set<bigint>()

@@ -1,13 +1,16 @@
 /**
- * The line for the next write of a busy key. By compare-and-set alone, the client that is nearest
- * to etcd would win every time. So one that keeps losing puts a *claim*, which needs no comparison.
+ * A queue for the next write to a contended lock key. With compare-and-set alone, the client that is closest to etcd
+ * would always win. So a client that keeps losing writes a *claim*: an etcd key that reserves its turn and needs no
+ * comparison.
  *
- *   losing ── puts its claim ──> in line ── no earlier claim is left ──> first ── its write removes the claim
+ *   losing ── writes its claim ──> queued ── no earlier claim is left ──> first ── its write removes the claim
  *
- * What must hold:
- * - A write fails while there is a claim that is earlier than that of its writer, or any if it has none.
- * - A claim says how long it may be first. After that, those behind it remove it: its client may be dead.
- * - Only fairness rests on claims. Whatever becomes of them, a write still compares the key.
+ * Invariants:
+ * - A write fails if a claim exists that is earlier than the writer's claim. If the writer has no claim, any claim
+ *   makes the write fail.
+ * - A claim states how long it may stay first in the queue. After that time, the clients behind it remove the claim,
+ *   because its client may be dead.
+ * - Claims affect only fairness. Whatever happens to the claims, a write still compares the lock key.
  */
 import type { EtcdConnection } from '../../connections/etcd/connection.ts'
 import { hasFailureReason } from '../../connections/etcd/errors.ts'
@@ -25,29 +28,35 @@ import { dropOldest } from '../../std/collections/drop-oldest.ts'
 import { pause } from '../../std/async/backoff.ts'
 import type { KeyLeases } from './key-leases.ts'
 
-/** A claim may be first for so long, and for the trips of its client: to miss that it is first, to see it, and to write. */
+/**
+ * A claim may stay first in the write queue for this long, plus three round trips of its client: a poll that just
+ * misses the turn, a poll that sees the turn, and the write.
+ */
 const turnMsMin = 250
 const turnRoundTrips = 3
 const turnMsMax = 3_000
-/** Between two looks at the line: for each claim in front but the first, and as a part of the time that the first has taken. */
+/**
+ * The delay between two polls of the write queue has two parts. `pauseMsPerClaim` is added for each claim ahead, except
+ * the first claim. `pauseShare` is a fraction of the time that the first claim has been first.
+ */
 const pauseMsPerClaim = 2
 const pauseShare = 1 / 4
 const pauseMsMax = 50
-/** Keys whose first claim is remembered. */
+/** The maximum number of lock keys whose first claim is tracked. */
 const trackedKeysMax = 1_000
 
-/** The claim of this client is the first. */
+/** This client's turn to write a lock key, which begins when its claim is first in the write queue. */
 export interface Turn {
-  /** The revision of the claim. */
+  /** The etcd revision of this client's claim to the next write. */
   readonly claim: bigint
-  /** The key of the lock at that moment. */
+  /** The lock's etcd key and value at the start of the turn. */
   readonly item: KeyValue | undefined
 }
 
 interface WaitOptions {
-  /** The claim that this client has put earlier. */
+  /** The revision of this client's existing claim in the write queue, or null if the client has no claim. */
   readonly claim: bigint | null
-  /** How long its last request took. */
+  /** The duration of this client's last request to etcd. */
   readonly roundTripMs: number
   readonly deadline: number
 }
@@ -56,7 +65,10 @@ export class WriteQueue {
   readonly #connection: EtcdConnection
   readonly #leases: KeyLeases
   readonly #client: string
-  /** Beyond one call, which may be too short to wait for a dead client. */
+  /**
+   * The first claim in each key's write queue, and when this client first saw it there. The entries outlive a call,
+   * because a single call may time out before a dead client's claim is overdue.
+   */
   readonly #heads = new Map<string, { readonly revision: bigint; readonly since: number }>()
 
   constructor(connection: EtcdConnection, leases: KeyLeases, client: string) {
@@ -65,18 +77,21 @@ export class WriteQueue {
     this.#client = client
   }
 
-  /** What a write must compare. */
+  /** Returns the comparison that every write must include. The comparison fails if another client has an earlier claim to the write. */
   writeCondition(key: string, claim: bigint | null): Buffer {
     const { start, end } = this.#claimRange(key)
     return claim === null ? when.allAbsent(start, end) : when.allChangedAfter(start, end, claim - 1n)
   }
 
-  /** What ends the claim of this client. */
+  /** Returns the etcd operation that removes this client's claim from the write queue. */
   removeClaimOperation(key: string): Buffer {
     return remove(this.#claimRange(key).start + this.#client)
   }
 
-  /** Claims, unless this client has, and waits for its turn; null when the deadline is first. `name` is the key of the lock in etcd. */
+  /**
+   * Adds this client's claim to the write queue if it is not there yet, and waits until the claim is first. Returns
+   * null if the deadline passes before that. `name` is the lock's key in etcd.
+   */
   async wait(operation: string, key: string, name: string, { claim, roundTripMs, deadline }: WaitOptions): Promise<Turn | null> {
     const { start, end } = this.#claimRange(key)
     const ownClaimKey = start + this.#client
@@ -85,7 +100,7 @@ export class WriteQueue {
     let hasClaim = claim !== null
     let overdue: KeyValue | null = null
     while (performance.now() <= deadline) {
-      // The lease only sees to it that no claim stays for ever.
+      // The etcd lease only ensures that an abandoned claim is eventually deleted.
       const lease = hasClaim ? undefined : this.#leases.findLasting(0, performance.now())
       if (lease === null) {
         await this.#leases.grant(operation, 0)
@@ -132,7 +147,10 @@ export class WriteQueue {
     return 0
   }
 
-  /** With the length of the key, no line lies within another, whatever the keys contain. */
+  /**
+   * Returns the etcd key range that contains the claims for a lock. The range includes the length of the lock key, so
+   * the ranges of two locks never overlap, whatever characters their keys contain.
+   */
   #claimRange(key: string): { readonly start: string; readonly end: string } {
     const stem = `${this.#connection.prefix}claim/${key.length}/${key}`
     return { start: `${stem}/`, end: `${stem}0` }

@@ -1,22 +1,22 @@
 /**
- * Locks in the memory of one process: for tests, and for a program that is
- * alone. Engines on the same store are clients of the same locks.
+ * A lock engine in the memory of one process, for tests and single-process programs. Engines that use the same store
+ * share the same locks.
  */
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockRequest, LockStatus } from '../contract.ts'
 import { clientName } from '../../std/os/client-name.ts'
 
 export interface MemoryLocksOptions {
-  /** What engines share. Default: a store of its own. */
+  /** The store that contains the locks. Engines with the same store share their locks. Default: a new store. */
   readonly store?: MemoryLockStore | undefined
-  /** How many may wait for one key. Default: 10000. */
+  /** The maximum number of waiters for one key. Default: 10000. */
   readonly waitersMax?: number | undefined
 }
 
 export interface MemoryLockStoreOptions {
-  /** Monotonic time, in milliseconds. Default: that of the process. */
+  /** Returns the monotonic time, in milliseconds. Default: `performance.now()`. */
   readonly now?: (() => number) | undefined
-  /** Microseconds since 1970, for tokens. Default: the wall clock. */
+  /** Returns the microseconds since 1970, from which fencing tokens are derived. Default: the wall clock. */
   readonly wallUs?: (() => number) | undefined
 }
 
@@ -36,17 +36,20 @@ interface State {
   limit: number
   lastToken: number
   usedPermits: number
-  /** No lease ends before. */
+  /** No lease of this key expires before this time. */
   earliestEndAt: number
   readonly holders: Map<string, Holder>
-  /** In order of arrival. */
+  /** The waiters, in order of arrival. */
   readonly queue: Map<string, Waiter>
 }
 
-/** Idle keys are forgotten when there are more than this, oldest first; their tokens go on from the clock. */
+/**
+ * When the store has this many keys, idle keys are evicted, oldest first. The tokens of an evicted key still increase,
+ * because they are derived from the clock.
+ */
 const idleKeysMax = 100_000
 
-/** The state of all locks, and who listens. */
+/** Stores the state of all in-memory locks, and the clients that listen for notifications. */
 export class MemoryLockStore {
   readonly #now: () => number
   readonly #wallUs: () => number
@@ -67,7 +70,7 @@ export class MemoryLockStore {
     this.#clients.delete(client)
   }
 
-  /** Forgets every lock and waiter, as an engine does that kept nothing on disk. */
+  /** Deletes all locks and waiters. This simulates the restart of an engine that persists nothing. */
   clear(): void {
     this.#states.clear()
   }
@@ -177,7 +180,7 @@ export class MemoryLockStore {
     return true
   }
 
-  /** Leases that are over end, then waiters are served while the head of the queue fits. */
+  /** Removes expired leases. Then grants the lock to the waiters in order, as long as enough permits are free for the first waiter. */
   #serveWaiters(state: State): void {
     const now = this.#now()
     if (state.usedPermits > 0 && state.earliestEndAt <= now) {
@@ -210,7 +213,7 @@ export class MemoryLockStore {
 
 const clientOf = (id: string): string => id.slice(0, id.lastIndexOf('/'))
 
-/** Locks in memory: `createLocks(memoryLocks())`. */
+/** Creates an in-memory lock engine: `createLocks(memoryLocks())`. */
 export function memoryLocks(options: MemoryLocksOptions = {}): LockEngine {
   checkNames('memoryLocks', options, ['store', 'waitersMax'])
   const { store = new MemoryLockStore(), waitersMax = 10_000 } = options
@@ -230,7 +233,10 @@ export function memoryLocks(options: MemoryLocksOptions = {}): LockEngine {
   }
 }
 
-/** The wall clock in microseconds. No two readings are equal, because the store forgets the last token of an idle key. */
+/**
+ * Returns a wall clock in microseconds whose readings strictly increase. Equal readings could repeat a token, because
+ * the store deletes the last token of an idle key.
+ */
 function strictWallClock(): () => number {
   let lastUs = 0
   return () => {

@@ -1,15 +1,14 @@
 /**
- * The fence in MySQL and MariaDB: a write under an old token is refused in the
- * same transaction, whatever its writer believes about its lock.
+ * The fence for MySQL and MariaDB. It refuses a write with an outdated fencing token inside the write's own
+ * transaction, even if the writer believes that it still holds the lock.
  *
- * The fence is the first statement of the transaction: it keeps the row of the
- * key until the end. It inserts first, since reading a row that is missing would
- * lock the gap, and two first writers would block each other. The highest token
- * comes with the answer, as the id of the row: the count of changed rows says
- * different things on different settings.
+ * The fence is the first statement of the transaction, and locks the key's row until the transaction ends. The fence
+ * inserts without reading first, because reading a missing row would take a gap lock, and the first two writers would
+ * block each other. The response returns the highest token as the insert id, because the meaning of the affected-row
+ * count depends on the settings.
  *
- * The key is stored as bytes. A text column would take `a` and `A`, or `e` and
- * `é`, for one key under most collations.
+ * The key is stored as bytes. Under most collations, a text column would treat `a` and `A`, or `e` and `é`, as the same
+ * key.
  */
 import { withScopedClient, mysqlMethods } from '../../connections/scoped-client.ts'
 import { errno, errnoOf, isReadOnly, mayHaveCommitted } from '../../connections/mysql/errors.ts'
@@ -18,7 +17,7 @@ import { commitUnknownError, FencedError, type Fenceable } from '../contract.ts'
 import { fenceTables } from '../../connections/user-tables/fence.ts'
 import { scriptsOf } from '../../connections/migration-scripts.ts'
 
-/** The part of a `mysql2/promise` connection that is used here. */
+/** The part of a `mysql2/promise` connection that the fence uses. */
 export interface MysqlFenceConnection {
   query(text: string, values?: unknown): Promise<[unknown, ...unknown[]]>
 }
@@ -27,18 +26,19 @@ export interface MysqlFencePool<Connection extends MysqlFenceConnection> {
   getConnection(): Promise<Connection & { release(): void; destroy(): void }>
 }
 
-/** The table of the fence; run it once, in a migration. */
+/** The SQL that creates the table of fencing tokens. Run it once, in a migration. */
 export const mysqlFenceSql = scriptsOf(fenceTables).mysql
 
 const raiseTokenSql =
   'INSERT INTO headrace_fence (resource, token) VALUES (?, ?) ON DUPLICATE KEY UPDATE token = LAST_INSERT_ID(GREATEST(token, VALUES(token)))'
 
 /**
- * Refuses the transaction that `connection` is in when a token of the lease is
- * older than one that this database has seen. Call it first, before anything is
- * read, and after BEGIN: outside of a transaction it would hold nothing ('sql-failed').
+ * Checks the lease's fencing tokens in the current transaction of `connection`. Call this function after BEGIN, and
+ * before the transaction reads anything. Outside a transaction, the fence would protect nothing, so the call throws
+ * 'sql-failed'.
  *
- * Throws `FencedError`: roll back, nothing may be written.
+ * Throws `FencedError` if a token is older than one that this database has seen. You must then roll back and write
+ * nothing.
  */
 export async function mysqlFence(connection: MysqlFenceConnection, lease: Fenceable): Promise<void> {
   try {
@@ -51,7 +51,7 @@ export async function mysqlFence(connection: MysqlFenceConnection, lease: Fencea
           'The fence must run inside a transaction: send BEGIN first, and pass that connection, not the pool.',
         )
       const highest = Number((result as { insertId: number | string }).insertId)
-      // 0 for the first write of all: there was no row to take a token from.
+      // The insert id is 0 on the first write for a key, because no row with a token existed yet.
       if (highest !== token && highest !== 0) throw new FencedError(key, token, highest)
     }
   } catch (error) {
@@ -61,12 +61,11 @@ export async function mysqlFence(connection: MysqlFenceConnection, lease: Fencea
 }
 
 /**
- * Runs `run` in a transaction that begins with the fence, and commits it.
- * Rolls back, and rejects with the error, when the fence or `run` throws.
+ * Begins a transaction, checks the lease's fencing tokens, calls `run`, and commits. If the check or `run` throws,
+ * rolls back and rejects with that error.
  *
- * Throws 'transaction-closed' when the transaction ended before its commit: by a
- * deadlock whose error `run` caught, or by a statement of `run` that commits.
- * Throws 'transaction-unknown' when the connection is lost at the commit.
+ * Throws 'transaction-closed' if the transaction ended before its commit, either because `run` caught a deadlock error
+ * or because a statement in `run` committed. Throws 'transaction-unknown' if the connection is lost during the commit.
  */
 export async function mysqlFenced<T, Connection extends MysqlFenceConnection>(
   pool: MysqlFencePool<Connection>,
@@ -75,7 +74,7 @@ export async function mysqlFenced<T, Connection extends MysqlFenceConnection>(
 ): Promise<T> {
   const connection = await pool.getConnection()
   let broken = false
-  /** Whether the session has to commit by itself again. */
+  /** True if autocommit must be switched back on for the session. */
   let mustRestoreAutocommit = false
   let committing = false
   const control = async (text: string): Promise<unknown> => {
@@ -88,7 +87,7 @@ export async function mysqlFenced<T, Connection extends MysqlFenceConnection>(
   }
   try {
     mustRestoreAutocommit = await begin(connection, control)
-    // Before the fence, so that nobody waits for it.
+    // Set the savepoint before the fence locks its row, so that other writers do not wait for this round trip.
     await control(`SAVEPOINT ${savepointName}`)
     await mysqlFence(connection, lease)
     const result = await withScopedClient(connection, mysqlMethods, run)
@@ -100,7 +99,7 @@ export async function mysqlFenced<T, Connection extends MysqlFenceConnection>(
   } catch (error) {
     await control('ROLLBACK').catch(noop)
     const isUnknown = committing && (broken || mayHaveCommitted(error))
-    // After a failover the address may lead to another server, and only a new connection gets there.
+    // Discard a read-only connection. After a failover, the address may point to another server, which only a new connection reaches.
     broken ||= isReadOnly(error)
     throw isUnknown ? commitUnknownError('MySQL', error) : error
   } finally {
@@ -112,27 +111,30 @@ export async function mysqlFenced<T, Connection extends MysqlFenceConnection>(
 
 const noop = (): void => {}
 
-/** Sessions whose statements commit by themselves outside of a transaction, as the server said when they were first used here. */
+/** The sessions that had autocommit on, as reported by the server when this module first used them. */
 const autocommitSessions = new WeakSet<object>()
 
-/** What the server says of the session with each answer. */
+/** The session status flags that the server sends with each response. */
 const inTransactionFlag = 1
 const autocommitFlag = 2
 const statusOf = (result: unknown): number => (result as { serverStatus?: number } | undefined)?.serverStatus ?? autocommitFlag
-/** An answer without a status proves nothing. */
+/**
+ * Returns true if the response shows that the statement ran outside a transaction. A response without status flags
+ * proves nothing, so it returns false.
+ */
 const isOutsideTransaction = (result: unknown): boolean =>
   'serverStatus' in Object(result) && (statusOf(result) & (inTransactionFlag | autocommitFlag)) === autocommitFlag
 
 /**
- * Begins a transaction. Answers whether statements of the session else commit by
- * themselves: then that is off until the end, so that what runs after the transaction
- * was undone is undone as well. To turn it off begins a transaction by itself.
+ * Begins a transaction, and returns true if the session normally has autocommit on. In that case, autocommit is
+ * switched off until the end, so that statements that run after an unexpected rollback are rolled back too. Switching
+ * autocommit off implicitly begins a transaction.
  */
 async function begin(connection: MysqlFenceConnection, control: (text: string) => Promise<unknown>): Promise<boolean> {
-  // The pool wraps the session anew each time.
+  // The pool creates a new wrapper for each checkout, so use the underlying connection to identify the session.
   const session = (connection as { connection?: object }).connection ?? connection
   if (autocommitSessions.has(session)) {
-    // One that somebody has left open is ended, as ever.
+    // If an earlier user of the session left a transaction open, START TRANSACTION ends it, as on any other session.
     if ((statusOf(await control(disableAutocommitSql)) & inTransactionFlag) !== 0) await control('START TRANSACTION')
     return true
   }
@@ -143,10 +145,10 @@ async function begin(connection: MysqlFenceConnection, control: (text: string) =
 }
 
 const disableAutocommitSql = 'SET autocommit = 0'
-/** Commits what is open, too. */
+/** Switching autocommit on also commits the open transaction. */
 const enableAutocommitSql = 'SET autocommit = 1'
 
-/** A savepoint goes with its transaction. */
+/** The savepoint disappears when its transaction ends, so a missing savepoint shows that the transaction ended early. */
 const savepointName = 'headrace_fence'
 
 async function assertTransactionOpen(connection: MysqlFenceConnection): Promise<void> {

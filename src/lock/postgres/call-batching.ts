@@ -1,12 +1,11 @@
 /**
- * Calls that are made while the last ones are on their way go together in the
- * next statement: one trip and one wait for the disk for all of them. A call
- * that is alone is sent at once, and waits for nobody.
+ * Batches lock calls for PostgreSQL. Calls that arrive while a statement is in flight are sent together in the next
+ * statement, so they share one round trip and one disk flush. If no statement is in flight, a call is sent immediately.
  */
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { Coalescer } from '../../std/async/coalescer.ts'
 
-/** Calls in one statement: they hold the rows of their keys until all are done. */
+/** The maximum number of calls in one statement. The rows of their keys stay locked until all of these calls have finished. */
 const batchCallsMax = 100
 
 interface KeyedCall {
@@ -23,15 +22,18 @@ const compare = (a: string, b: string): number => (a < b ? -1 : a > b ? 1 : 0)
 
 type Order = (a: KeyedCall, b: KeyedCall) => number
 
-/** For calls that take the row of their key first. Those of one key keep the order in which they came. */
+/** Sorts by key, for calls that first lock the row of their key. Calls with the same key stay in order of arrival. */
 export const byKey: Order = (a, b) => compare(a.key, b.key)
-/** For calls that change the rows of holders: an extension takes no row of a key. */
+/**
+ * Sorts by key and then by id, for calls that change the rows of holders. The id is needed because an extension does
+ * not lock the row of its key.
+ */
 export const byHolder: Order = (a, b) => byKey(a, b) || compare(a.id, b.id)
 
 export class CallBatcher<Call extends KeyedCall, Result> {
-  /** Everybody takes rows in one order, so that two batches cannot wait for each other. */
+  /** The order of the calls in a batch. All clients lock rows in the same order, so two batches cannot deadlock. */
   readonly #order: Order
-  /** Sends some calls; their answers are in the same order. */
+  /** Sends a batch of calls, and returns their results in the same order. */
   readonly #send: (calls: readonly Call[]) => Promise<readonly Result[]>
   readonly #queue: QueuedCall<Call, Result>[] = []
   readonly #coalescer = new Coalescer(() => this.#sendNext())
@@ -56,7 +58,7 @@ export class CallBatcher<Call extends KeyedCall, Result> {
       const results = await this.#send(batch.map(({ call }) => call))
       for (const [index, { result }] of batch.entries()) result.resolve(results[index] as Result)
     } catch (error) {
-      // Calls behind them would wait for the same server, and longer than a call may: all of them hear it now.
+      // Reject the queued calls too. They would wait for the same server, and would exceed their timeout.
       for (const { result } of [...batch, ...this.#queue.splice(0)]) result.reject(error)
     }
   }

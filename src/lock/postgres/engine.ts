@@ -1,9 +1,8 @@
 /**
- * Locks on PostgreSQL. The protocol is in `sql.ts`.
+ * The lock engine for PostgreSQL. The protocol is in `sql.ts`.
  *
- * A lock is on disk before it is granted, so it outlives a crash of the server.
- * The engine needs sessions of its own: not through a pooler in transaction mode, which
- * gives neither LISTEN nor session locks.
+ * A lock is written to disk before it is granted, so it survives a server crash. The engine needs dedicated sessions.
+ * It cannot use a connection pooler in transaction mode, which supports neither LISTEN nor session-level locks.
  */
 import { randomBytes } from 'node:crypto'
 import type { Pool } from 'pg'
@@ -43,35 +42,41 @@ export interface PostgresQuery {
   readonly values?: readonly unknown[]
 }
 
-/** The part of a `pg` client that is used here. */
+/** The part of a `pg` client that the lock engine uses. */
 interface PostgresClient {
   query(query: { readonly text: string; readonly values?: readonly unknown[] }): Promise<{ readonly rows: Record<string, unknown>[] }>
   on(event: 'notification', listener: (message: { readonly payload?: string | undefined }) => void): unknown
   on(event: 'error' | 'end', listener: (error?: Error) => void): unknown
 }
 
-/** The part of a `pg` pool that is used here. */
+/** The part of a `pg` pool that the lock engine uses. */
 export interface PostgresPool {
   query(query: PostgresQuery): Promise<{ readonly rows: Record<string, unknown>[] }>
   connect(): Promise<PostgresClient & { release(destroy?: boolean): void }>
 }
 
 export interface PostgresLocksOptions extends SchemaOptions {
-  /** `postgres://user:password@host:port/database`. */
+  /** The URL of the database: `postgres://user:password@host:port/database`. */
   readonly url?: string | undefined
-  /** A pool of your own instead (`pg`); one of its connections is kept from the first wait until `close()`. It is not closed here. */
+  /**
+   * An existing `pg` pool to use instead of `url`. The engine holds one of its connections from the first wait for a
+   * lock until `close()`. The engine does not close the pool.
+   */
   readonly pool?: PostgresPool | undefined
-  /** Creates what is missing at the first call. Default: true. Otherwise run `postgresLocksSql()` in a migration. */
+  /** If true, the first call creates any missing tables and functions. If false, run `postgresLocksSql()` in a migration. Default: true. */
   readonly setUp?: boolean | undefined
-  /** Longest time for one call, in milliseconds. Default: 2000. */
+  /** The timeout of one call to PostgreSQL, in milliseconds. Default: 2000. */
   readonly timeoutMs?: number | undefined
-  /** Connections for calls. Default: 4. Not with a pool of your own. */
+  /** The maximum number of connections for lock calls. Does not apply if you pass `pool`. Default: 4. */
   readonly connectionsMax?: number | undefined
-  /** How many may wait for one key. Default: 10000. */
+  /** The maximum number of waiters for one key. Default: 10000. */
   readonly waitersMax?: number | undefined
-  /** Waits for the disk before a lock is granted. Default: true. With false a crash of the server can forget the last locks, as Redis does; tokens grow all the same. */
+  /**
+   * If true, a lock is flushed to disk before it is granted. If false, a server crash can lose the most recent locks,
+   * as on Redis, but fencing tokens still increase. Default: true.
+   */
   readonly durable?: boolean | undefined
-  /** How long the row of an idle key is kept, in milliseconds. Default: one day. */
+  /** How long the row of an idle key is retained, in milliseconds. Default: one day. */
   readonly tokenMemoryMs?: number | undefined
 }
 
@@ -89,19 +94,22 @@ const optionNames = [
 ]
 const pruneEveryMs = 600_000
 const pruneRowsMax = 10_000
-/** How long calls that find no rows trust that none are hidden from them, in milliseconds. */
+/** How long a check that row-level security hides no rows stays valid, in milliseconds. Calls that find no rows trigger this check. */
 const rowSecurityCheckTtlMs = 1_000
-/** How long a renewal of the functions waits for a lock, in milliseconds: whoever holds it is renewing them. */
+/**
+ * How long the replacement of outdated SQL functions waits for a database lock, in milliseconds. The wait is short,
+ * because the holder of that lock is already replacing the functions.
+ */
 const renewalWaitMs = 100
 /** Listing the characters of a multibyte encoding, once per process, may take longer than `timeoutMs`. */
 const encodingTimeoutMs = 10_000
 
-/** Locks on PostgreSQL: `createLocks(postgresLocks({ url }))`. */
+/** Creates a lock engine for PostgreSQL: `createLocks(postgresLocks({ url }))`. */
 export function postgresLocks(options: PostgresLocksOptions): LockEngine {
   return new PostgresLockEngine(options)
 }
 
-/** A call that takes a lock, with the session that listens for it; '0' when it does not wait. */
+/** A request to acquire a lock. `session` identifies the session that listens for the grant, and is '0' if the request does not wait. */
 type AcquireCall = LockRequest & { readonly session: string }
 type ExtendCall = { readonly key: string; readonly id: string; readonly token: number; readonly ttlMs: number }
 type ReleaseCall = { readonly key: string; readonly id: string }
@@ -113,7 +121,7 @@ class PostgresLockEngine implements LockEngine {
   readonly #lifetime = new Lifetime(() => new HeadraceError('engine-unavailable', 'The connection to PostgreSQL is closed.'))
   readonly #callPool: ConnectionPool
   readonly #listenPool: ConnectionPool
-  /** Gives the number of the session that listens. */
+  /** Listens for notifications. Its `ready()` resolves to the number that identifies the listening session. */
   readonly #listener: PostgresListener<string>
   readonly #acquisitions = new CallBatcher<AcquireCall, LockAnswer>(byKey, (calls) => this.#acquire(calls))
   readonly #extensions = new CallBatcher<ExtendCall, LockEnd>(byHolder, (calls) => this.#extend(calls))
@@ -124,7 +132,10 @@ class PostgresLockEngine implements LockEngine {
   readonly #durable: boolean
   readonly #tokenMemoryMs: number
   readonly #setsUp: boolean
-  /** They name the schema of the tables, which the set-up finds. */
+  /**
+   * The SQL statements of the lock calls. They contain the schema of the lock tables, so they are rebuilt when the
+   * setup has found that schema.
+   */
   #statements = lockStatements('public')
   #rowSecuritySql = ''
   #encoding = completeEncoding
@@ -201,7 +212,10 @@ class PostgresLockEngine implements LockEngine {
     return this.#releases.add({ key, id })
   }
 
-  /** The server would refuse the whole statement, which has the calls for other keys too. */
+  /**
+   * Rejects a key that the database encoding cannot represent. Otherwise the server would refuse the whole statement,
+   * which also contains calls for other keys.
+   */
   #checkKey(key: string): void {
     if (this.#encoding.encodeJson(key) === key) return
     throw new HeadraceError(
@@ -231,7 +245,10 @@ class PostgresLockEngine implements LockEngine {
     return results
   }
 
-  /** Throws 'engine-refused' when row-level security may be the reason why a call found nothing. If this look fails, its answer stands. */
+  /**
+   * Throws 'engine-refused' if row-level security may be the reason why a call found no rows. If this check itself
+   * fails, the call's result is accepted.
+   */
   async #checkRowSecurity(): Promise<void> {
     if (performance.now() < this.#rowSecurityCheckedUntil) return
     const [privileges] = await this.#query('checking its tables', this.#rowSecuritySql, []).catch(() => [])
@@ -278,7 +295,7 @@ class PostgresLockEngine implements LockEngine {
       const setUp = this.#start()
       this.#setUp = setUp
       setUp.catch(() => {
-        // The next call tries again.
+        // The next call retries the setup.
         if (this.#setUp === setUp) this.#setUp = null
       })
     }
@@ -298,7 +315,7 @@ class PostgresLockEngine implements LockEngine {
       return []
     }
     await this.#send('reading its encoding', readEncoding, encodingTimeoutMs)
-    // Several statements in one text are one transaction.
+    // Statements that are sent in one query string run in one transaction.
     const script = (waitMs: number): string =>
       `set transaction isolation level read committed; set local lock_timeout = ${waitMs}; ${setUpSql(sharedLocks, this.#schemas, place)}`
     const [row] = await this.#query('looking for its functions', this.#statements.installed, [])
@@ -315,14 +332,15 @@ class PostgresLockEngine implements LockEngine {
       if (!this.#setsUp || version > lastVersion(tables)) throw versionRefusal(tables, 'PostgreSQL', version)
       await this.#query('upgrading its tables', script(this.#timeoutMs))
     } else if (row['outdated'] === true && this.#setsUp) {
-      // The first functions work, but may grant a lock to a waiter that is gone. Only their owner can replace them.
+      // The first version of the SQL functions works, but may grant a lock to a disconnected waiter. Ignore a failure to replace
+      // the functions, because only the role that owns them can do so.
       await this.#query('renewing its functions', script(Math.min(renewalWaitMs, this.#timeoutMs))).catch(() => {})
     }
     const prune = (): Promise<unknown> => this.#query('pruning locks', this.#statements.prune, [this.#tokenMemoryMs, pruneRowsMax])
     this.#lifetime.every(pruneEveryMs, 'idle', () => prune().catch(() => {}))
   }
 
-  /** Without `values`, the text may have several statements. */
+  /** Runs SQL and returns the rows. If `values` is omitted, `text` may contain several statements. */
   #query(operation: string, text: string, values?: readonly unknown[]): Promise<Record<string, unknown>[]> {
     return this.#send(operation, async (connection) =>
       values === undefined
@@ -331,7 +349,10 @@ class PostgresLockEngine implements LockEngine {
     )
   }
 
-  /** Planned once for each connection: planning costs a fifth of a call. */
+  /**
+   * Runs a lock call as a prepared statement. The statement is planned once per connection, because planning takes a
+   * fifth of the time of a call.
+   */
   #prepared(operation: string, call: 'acquire' | 'extend' | 'release', values: readonly unknown[]): Promise<Record<string, unknown>[]> {
     const part: PipelineStatement = {
       text: this.#statements[call],
@@ -343,8 +364,9 @@ class PostgresLockEngine implements LockEngine {
   }
 
   /**
-   * The wait for a connection counts: a call that has run out of time is not sent when one comes free at last.
-   * When `send` gives null, it is called again with another connection.
+   * Calls `send` with a pooled connection. The timeout includes the wait for the connection, and a call that has timed
+   * out is not sent when a connection becomes free later. If `send` returns null, it is called again with another
+   * connection.
    */
   #send(
     operation: string,
@@ -384,8 +406,8 @@ class PostgresLockEngine implements LockEngine {
 }
 
 /**
- * A session listens under a number of its own, and holds the advisory lock that shows
- * the others that it is alive. Pushes to the number of an earlier session reach nobody.
+ * Makes a session listen on a channel with a new random number. The session also holds an advisory lock on that number,
+ * which shows other clients that it is alive. Notifications to the number of an earlier session are not delivered.
  */
 async function listenAsWaiter(send: (text: string) => Promise<unknown>): Promise<string> {
   const number = (randomBytes(8).readBigUInt64BE() >> 1n).toString()
@@ -394,7 +416,10 @@ async function listenAsWaiter(send: (text: string) => Promise<unknown>): Promise
   return number
 }
 
-/** For each name the array of what the calls have under it. https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO */
+/**
+ * Returns one PostgreSQL array literal per property name, with the value of that property in each call. See
+ * https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO
+ */
 function toArrayLiterals<Call>(calls: readonly Call[], names: readonly (keyof Call)[]): string[] {
   return names.map((name) => `{${calls.map((call) => `"${String(call[name]).replace(/["\\]/g, '\\$&')}"`).join(',')}}`)
 }
@@ -420,7 +445,7 @@ function toLockEnd(row: Record<string, unknown>): LockEnd {
   return { held: row['held'] === true, tokenBefore: row['token_before'] === null ? null : Number(row['token_before']) }
 }
 
-/** The users of a lock send no SQL: they hear the codes that its other engines have. */
+/** Maps SQL error codes to the codes that the other lock engines use, because the users of a lock send no SQL themselves. */
 const engineCodes: Partial<Record<ErrorCode, ErrorCode>> = {
   'sql-busy': 'engine-timeout',
   'sql-conflict': 'engine-unavailable',

@@ -1,11 +1,10 @@
 /**
- * The fence in PostgreSQL: a write under an old token is refused in the same
- * transaction, whatever its writer believes about its lock.
+ * The fence for PostgreSQL. It refuses a write with an outdated fencing token inside the write's own transaction, even
+ * if the writer believes that it still holds the lock.
  *
- * The fence is the first statement of the transaction. It keeps the row of the
- * key until the end, so a transaction under an older token cannot slip in
- * between the fence and the commit, and one under a newer token reads what this
- * one wrote.
+ * The fence is the first statement of the transaction, and locks the key's row until the transaction ends. So a
+ * transaction with an older token cannot run between the fence and the commit, and a transaction with a newer token
+ * sees this transaction's writes.
  */
 import type { PoolClient } from 'pg'
 import { withScopedClient, postgresMethods } from '../../connections/scoped-client.ts'
@@ -18,12 +17,12 @@ import { commitUnknownError, FencedError, type Fenceable } from '../contract.ts'
 import { fenceTables } from '../../connections/user-tables/fence.ts'
 import { scriptsOf } from '../../connections/migration-scripts.ts'
 
-/** The part of a `pg` client that is used here. */
+/** The part of a `pg` client that the fence uses. */
 export interface PostgresFenceClient {
   query(text: string, values?: unknown[]): Promise<{ readonly rows: readonly Record<string, unknown>[] }>
 }
 
-/** The table of the fence; run it once, in a migration. */
+/** The SQL that creates the table of fencing tokens. Run it once, in a migration. */
 export const postgresFenceSql = scriptsOf(fenceTables).postgres
 
 const raiseTokensSql = `
@@ -35,20 +34,27 @@ passed as (
 )
 select resource, token from asked where resource not in (select resource from passed)`
 
-/** A statement of its own: the one above may not see what it had to wait for. */
+/**
+ * Reads the highest token in a separate statement, because the snapshot of `raiseTokensSql` may not include a commit
+ * that it had to wait for.
+ */
 const readTokenSql = 'select token from headrace_fence where resource = $1'
 
-/** For a client that does not tell its status, such as a pool: the server refuses this outside of a transaction. `raiseTokensSql` takes the same lock. */
+/**
+ * A statement that the server refuses outside a transaction. It is the check for clients that do not report their
+ * transaction status, such as a pool. `raiseTokensSql` takes the same table lock anyway.
+ */
 const requireTransactionSql = 'lock table headrace_fence in row exclusive mode'
 
 const noTransactionError = (): HeadraceError =>
   new HeadraceError('sql-failed', 'The fence must run inside a transaction: send BEGIN first, and pass that client, not the pool.')
 
 /**
- * Refuses the transaction that `client` is in when a token of the lease is older
- * than one that this database has seen. Call it first, before anything is read.
+ * Checks the lease's fencing tokens in the current transaction of `client`. Call this function before the transaction
+ * reads anything.
  *
- * Throws `FencedError`: roll back, nothing may be written.
+ * Throws `FencedError` if a token is older than one that this database has seen. You must then roll back and write
+ * nothing.
  */
 export async function postgresFence(client: PostgresFenceClient, lease: Fenceable): Promise<void> {
   if (isOutsideTransaction(client)) throw noTransactionError()
@@ -75,18 +81,17 @@ export async function postgresFence(client: PostgresFenceClient, lease: Fenceabl
   }
 }
 
-/** As the server said with its last answer. */
+/** Returns true if the server's last response reported that no transaction is open. */
 const isOutsideTransaction = (client: object): boolean =>
   (client as { getTransactionStatus?: () => string }).getTransactionStatus?.() === 'I'
 
 /**
- * Runs `run` in a transaction that begins with the fence, and commits it.
- * Rolls back, and rejects with the error, when the fence or `run` throws.
+ * Begins a transaction, checks the lease's fencing tokens, calls `run`, and commits. If the check or `run` throws,
+ * rolls back and rejects with that error.
  *
- * Throws 'sql-failed' when a statement of `run` failed, though `run` caught that:
- * nothing is written. Throws 'transaction-closed' when `run` ended the transaction
- * itself: what comes after that is refused. Throws 'transaction-unknown' when the
- * connection is lost at the commit.
+ * Throws 'sql-failed' if a statement in `run` failed and `run` caught the error. Nothing is written in that case.
+ * Throws 'transaction-closed' if `run` ended the transaction itself. Any later statements of `run` are refused. Throws
+ * 'transaction-unknown' if the connection is lost during the commit.
  */
 export async function postgresFenced<T>(
   pool: { connect(): Promise<PoolClient> },
@@ -107,7 +112,7 @@ export async function postgresFenced<T>(
     committing = true
     const { command } = await client.query('commit')
     committing = false
-    // COMMIT succeeds in a transaction that has failed, and undoes it.
+    // In a failed transaction, COMMIT raises no error but rolls the transaction back.
     if (command === 'ROLLBACK') throw rolledBackError()
     return result
   } catch (error) {
@@ -115,10 +120,11 @@ export async function postgresFenced<T>(
       broken = true
     })
     isReadOnly = isRefusedAsReadOnly(error)
-    // A server that refuses to commit goes on, whatever the error; a pooler that has lost its server does not.
+    // The outcome is unknown only if the connection is lost. A server that refuses a commit keeps the connection open, whatever
+    // the error. A pooler that has lost its server closes the connection.
     throw committing && (broken || isConnectionLost(error)) ? commitUnknownError('PostgreSQL', error) : error
   } finally {
-    // The address may lead to a new primary by now, and only a new connection gets there.
+    // Discard a read-only connection too. The address may point to a new primary, which only a new connection reaches.
     client.release(broken || isReadOnly)
   }
 }

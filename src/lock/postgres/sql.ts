@@ -1,27 +1,29 @@
 /**
- * The lock protocol as functions in the database. A call takes the row of its
- * key first, so calls on a key run one after the other. Calls that are made
- * together run in one transaction, in the order of their keys.
+ * The lock protocol, implemented as PostgreSQL functions. Each call except an extension first locks the row of its key,
+ * so these calls run one at a time per key. Batched calls run in one transaction, sorted by key.
  *
- * The names carry the version of the protocol (1): another version brings its
- * own functions, so that nodes of both can run while they are replaced.
+ * The function names contain the protocol version (1). Another version has its own functions, so nodes of both versions
+ * can run during a rolling upgrade.
  *
- * A client that waits keeps one session that listens, and that holds an
- * advisory lock under the client's number. When that lock can be had, nobody
- * listens any more, and the waiter is skipped. (`NOTIFY` itself does not say.)
- * `NOTIFY` is delivered at commit, so a waiter that is woken sees what woke it.
+ * A waiting client has one listening session, which holds an advisory lock on the client's number. If another session
+ * can acquire that advisory lock, the client has stopped listening, and its waiter is skipped. (`NOTIFY` does not
+ * report whether a session is listening.) `NOTIFY` is delivered at commit, so a woken waiter sees the change that woke
+ * it.
  *
- * Times are the clock of the server, tokens its microseconds, or one more than
- * the last token where that is higher.
+ * All times come from the server's clock. A token is the server's time in microseconds, or the last token plus one if
+ * that is higher.
  */
 import { postgresRecord, postgresScript, stepLocks } from '../../connections/postgres/migration-steps.ts'
 import { guardedScript, type SharedTables } from '../../connections/postgres/shared-tables.ts'
 import type { Tables } from '../../connections/migration-steps.ts'
 
-/** Quotes a name that has been checked to be plain. */
+/** Quotes a SQL identifier. The name must already be validated to contain no special characters. */
 const quoted = (name: string): string => `"${name}"`
 
-/** As steps (`connections/migration-steps.ts`). Schema names are plain: letters, digits, underscores. */
+/**
+ * Returns the lock tables as migration steps (see `connections/migration-steps.ts`). The schema name may contain only
+ * letters, digits and underscores.
+ */
 export function lockTables(schema: string): Tables {
   const s = quoted(schema)
   return {
@@ -64,7 +66,10 @@ create table if not exists ${s}.headrace_lock_waiter (
   }
 }
 
-/** What must exist, as one script that changes nothing when it does, and upgrades older tables. Schema names are plain: letters, digits, underscores. */
+/**
+ * Returns a SQL script that creates the tables and functions for locks. The script is idempotent, and upgrades older
+ * tables. The schema name may contain only letters, digits and underscores.
+ */
 export function postgresLocksSql(schema = 'public'): string {
   return guardedScript(sharedLocks, schema, postgresScript(lockTables(schema), stepLocks.locks))
 }
@@ -215,19 +220,20 @@ end $$;
 `
 
 /**
- * Runs once, before the calls. A statement that waits for a row would go on when its
- * client has given up: it would keep its session, and take locks that nobody knows of.
+ * Returns a clause that sets `lock_timeout` once, before the statement's calls run. Without the timeout, a statement
+ * that waits for a row would continue after its client has given up. It would occupy its session and acquire orphaned
+ * locks.
  */
 const lockTimeoutClause = (ms: string): string => `where (select set_config('lock_timeout', ${ms}, true)) is not null`
 
-/** The calls, with their parameters in order. */
+/** Returns the SQL statement for each lock operation. The parameters are positional. */
 export function lockStatements(schema: string) {
   const s = quoted(schema)
   return {
     installed: `select to_regprocedure('${s}.headrace_lock1_break(text,text)') is not null as installed,
       ${postgresRecord(lockTables(schema)).read} as version,
       (select strpos(prosrc, 'lock_shared') = 0 from pg_proc where oid = to_regprocedure('${s}.headrace_lock1_serve(text,boolean)')) as outdated`,
-    // A list for each parameter, with a place for each call; then what is the same for all.
+    // The first parameters are arrays with one element per call. The remaining parameters apply to all calls.
     acquire: `
       select state, value, ms, token_before
       from unnest($1::text[], $2::text[], $3::bigint[], $4::integer[], $5::integer[], $6::integer[], $7::integer[], $8::bigint[])
@@ -235,7 +241,8 @@ export function lockStatements(schema: string) {
         lateral ${s}.headrace_lock1_acquire(key, id, client, permits, capacity, ttl_ms, wait_ms, floor, $9, $10)
       ${lockTimeoutClause('$11')}
       order by place`,
-    // An extension does not take the row of its key, so its token may be from before a grant that is not yet committed.
+    // Return null as `token_before`. An extension does not lock the row of its key, so the token that it reads may miss a grant
+    // that has not committed yet.
     extend: `
       select held, null as token_before
       from unnest($1::text[], $2::text[], $3::bigint[], $4::integer[]) with ordinality as call (key, id, token, ttl_ms, place),
@@ -258,7 +265,7 @@ export function lockStatements(schema: string) {
       ) h on h.key = l.key
       where w.key is not null or h.key is not null
       order by l.key limit $1`,
-    // What dead clients have left of a key that nobody asks for goes first; the key follows the next time.
+    // Deletes the holders and waiters that dead clients have left on unused keys. The rows of those keys are deleted in the next run.
     prune: `
       with holders as (
         delete from ${s}.headrace_lock_holder where (key, id) in (

@@ -1,11 +1,10 @@
 /**
- * Locks on Redis or Valkey, one server or a cluster. The protocol is in
- * `scripts.ts`, the pushes in `notifications.ts`, what a listing reads in `lock-index.ts`.
+ * The lock engine for Redis or Valkey, on a single server or a cluster. The protocol is in `scripts.ts`, the
+ * notifications are in `notifications.ts`, and the index for listings is in `lock-index.ts`.
  *
- * Redis may lose the last moments at a failover, and everything when it keeps
- * nothing on disk: then two clients can believe that they hold a lock until the
- * older one asks again. Tokens still grow; the fence in the database is what
- * is safe.
+ * Redis may lose the most recent writes in a failover, and loses all data on a restart if persistence is off. Two
+ * clients can then both believe that they hold a lock, until the older holder contacts Redis again. Tokens still
+ * increase, so the fence in the database keeps writes safe.
  */
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -33,19 +32,19 @@ import { lockScripts, tokenMemoryMsOf, withTokenMemory } from './scripts.ts'
 import { RedisLockNotifications } from './notifications.ts'
 
 export interface RedisLocksOptions extends RedisConnectionOptions {
-  /** Starts every key and channel: 1 to 64 of letters, digits, `:`, `_`, `.`, `-`. Default: 'headrace:lock:'. */
+  /** The prefix of every Redis key and channel: 1 to 64 letters, digits, `:`, `_`, `.` or `-`. Default: 'headrace:lock:'. */
   readonly prefix?: string | undefined
-  /** How many may wait for one key. Default: 10000. */
+  /** The maximum number of waiters for one key. Default: 10000. */
   readonly waitersMax?: number | undefined
-  /** How long the last token of a key is kept after its last lease, in milliseconds. Default: one hour. */
+  /** How long the last fencing token of a key is retained after the key's last lease, in milliseconds. Default: one hour. */
   readonly tokenMemoryMs?: number | undefined
 }
 
-/** Keys of a server that one step of a scan looks at, and locks that are read at once. */
+/** The number of Redis keys that one SCAN call examines. */
 const scanKeys = 1_000
 const concurrentReadsMax = 200
 
-/** Locks on Redis: `createLocks(redisLocks({ url }))`. */
+/** Creates a lock engine for Redis: `createLocks(redisLocks({ url }))`. */
 export function redisLocks(options: RedisLocksOptions = {}): LockEngine {
   return new RedisLockEngine(options)
 }
@@ -94,7 +93,7 @@ class RedisLockEngine implements LockEngine {
     const redisKey = this.#redisKey(request.key)
     if (request.waitMs > 0) {
       if (this.#connection.cluster) {
-        // A channel for each lock: only once it turns out not to be free.
+        // In a cluster, each lock needs its own channel. Try without waiting first, and subscribe only if the lock is not free.
         const first = await this.#runAcquire(redisKey, request, 0)
         if (first.state !== 'refused') return first
       }
@@ -145,11 +144,14 @@ class RedisLockEngine implements LockEngine {
     return [...found.values()].slice(0, max)
   }
 
-  /** The keys that may be in use. A scan misses none, so it serves wherever it takes only one step. */
+  /**
+   * Yields the lock keys that may be in use. Unlike the index, a scan misses no key, so the scan is used whenever it
+   * finishes in a single SCAN call.
+   */
   async *#keys(scan: boolean): AsyncGenerator<string[]> {
     const { cluster, keyPrefix } = this.#connection
     if (cluster && this.#connection.client.status !== 'ready') await this.#connection.call('listing locks', (client) => client.ping())
-    // The client puts its prefix before keys, but not before a pattern, and leaves it in the answer.
+    // The Redis client adds its `keyPrefix` to keys but not to patterns, and does not strip the prefix from SCAN results.
     const pattern = `${keyPrefix.replace(/[\\*?[\]]/g, '\\$&')}${this.#prefix}{*}`
     for (const node of this.#connection.masters()) {
       let cursor = '0'
@@ -191,7 +193,7 @@ class RedisLockEngine implements LockEngine {
     }
   }
 
-  /** The name of the hash: the key in braces is the hash tag, so everything of a lock is in one slot. */
+  /** Returns the Redis key of a lock. The part in braces is the hash tag, so all data of one lock is in the same cluster slot. */
   #redisKey(key: string): string {
     return `${this.#prefix}{${encodeKey(key)}}`
   }
@@ -220,7 +222,7 @@ function toLockEnd(reply: unknown): LockEnd {
   return { held: held === 1, tokenBefore }
 }
 
-/** Braces would move the end of the hash tag. */
+/** Escapes braces in a lock key, because they would change where the Redis hash tag ends. */
 const encodeKey = (key: string): string =>
   /[%{}]/.test(key) ? key.replace(/[%{}]/g, (character) => `%${character.charCodeAt(0).toString(16)}`) : key
 const decodeKey = (text: string): string => text.replace(/%(25|7b|7d)/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))

@@ -1,19 +1,19 @@
 /**
- * Warns of a server that may evict locks. Every lock has an expiry, so the `volatile-`
- * policies evict them too. No call waits for the answer, and none fails by it.
+ * Warns if a Redis server may evict locks. Every lock has an expiry, so the `volatile-` policies can evict locks too.
+ * The check runs in the background, and never delays or fails a lock call.
  */
 import type { Redis } from 'ioredis'
 import { addressOf, type RedisConnection } from '../../connections/redis/connection.ts'
 import { detach } from '../../std/async/detach.ts'
 import { escapeForDisplay } from '../../std/text/escape.ts'
 
-/** Asks on each new connection, which may lead to another server. Warns once for each address. */
+/** Checks the eviction policy on each new connection, because a new connection may reach a different server. Warns once per address. */
 export function warnOfEviction(connection: RedisConnection): void {
   const { client, lifetime } = connection
   const operation = 'reading the eviction policy'
   const warned = new Set<string>()
   const checkPolicy = async (master: Redis): Promise<void> => {
-    // Managed servers forbid CONFIG.
+    // Read the policy with INFO, because managed Redis services forbid CONFIG.
     const policy = /^maxmemory_policy:(\S+)/m.exec(await connection.withTimeout(operation, master.info('memory')))?.[1]
     const address = addressOf(master)
     if (policy === undefined || policy === 'noeviction' || warned.has(address)) return

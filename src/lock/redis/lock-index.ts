@@ -1,27 +1,30 @@
 /**
- * Which keys a listing looks at: one sorted set with an entry `<id> <key>` for each
- * acquisition, scored by its end on the server's clock. An entry is only a hint: the
- * lock itself tells who holds it.
+ * The index of the keys that a listing of locks inspects. The index is one sorted set with an entry `<id> <key>` for
+ * each acquisition. The score is the acquisition's expiry on the server's clock. An entry is only a hint: the lock's
+ * own state determines its holders.
  *
- * Clients write the index beside their calls, and no lock waits for it or fails by it.
- * The scripts of a lock cannot: in a cluster they reach only their own slot. An idle
- * client writes at once, a busy one gathers, and what is released by then costs nothing.
+ * Clients write the index in the background, so the index never delays or fails a lock call. The lock scripts cannot
+ * write the index, because in a cluster they can access only their own slot. An idle client writes immediately, and a
+ * busy client batches its entries. A lock that is released before its batch is written causes no write.
  */
 import { type RedisConnection, redisScript } from '../../connections/redis/connection.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Coalescer } from '../../std/async/coalescer.ts'
 
-/** After a write, and after one that has failed. */
+/** The delay before the next write to the lock index. `retryMs` applies instead after a failed write. */
 const batchDelayMs = 25
 const retryMs = 1_000
-/** Entries that wait to be written. Past it a lease is entered at its next extension. */
+/** The maximum number of index entries that wait to be written. Beyond this limit, a lease is indexed only at its next extension. */
 const pendingEntriesMax = 100_000
-/** Entries in one write, and in one listing. */
+/** The maximum number of index entries in one write. */
 const writeEntriesMax = 1_000
 const readEntriesMax = 200_000
 
-/** KEYS[1] index; ARGV entry, ms (0 removes it), … Drops more entries that have ended than it adds. */
+/**
+ * Updates the lock index. KEYS[1] is the index. ARGV contains pairs of an entry and its lifetime in milliseconds, where
+ * 0 removes the entry. Each run can remove more expired entries than it adds.
+ */
 const writeScript = redisScript(`
 local I, time = KEYS[1], redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
@@ -39,12 +42,12 @@ end
 if longest > 0 and redis.call('PTTL', I) < longest then redis.call('PEXPIRE', I, longest) end
 `)
 
-/** A script, since a client with `scaleReads` would ask a replica. */
+/** Reads the lock index. This is a script, because a client with `scaleReads` would send a plain read to a replica. */
 const readScript = redisScript(`return redis.call('ZRANGE', KEYS[1], -${readEntriesMax}, -1)`)
 
 interface PendingEntry {
   readonly ms: number
-  /** Whether the index may have the entry already. */
+  /** True if the index in Redis may already contain the entry. */
   readonly mayBeIndexed: boolean
 }
 
@@ -52,7 +55,7 @@ export class LockIndex {
   readonly #connection: RedisConnection
   readonly #name: string
   readonly #writes = new Coalescer(() => this.#write())
-  /** By entry. */
+  /** The index updates that wait to be written, by the entry's text `<id> <key>`. */
   #pending = new Map<string, PendingEntry>()
   #isBatching = false
 
@@ -61,13 +64,13 @@ export class LockIndex {
     this.#name = `${prefix}index`
   }
 
-  /** An acquisition holds the key or waits for it, for `ms` at most. */
+  /** Records in the index that an acquisition holds the key, or waits for it, for at most `ms` milliseconds. */
   add(key: string, id: string, ms: number, mayBeIndexed: boolean): void {
     const entry = `${id} ${key}`
     this.#enqueue(entry, { ms, mayBeIndexed: this.#pending.get(entry)?.mayBeIndexed ?? mayBeIndexed })
   }
 
-  /** Somebody else holds the key, who may keep no index. */
+  /** Records in the index that another client holds the key, because that client may not write the index itself. */
   addHeld(key: string, ms: number): void {
     this.add(key, '', ms, true)
   }
@@ -78,7 +81,7 @@ export class LockIndex {
     else this.#enqueue(entry, { ms: 0, mayBeIndexed: true })
   }
 
-  /** The keys that may be in use, once the other clients have had time to write. */
+  /** Returns the lock keys that may be in use. Waits briefly first, so that other clients can write their pending index entries. */
   async keys(): Promise<string[]> {
     await Promise.all([this.#writes.run(), pause(2 * batchDelayMs, this.#connection.lifetime.signal)])
     const entries = (await this.#connection.script('listing locks', readScript, this.#name, [])) as string[]

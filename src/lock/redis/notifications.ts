@@ -1,22 +1,20 @@
 /**
- * How the scripts wake a waiter: a message on the channel of its client, which
- * this client alone listens to. The script sees by the number of listeners
- * whether the client is alive.
+ * Wakes lock waiters on Redis. A lock script publishes a message on the channel of the waiter's client, and only that
+ * client subscribes to the channel. The number of subscribers shows the script whether the client is alive.
  *
- * What must hold: a client listens before its first waiter is queued, and says
- * `gap` once it listens again after its connection was lost.
+ * Invariants: a client subscribes before its first waiter is queued. When the client has resubscribed after a lost
+ * connection, it calls `gap` to report that notifications may have been lost.
  *
- * On a single server one channel per client is enough. In a cluster a script
- * reaches only the channels of its own slot, so there is one per lock, kept
- * while somebody may wait for it.
+ * On a single server, one channel per client is enough. In a cluster, a script can publish only to channels in its own
+ * slot. So a client has one channel per lock, and stays subscribed while a caller may be waiting for that lock.
  */
 import type { LockEvents } from '../contract.ts'
 import type { RedisClient, RedisConnection } from '../../connections/redis/connection.ts'
 import { RedisSubscription } from '../../connections/redis/subscription.ts'
 
-/** Past this number, channels of locks that nobody waits for are left. Cluster only. */
+/** When a client has this many channels, it unsubscribes from the channels of locks that have no waiters. Applies only to a cluster. */
 const idleChannelsMax = 256
-/** How long after the last deadline of a waiter a channel may still bring something, in milliseconds. */
+/** How long after the last waiter's deadline a notification may still arrive on a channel, in milliseconds. */
 const channelSlackMs = 60_000
 
 export class RedisLockNotifications {
@@ -25,9 +23,9 @@ export class RedisLockNotifications {
   #events: LockEvents | null = null
   #subscription: RedisSubscription | null = null
   #hasListened = false
-  /** Cluster only. */
+  /** The connection that subscribes to the per-lock channels. Used only in a cluster. */
   #subscriber: RedisClient | null = null
-  /** Cluster: the channels that are subscribed, and until when each is needed. */
+  /** The subscribed channels, each with the time until which it is needed. Used only in a cluster. */
   readonly #channels = new Map<string, { until: number; ready: Promise<void> }>()
 
   constructor(connection: RedisConnection, prefix: string, client: string) {
@@ -39,7 +37,10 @@ export class RedisLockNotifications {
     this.#events = events
   }
 
-  /** Resolves when a waiter of this lock would be heard, or `gap` will follow; nothing when that is so already. */
+  /**
+   * Resolves when a waiter for this lock will either receive its notification or be alerted through `gap`. Returns
+   * undefined if that is already the case.
+   */
   ready(redisKey: string, forMs: number): Promise<void> | undefined {
     if (this.#connection.cluster) return this.#readyInCluster(redisKey, forMs)
     if (this.#hasListened) return undefined

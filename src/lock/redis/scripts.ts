@@ -1,35 +1,41 @@
 /**
- * The lock protocol as scripts: Redis runs each as one step, alone.
+ * The lock protocol, implemented as Lua scripts. Redis runs each script atomically.
  *
- * The state of one lock is one string, named by KEYS[1], in one of three forms:
+ * The state of one lock is a string at KEYS[1], in one of three forms:
  *
- *   f<last>                                    free, nobody waits
- *   x<last> <keep> <permits> <limit> <id>      one holder, nobody waits
- *   m<last> <limit> <used> <earliest> <seq>    anything else
+ *   f<last>                                    free, no waiters
+ *   x<last> <keep> <permits> <limit> <id>      one holder, no waiters
+ *   m<last> <limit> <used> <earliest> <seq>    any other state
  *
- * where `last` is the last token in 16 digits, `used` the permits taken,
- * `earliest` a moment before which no lease ends, and `seq` the number of the
- * last waiter. In form x the token is the moment of the grant too, and the lease
- * lasts for `keep` less the `memory` of its holder from then on. The name of the
- * holder's client ends with that; one of a release that does not is taken to have ours.
- * Only the form m has more: the holders in `:h`, a hash from id to "permits token
- * expiry"; the queue in `:q`, a sorted set of ids in order of arrival; and `:w`,
- * a hash from id to "permits ttl deadline". Their names are made from KEYS[1] in
- * the script (they share its hash tag, so its slot): less to send in the case
- * that matters, an uncontended lock. Its calls only read and write the one
- * string, and calculate nothing: numbers of 16 digits compare as text, and the
- * token is the clock as it was read. That made them half as long.
+ * `last` is the last token in 16 digits, and `used` is the number of permits in use. No lease expires before the time
+ * `earliest`. `seq` is the sequence number of the last waiter.
  *
- * Times are milliseconds of the server's clock, tokens its microseconds, or one
- * more than the last token where that is higher. The last token is kept for
- * `memory` milliseconds after the last lease, in case the clock is set back.
- * Calculated numbers go through %.0f: Lua would write large ones as 1.7e+15.
+ * In form x, the token is also the time of the grant. From that time, the lease lasts for `keep` minus the holder's
+ * token retention time (`tokenMemoryMs`). The holder's client name ends with that retention time. If a client of
+ * another Headrace release omits it, this client's retention time is assumed.
+ *
+ * Only form m uses additional keys:
+ * - `:h` is a hash of the holders, from id to "permits token expiry".
+ * - `:q` is the queue, a sorted set of ids in order of arrival.
+ * - `:w` is a hash of the waiters, from id to "permits ttl deadline".
+ *
+ * The script derives these key names from KEYS[1]. They share its hash tag, and therefore its slot. This reduces the
+ * data sent in the most important case, an uncontended lock. Calls on an uncontended lock only read and write the one
+ * string, and do no arithmetic: 16-digit numbers are compared as text, and the token is the unmodified clock reading.
+ * This halves the duration of those calls.
+ *
+ * Times are milliseconds on the server's clock. A token is the server's time in microseconds, or the last token plus
+ * one if that is higher. The last token is retained for `tokenMemoryMs` after the last lease, in case the clock is set
+ * back. Computed numbers are formatted with %.0f, because Lua would write large numbers as 1.7e+15.
  */
 import { readWriteLimit } from '../contract.ts'
 
 export interface LockScriptOptions {
   readonly prefix: string
-  /** Pushes go over the shard that holds the lock: only there does the answer count the listeners. */
+  /**
+   * True for a Redis cluster. Notifications are then published on the shard that stores the lock, because only there
+   * does the reply count the subscribers.
+   */
   readonly cluster: boolean
   readonly waitersMax: number
   readonly memoryMs: number
@@ -41,22 +47,24 @@ local us = time[1] * 1000000 + time[2]
 local now = math.floor(us / 1000)
 `
 
-/** Of form x: the token, the rest up to the id, the id. */
+/**
+ * The Lua pattern for the state of a lock with a single holder (form x). Captures the token, the retention time, the
+ * permits, the limit and the holder's id.
+ */
 const holderPattern = "'^x(%d+) (%d+) (%d+) (%d+) (.*)$'"
 
 const memoryPattern = ':m(%d+)/'
 
-/** The name of a client, from which others read its memory. */
+/** Appends a client's `tokenMemoryMs` to its name, so that other clients can read the value from its acquisition ids. */
 export const withTokenMemory = (client: string, memoryMs: number): string => `${client}:m${memoryMs}`
 
-/** The memory of the client whose acquisition has this id. */
+/** Extracts a client's `tokenMemoryMs` from one of its acquisition ids. Returns `defaultMs` if the id does not contain the value. */
 export const tokenMemoryMsOf = (id: string, defaultMs: number): number => Number(/:m(\d+)\//.exec(id)?.[1] ?? defaultMs)
 
 /**
- * The contended case, over the state that `value` holds: leases that are over
- * end, then waiters are served while the head of the queue fits. `PUBLISH`
- * answers how many clients got the push: a waiter whose client does not listen
- * is dead, and is skipped.
+ * Returns the Lua code for a contended lock whose state is in the variable `value`. The code removes expired leases,
+ * then grants the lock to the waiters in order while enough permits are free. `PUBLISH` returns the number of clients
+ * that received a notification. A waiter whose client is not subscribed counts as dead, and is skipped.
  */
 const contendedStateMachine = ({ prefix, cluster, memoryMs }: LockScriptOptions): string => `
 local H, Q, W = L .. ':h', L .. ':q', L .. ':w'
@@ -162,12 +170,12 @@ end
 `
 
 /**
- * KEYS[1] lock; ARGV id, ttl + memory, wait, floor in 16 digits, and ' permits
- * limit ' unless it is all of the limit. Answers the token as text, or { state,
- * token or limit, ms, tokenBefore }.
+ * The script that acquires a lock. KEYS[1] is the lock. ARGV contains the id, the ttl plus `tokenMemoryMs`, the wait
+ * time, and `tokenFloor` in 16 digits. A fifth argument ' permits limit ' follows, unless the request is for an
+ * exclusive lock. Returns the token as text, or { state, token or limit, ms, tokenBefore }.
  *
- * PSETEX, and not SET with PX: inside a script that takes twice as long, since
- * the server writes it anew for its replicas.
+ * The script uses PSETEX instead of SET with PX. Inside a script, SET with PX takes twice as long, because the server
+ * rewrites the command for its replicas.
  */
 const acquire = (stateMachine: string, { waitersMax, memoryMs }: LockScriptOptions): string => `
 local L, id = KEYS[1], ARGV[1]
@@ -226,7 +234,10 @@ save()
 return { 0, before, endsIn(), before }
 `
 
-/** KEYS[1] lock; ARGV id. Answers 1 when it was the one holder, or { held, tokenBefore }. */
+/**
+ * The script that releases a lock. KEYS[1] is the lock, and ARGV[1] is the acquisition id. Returns 1 if the caller was
+ * the only holder of an uncontended lock, and { held, tokenBefore } otherwise.
+ */
 const release = (stateMachine: string): string => `
 local L, id = KEYS[1], ARGV[1]
 local value = redis.call('GET', L)
@@ -254,7 +265,10 @@ save()
 return { found, before }
 `
 
-/** KEYS[1] lock; ARGV id token ttl. Answers 1 when it is the one holder, or { held, tokenBefore }. */
+/**
+ * The script that extends a lease. KEYS[1] is the lock, and ARGV contains the id, the token and the ttl. Returns 1 if
+ * the caller is the only holder of an uncontended lock, and { held, tokenBefore } otherwise.
+ */
 const extend = ({ memoryMs }: LockScriptOptions): string => `
 local L, id = KEYS[1], ARGV[1]
 local value = redis.call('GET', L)
@@ -283,7 +297,10 @@ for _, name in ipairs({ ':h', ':q', ':w' }) do redis.call('PEXPIRE', L .. name, 
 return { 1, last }
 `
 
-/** KEYS[1] lock; ARGV id (empty for all holders). Answers how many were broken. */
+/**
+ * The script that breaks a lock. KEYS[1] is the lock, and ARGV[1] is a holder's id, or empty for all holders. Returns
+ * the number of broken leases.
+ */
 const breakHolders = (stateMachine: string): string => `
 local L, id = KEYS[1], ARGV[1]
 local value = redis.call('GET', L)
@@ -304,7 +321,10 @@ save()
 return broken
 `
 
-/** KEYS[1] lock. Answers { now, value, waiters, holders … }. */
+/**
+ * The script that reads the status of the lock at KEYS[1]. Returns the server's time, the state string, the number of
+ * waiters, and the holders.
+ */
 const status = `
 ${clock}
 return { now, redis.call('GET', KEYS[1]) or '', redis.call('ZCARD', KEYS[1] .. ':q'), redis.call('HGETALL', KEYS[1] .. ':h') }

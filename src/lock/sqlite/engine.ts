@@ -1,17 +1,15 @@
 /**
- * Locks in a SQLite file, for the processes of one machine. Not over a network
- * file system: neither the file locks nor the sockets reach across.
+ * The lock engine for a SQLite file that the processes of one machine share. It does not work on a network file system,
+ * because neither file locks nor Unix sockets work across machines.
  *
- * Each call is one transaction under the write lock, so calls run one after the
- * other; after its commit the waiters that it served are woken over their
- * sockets, and one that turns out to be dead is skipped in a further
- * transaction.
+ * Each call is one transaction under the write lock, so calls run one at a time. After the commit, the waiters that
+ * were granted the lock are woken through their sockets. If such a waiter turns out to be dead, another transaction
+ * skips it.
  *
- * Leases run on the monotonic clock of the machine, which all its processes
- * share and nobody can set. A lease that begins in the future was made before
- * the machine was started again, so its holder is gone. That is also why the
- * file need not be synced: what a power cut takes from it, it takes from the
- * holders too. Tokens go on from the wall clock, in microseconds.
+ * Leases use the machine's monotonic clock, which all processes share and which cannot be set. A lease that starts in
+ * the future was granted before the last reboot, so its holder no longer exists. The file need not be synced, because a
+ * power failure that loses leases also terminates their holders. Tokens still increase, because they are derived from
+ * the wall clock in microseconds.
  */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
@@ -28,22 +26,25 @@ import { stepsSetUp } from '../../connections/sqlite/migration-steps.ts'
 import { lockTables } from './tables.ts'
 
 export interface SqliteLocksOptions {
-  /** Path of the file; it is made when it is missing, its folder is not. Use a file of its own. */
+  /** The path of the SQLite file. A missing file is created, but its folder must exist. Use a dedicated file for the locks. */
   readonly file: string
-  /** Longest time for one call, in milliseconds: how long it tries while others write. Default: 1000. */
+  /** The timeout of one call, in milliseconds. The call is retried for this long while other processes are writing. Default: 1000. */
   readonly timeoutMs?: number | undefined
-  /** How many may wait for one key. Default: 10000. */
+  /** The maximum number of waiters for one key. Default: 10000. */
   readonly waitersMax?: number | undefined
-  /** How long an idle key is kept, in milliseconds. Default: one day. */
+  /** How long an idle key is retained, in milliseconds. Default: one day. */
   readonly tokenMemoryMs?: number | undefined
 }
 
 const pruneEveryMs = 600_000
-/** Longest wait of close() for pushes under way, in milliseconds. */
+/** The longest time that `close()` waits for notifications in flight, in milliseconds. */
 const pushDrainMsMax = 1_000
 const pruneRowsMax = 10_000
 
-/** A lease is live while it began in the past of this machine and has not run out. */
+/**
+ * A lease is live if it has not expired and its start is not in the future. A start in the future means that the lease
+ * predates a reboot.
+ */
 const isLiveSql = 'from_us <= ?2 and from_us + ttl_us > ?2'
 
 const statements = {
@@ -74,16 +75,19 @@ const statements = {
 
 type Statements = { readonly [K in keyof typeof statements]: StatementSyncInstance }
 
-/** What is to be told once the transaction is on disk. */
+/** A notification to send after the transaction has committed. */
 interface Push {
   readonly key: string
   readonly id: string
   readonly line: string
-  /** A grant, or the question whether a waiter lives that holds up others: taken back when nobody listens. */
+  /**
+   * If true, the acquisition is released when its client is not listening. Set for a grant, and for a probe of a waiter
+   * that blocks other waiters.
+   */
   readonly releaseIfUndelivered: boolean
 }
 
-/** Locks in a SQLite file: `createLocks(sqliteLocks({ file }))`. Linux and macOS. */
+/** Creates a lock engine for a SQLite file: `createLocks(sqliteLocks({ file }))`. Works on Linux and macOS. */
 export function sqliteLocks(options: SqliteLocksOptions): LockEngine {
   return new SqliteLockEngine(options)
 }
@@ -98,9 +102,9 @@ class SqliteLockEngine implements LockEngine {
   readonly #tokenMemoryMs: number
   readonly #notifications: SocketNotifications
   readonly #sql: Statements
-  /** Keeps the pushes under way. */
+  /** Tracks the notifications in flight. */
   readonly #lifetime = new Lifetime()
-  /** Of the file and the sockets, which those pushes still need. */
+  /** The lifetime of the file and the sockets. It ends last, because the notifications in flight still need these resources. */
   readonly #resourceLifetime: Lifetime = new Lifetime(
     () => new HeadraceError('engine-unavailable', `The locks in ${this.#file.name} are closed.`),
   )
@@ -182,7 +186,10 @@ class SqliteLockEngine implements LockEngine {
     })
   }
 
-  /** What was decided is told first: who was granted a lock, or lost it, would otherwise learn of it a lease later. */
+  /**
+   * Delivers the pending notifications, then closes the engine. Otherwise a client that was granted a lock, or lost
+   * one, would find out only a lease period later.
+   */
   close(): Promise<void> {
     return this.#lifetime.close(async () => {
       await withTimeout(this.#lifetime.settled(), pushDrainMsMax)
@@ -218,7 +225,7 @@ class SqliteLockEngine implements LockEngine {
     return { state: 'queued', endsInMs, tokenBefore }
   }
 
-  /** Leases that are over end, then waiters are served while the head of the queue fits. */
+  /** Removes expired leases. Then grants the lock to the waiters in order, as long as enough permits are free for the first waiter. */
   #serveWaiters(
     key: string,
     pushes: Push[],
@@ -233,7 +240,7 @@ class SqliteLockEngine implements LockEngine {
     for (let head = this.#firstWaiter(key); head !== undefined; head = this.#firstWaiter(key)) {
       const late = head.from_us > now || head.from_us + head.wait_us <= now
       if (!late && taken + head.permits > lock.capacity) {
-        // With a part of the limit free, a dead head would keep others waiting for nothing.
+        // If some permits are free, probe the first waiter's client. A dead waiter would block later waiters that need fewer permits.
         if (taken < lock.capacity) pushes.push({ key, id: head.id, line: 'p', releaseIfUndelivered: true })
         break
       }
@@ -268,7 +275,7 @@ class SqliteLockEngine implements LockEngine {
     return Number(this.#sql.release.run(key, id).changes) + Number(this.#sql.leave.run(key, id).changes) > 0
   }
 
-  /** Runs one transaction, trying again while another process writes; then tells what it decided. */
+  /** Runs one transaction, and retries while another process is writing. Sends the transaction's notifications after the commit. */
   #transaction<T>(run: (pushes: Push[]) => T): Promise<T> {
     return this.#file.whenFree(performance.now() + this.#timeoutMs, () => {
       const pushes: Push[] = []
@@ -282,7 +289,8 @@ class SqliteLockEngine implements LockEngine {
     const client = id.slice(0, id.lastIndexOf('/'))
     const isDelivered = client === this.client ? this.#deliverLocally(line) : await this.#notifications.send(client, line)
     if (isDelivered || !releaseIfUndelivered) return
-    // Nobody listens: the grant, or the place in the queue, goes to the next one. When this fails, it runs out by itself.
+    // The client is not listening, so release its lease or queue entry for the next waiter. If the release fails, the lease or
+    // entry is left to expire.
     await this.release(key, id).catch(() => {})
   }
 
@@ -301,14 +309,14 @@ class SqliteLockEngine implements LockEngine {
   #prune(): void {
     try {
       const before = Date.now() - this.#tokenMemoryMs
-      // What dead clients have left of a key that nobody asks for.
+      // Delete unused keys, together with the holders and waiters that dead clients have left on them.
       this.#file.transaction(() => {
         this.#sql.pruneHolders.run(before, nowUs())
         this.#sql.pruneWaiters.run(before, nowUs())
         this.#sql.prune.run(before, pruneRowsMax)
       })
     } catch {
-      // Another process writes; next time.
+      // Another process is writing. The next scheduled run retries the cleanup.
     }
   }
 }

@@ -1,9 +1,9 @@
 /**
- * The fence in SQLite: a write under an old token is refused in the same
- * transaction, whatever its writer believes about its lock.
+ * The fence for SQLite. It refuses a write with an outdated fencing token inside the write's own transaction, even if
+ * the writer believes that it still holds the lock.
  *
- * Works with any synchronous client of the usual form: `node:sqlite`,
- * `@photostructure/sqlite`, `better-sqlite3`.
+ * The fence works with any synchronous client that has the usual API, such as `node:sqlite`, `@photostructure/sqlite`
+ * or `better-sqlite3`.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isThenable } from '../../std/async/thenable.ts'
@@ -12,20 +12,20 @@ import { FencedError, type Fenceable } from '../contract.ts'
 import { fenceTables } from '../../connections/user-tables/fence.ts'
 import { scriptsOf } from '../../connections/migration-scripts.ts'
 
-/** The part of a synchronous SQLite client that is used here. */
+/** The part of a synchronous SQLite client that the fence uses. */
 export interface SqliteFenceDatabase {
   exec(text: string): unknown
   prepare(text: string): {
     run(...values: (string | number)[]): { readonly changes: number | bigint }
     get(...values: (string | number)[]): unknown
   }
-  /** `node:sqlite` and `@photostructure/sqlite`. */
+  /** True while a transaction is open. Provided by `node:sqlite` and `@photostructure/sqlite`. */
   readonly isTransaction?: boolean | undefined
-  /** `better-sqlite3`. */
+  /** True while a transaction is open. Provided by `better-sqlite3`. */
   readonly inTransaction?: boolean | undefined
 }
 
-/** The table of the fence; run it once. */
+/** The SQL that creates the table of fencing tokens. Run it once. */
 export const sqliteFenceSql = scriptsOf(fenceTables).sqlite
 
 const raiseTokenSql =
@@ -33,10 +33,10 @@ const raiseTokenSql =
 const readTokenSql = 'select token from headrace_fence where resource = ?'
 
 /**
- * Refuses the transaction that is open when a token of the lease is older than
- * one that this file has seen. Call it first, before anything is read.
+ * Checks the lease's fencing tokens in the open transaction. Call this function before the transaction reads anything.
  *
- * Throws `FencedError`: roll back, nothing may be written.
+ * Throws `FencedError` if a token is older than one that this database has seen. You must then roll back and write
+ * nothing.
  */
 export function sqliteFence(database: SqliteFenceDatabase, lease: Fenceable): void {
   if (isOutsideTransaction(database)) throw new HeadraceError('sql-failed', 'The fence must run inside a transaction: begin one first.')
@@ -53,11 +53,11 @@ export function sqliteFence(database: SqliteFenceDatabase, lease: Fenceable): vo
 }
 
 /**
- * Runs `run` in a transaction that begins with the fence, and commits it.
- * Rolls back, and throws the error, when the fence or `run` throws.
+ * Begins a transaction, checks the lease's fencing tokens, calls `run`, and commits. If the check or `run` throws,
+ * rolls back and rethrows that error.
  *
- * Throws 'transaction-closed' when the transaction ended before its commit, as
- * `insert or rollback` ends it, though `run` caught the error.
+ * Throws 'transaction-closed' if the transaction ended before its commit. For example, this happens if an
+ * `insert or rollback` fails and `run` catches the error.
  */
 export function sqliteFenced<T, Database extends SqliteFenceDatabase>(
   database: Database,
@@ -84,7 +84,7 @@ export function sqliteFenced<T, Database extends SqliteFenceDatabase>(
     try {
       database.exec('rollback')
     } catch {
-      // SQLite has undone the transaction itself, as it does when the disk is full. Why is in the first error.
+      // SQLite has already rolled the transaction back, as it does when the disk is full. The original error contains the cause.
     }
     throw error
   }

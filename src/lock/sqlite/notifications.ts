@@ -1,14 +1,13 @@
 /**
- * How one process wakes a waiter in another on the same machine: each client
- * that waits listens on a Unix socket of its own, and the one who grants writes
- * a line to it.
+ * Wakes a lock waiter in another process on the same machine. Each waiting client listens on its own Unix socket, and
+ * the client that grants a lock writes a line to that socket.
  *
- * What must hold: `send` answers true when the client has the line, false when
- * nobody listens there any more. The kernel closes the socket of a process that
- * ends, however it ends, so a dead client is known at once. A client that is
- * stopped (SIGSTOP) is alive: after `ackMs` its line counts as delivered. So does
- * a line that cannot be sent for another reason, such as too many open files: its waiter
- * finds its lease when it asks again.
+ * Invariant: `send` returns true if the client has received the line, and false if no process listens on the socket any
+ * more. The kernel closes the socket however the process exits, so a dead client is detected immediately.
+ *
+ * A paused client (SIGSTOP) is alive, so its line counts as delivered after `ackMs`. A line also counts as delivered if
+ * it cannot be sent for another reason, such as too many open files. The waiter then discovers its lease when it next
+ * polls the engine.
  */
 import { createHash } from 'node:crypto'
 import { realpathSync } from 'node:fs'
@@ -27,9 +26,9 @@ import { withTimeout } from '../../std/async/timeout.ts'
 /** A socket path must fit in 104 bytes (macOS; Linux has 108). */
 const pathBytesMax = 100
 const nameBytes = 'xxxxxxxxxxxx.sock'.length
-/** Longest wait for the word of a client that it has a line, in milliseconds. */
+/** The longest wait for a client to acknowledge a notification, in milliseconds. */
 const ackMs = 500
-/** Connections to other clients that are kept open. */
+/** The maximum number of connections to other clients that stay open. */
 const peersMax = 256
 const ack = 'k'
 
@@ -47,7 +46,7 @@ export class SocketNotifications {
   readonly #peers = new Map<string, Peer>()
   #listening: Promise<void> | null = null
 
-  /** All sockets end with `lifetime`. */
+  /** All sockets are closed when `lifetime` ends. */
   constructor(lifetime: Lifetime, file: string, client: string, onLine: (line: string) => void) {
     this.#lifetime = lifetime
     this.#file = resolve(file)
@@ -56,7 +55,7 @@ export class SocketNotifications {
     this.#onLine = onLine
   }
 
-  /** Resolves when this client would be heard. */
+  /** Resolves when this client is listening for notifications. */
   ready(): Promise<void> {
     this.#listening ??= this.#lifetime
       .call(() => this.#listen())
@@ -67,9 +66,9 @@ export class SocketNotifications {
     return this.#listening
   }
 
-  /** Writes a line to a client; false when it is dead. */
+  /** Writes a line to a client's socket. Returns false if the client is dead. */
   async send(client: string, line: string): Promise<boolean> {
-    // A connection that is open may have just broken: a fresh one tells for sure.
+    // A cached connection may have just broken. Only a new connection shows reliably whether the client is dead.
     const known = this.#peers.get(client)
     if (known !== undefined && (await this.#write(known, line))) return true
     const peer = await this.#connect(client)
@@ -112,11 +111,11 @@ export class SocketNotifications {
       )
     })
     inheritPermissions(this.#path, this.#file)
-    // Each waiter keeps the process alive by its own timer.
+    // The server need not keep the process alive, because each waiter has a timer that does so.
     server.unref()
-    // A connection that cannot be accepted is its sender's to deal with.
+    // Ignore failures to accept a connection. The connecting client handles them.
     server.on('error', () => {})
-    // This removes the file of the socket, too.
+    // Closing the server also removes the socket file.
     this.#lifetime.onClose(() => server.close())
   }
 
@@ -128,7 +127,7 @@ export class SocketNotifications {
       await this.#lifetime.untilClosed(once(socket, 'connect'))
     } catch (error) {
       const code = fieldOf(error, 'code')
-      // The process is gone and left its socket behind.
+      // The process has exited and left its socket file behind.
       if (code === 'ECONNREFUSED') await unlink(path).catch(() => {})
       return code === 'ECONNREFUSED' || code === 'ENOENT' ? 'dead' : 'unknown'
     }
@@ -175,7 +174,10 @@ function readLines(socket: Socket, onLine: (line: string) => void): void {
   })
 }
 
-/** Beside the file, where whoever shares the file finds it; in the folder for temporary files when that path is too long for a socket. */
+/**
+ * Returns the folder for the sockets. The folder is next to the database file, so that all processes that share the
+ * file can find it. If that path is too long for a socket, the folder is in the temporary directory instead.
+ */
 function socketDirectory(file: string): string {
   const real = join(realpathSync(dirname(file)), basename(file))
   const siblingPath = `${real}-wake`

@@ -1,4 +1,4 @@
-/** The tables of locks in a SQLite file, as steps (`connections/migration-steps.ts`). */
+/** The lock tables in a SQLite file, as migration steps (see `connections/migration-steps.ts`). */
 import type { Tables } from '../../connections/migration-steps.ts'
 
 export const lockTables: Tables = {

@@ -1,40 +1,43 @@
-/** What waits, as numbers, and whether one more command may come in. Looks at what waits, not at how long answers take, since a batch makes answers slower on purpose. */
+/**
+ * Counts the waiting work, and decides whether another command can be admitted. The decision is based on the amount of
+ * waiting work and not on response times, because batching increases response times on purpose.
+ */
 import { type Limits, limitTable } from '../../app/options.ts'
 import type { DeadLetter, HomeCounts } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isStall, type TimedBatch } from './grace-period.ts'
 
-/** Least and longest pause that a refused caller is told, in milliseconds. */
+/** The minimum and maximum retry delay that is suggested to a refused caller, in milliseconds. */
 const retryAfterMinMs = 1_000
 const retryAfterMaxMs = 60_000
 
-/** Everything that is counted of what waits. */
+/** Holds all counters of waiting work, and checks them against the app's limits. */
 export class AdmissionControl {
   readonly #limits: Limits
   readonly #throughput: ThroughputEstimator
-  /** Callers that wait for a command. */
+  /** The number of callers that are waiting for a response to a command. */
   callers = 0
-  /** Commands in memory that home does not keep. */
+  /** The number of commands that are in memory and are not persisted in home. */
   ready = 0
-  /** Commands that home keeps, the parked ones included. */
+  /** The number of commands that are persisted in home, including parked commands. */
   inHome: number
   bytesInHome: number
   parked: number
-  /** Commands in the queue in front of the path that were not delivered yet, about. */
+  /** The approximate number of commands in the command queue that have not yet been delivered to the owner. */
   inQueue = 0
-  /** Outcomes that home remembers. */
+  /** The number of outcomes that are stored in home. */
   outcomes: number
-  /** Outcomes that this owner has made. */
+  /** The number of outcomes that this owner has produced. */
   decided = 0
-  /** Events that wait to be published. */
+  /** The number of events that are waiting to be published. */
   events: number
-  /** Events that are set aside. */
+  /** The number of dead events, which were set aside for an operator. */
   deadEvents: number
   readonly deadEventsMax: number
-  /** Dead letters in home. */
+  /** The number of dead letters in home. */
   deadLetters: number
   readonly deadLettersMax: number
-  /** The names of the commands that have added a dead letter since there are deadLettersMax. */
+  /** The names of the commands that have produced a dead letter since the number of dead letters reached `deadLettersMax`. */
   readonly #failingCommands = new Set<string>()
 
   constructor(limits: Limits, counts: HomeCounts) {
@@ -51,17 +54,17 @@ export class AdmissionControl {
     this.deadLettersMax = limits.deadLettersMax ?? limitTable.deadLettersMax.default
   }
 
-  /** The wait that a new command would meet, in milliseconds. Parked commands delay nobody else. */
+  /** The expected wait of a new command, in milliseconds. Parked commands are not counted, because they do not delay other commands. */
   get expectedWaitMs(): number {
     return this.#throughput.estimateMs(this.commandsAhead)
   }
 
-  /** Commands that a new one would wait for. */
+  /** The number of commands that are queued ahead of a new command. */
   get commandsAhead(): number {
     return Math.max(0, this.inHome - this.parked) + this.inQueue + this.ready
   }
 
-  /** Whether the commands that home keeps have reached `waitingCommandsMax` or `waitingBytesMax`. */
+  /** True if the commands that are persisted in home have reached `waitingCommandsMax` or `waitingBytesMax`. */
   get isHomeFull(): boolean {
     return this.inHome >= this.#limits.waitingCommandsMax || this.bytesInHome >= this.#limits.waitingBytesMax
   }
@@ -71,7 +74,10 @@ export class AdmissionControl {
     if (commands > 0) this.#throughput.recordBatch(commands, ms)
   }
 
-  /** Why a command of so many bytes is refused now: 'overloaded', 'queue-full' or 'queue-slow', each with a pause. Null when it may come in. */
+  /**
+   * Returns the error with which a command of this size is refused now, or null if the command can be admitted. The
+   * error is 'overloaded', 'queue-full' or 'queue-slow', and includes a retry delay.
+   */
   refusal(bytes: number, outcomesMax = this.#limits.outcomesMax): HeadraceError | null {
     const { inFlightMax, waitingCommandsMax, waitingBytesMax, expectedWaitMsMax, eventsMax } = this.#limits
     const { callers, bytesInHome, events, outcomes, expectedWaitMs } = this
@@ -111,7 +117,11 @@ export class AdmissionControl {
     return null
   }
 
-  /** Why commands of this name are refused now: 'queue-full'. What was accepted before may still become a dead letter: none is ever dropped for room. */
+  /**
+   * Returns a 'queue-full' error if commands with this name are refused because of `deadLettersMax`, and null
+   * otherwise. Commands that were already accepted can still become dead letters. A dead letter is never deleted to
+   * free capacity.
+   */
   refusalOf(command: string): HeadraceError | null {
     if (this.#failingCommands.size === 0 || !this.#failingCommands.has(command)) return null
     return new HeadraceError(
@@ -125,32 +135,32 @@ export class AdmissionControl {
     for (const { command } of deadLetters) if (++this.deadLetters >= this.deadLettersMax) this.#failingCommands.add(command)
   }
 
-  /** So many dead letters were redriven or dropped. */
+  /** Records that `count` dead letters were redriven or dropped. */
   deadLettersRemoved(count: number): void {
     this.deadLetters -= count
     if (this.deadLetters < this.deadLettersMax) this.#failingCommands.clear()
   }
 
-  /** A command came into home, or left it. */
+  /** Updates the counters after a command was added to home (1) or removed from home (-1). */
   adjustInHome(commands: 1 | -1, bytes: number): void {
     this.inHome += commands
     this.bytesInHome += commands * bytes
   }
 }
 
-/** Weight of the newest batch in the averages. */
+/** The weight of the newest batch in the moving averages. */
 const newestWeight = 0.2
-/** A stop says nothing of the pace, unless there was another within so many batches. */
+/** A stalled (unusually slow) batch is ignored in the throughput estimate, unless another stall occurred within this many batches. */
 const stallsApartMin = 5
 
-/** How fast batches go, as far as the last ones tell. */
+/** Estimates the throughput from the durations of recent batches. */
 class ThroughputEstimator {
   readonly #batchCommandsMax: number
-  /** Milliseconds of a batch, whatever its size; null until the first. */
+  /** The average duration of a batch of any size, in milliseconds. Null until the first batch. */
   #batchMs: number | null = null
-  /** Milliseconds of a command in a batch that was at least half full; null until the first. */
+  /** The average time per command in batches that were at least half full, in milliseconds. Null until the first such batch. */
   #commandMs: number | null = null
-  /** The last batch that has counted. */
+  /** The last batch that was included in the averages. */
   #lastBatch: TimedBatch | null = null
   #batchesSinceStall = stallsApartMin
 
@@ -158,7 +168,7 @@ class ThroughputEstimator {
     this.#batchCommandsMax = batchCommandsMax
   }
 
-  /** Tells of a batch that took `ms` from begin to commit. */
+  /** Records a batch that took `ms` milliseconds from begin to commit. */
   recordBatch(commands: number, ms: number): void {
     const isStalled = this.#lastBatch !== null && isStall({ commands, ms }, this.#lastBatch)
     const isRare = this.#batchesSinceStall >= stallsApartMin
@@ -166,7 +176,8 @@ class ThroughputEstimator {
     if (isStalled && isRare) return
     this.#lastBatch = { commands, ms }
     if (commands * 2 >= this.#batchCommandsMax) {
-      // A server that has just stood may stand again: that batch must not set the pace alone.
+      // A database server that has just stalled may stall again. Seed the average from the earlier batches, so that a stalled
+      // batch does not determine the estimate alone.
       if (!isRare) this.#commandMs ??= this.estimateMs(1) / this.#batchCommandsMax
       this.#commandMs = movingAverage(this.#commandMs, ms / commands)
     }
@@ -174,10 +185,9 @@ class ThroughputEstimator {
   }
 
   /**
-   * How long so many commands take, in milliseconds. A batch costs nearly the
-   * same for one command as for a hundred, so the rate of small batches says
-   * nothing of what full ones will do: until one was seen, every batch is taken
-   * to be full.
+   * Estimates how long it takes to apply this many commands, in milliseconds. A batch costs nearly the same for one
+   * command as for a hundred, so the rate of small batches does not predict the rate of full batches. Until a batch
+   * that is at least half full has been measured, a full batch is assumed to take as long as the measured batches.
    */
   estimateMs(commands: number): number {
     if (this.#commandMs !== null) return commands * this.#commandMs

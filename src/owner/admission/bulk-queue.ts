@@ -1,25 +1,25 @@
 /**
- * Where lines of bulk requests wait for room. They come in as they stand, so
- * that lines of one key keep their order.
+ * Queues the lines (commands) of bulk requests until the owner has capacity for them. Lines are admitted in their order
+ * of arrival, so that lines with the same key keep their order.
  */
 import { Deque } from '../../std/collections/deque.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 
-/** Commands that wait here at once. Edges let fewer in, by their own limits. */
+/** The maximum number of commands in this queue. Edges normally enforce their own lower limits first. */
 const commandsMax = 1_000_000
 
-/** Refusals that concern one command, and no others behind it. */
+/** Returns true if a refusal applies only to this command, and not to the commands queued behind it. */
 export const isCommandSpecific = ({ code }: HeadraceError): boolean => code === 'key-blocked'
 
 interface QueuedLine {
   readonly entry: { readonly id: string }
-  /** When it came, on the monotonic clock. */
+  /** The time at which the line arrived, on the monotonic clock. */
   readonly takenAt: number
 }
 
 export class BulkQueue<Line extends QueuedLine> {
   #commands = new Deque<Line>()
-  /** How many wait under each id: whoever asks for one must not hold up the owner by a walk through all. */
+  /** The number of queued commands for each id. With this index, a lookup by id does not block the owner by scanning the whole queue. */
   readonly #countById = new Map<string, number>()
   readonly #waitMsMax: number
 
@@ -45,7 +45,10 @@ export class BulkQueue<Line extends QueuedLine> {
     this.#countById.set(id, (this.#countById.get(id) ?? 0) + 1)
   }
 
-  /** Gives away those for whom there is room, and with a refusal those that have waited for too long. */
+  /**
+   * Dequeues, in order, the commands for which there is capacity. A command that has waited too long, or whose refusal
+   * applies only to that command, is dequeued with its refusal.
+   */
   drain(refusalOf: (command: Line) => HeadraceError | null, onDequeue: (command: Line, refusal: HeadraceError | null) => void): void {
     for (let next = this.#commands.peek(); next !== undefined; next = this.#commands.peek()) {
       const refusal = refusalOf(next)
@@ -60,7 +63,7 @@ export class BulkQueue<Line extends QueuedLine> {
     }
   }
 
-  /** Gives away everybody who waits here. */
+  /** Removes and returns all queued commands. */
   clear(): Line[] {
     const commands = [...this.#commands]
     this.#commands = new Deque()

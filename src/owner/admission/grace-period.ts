@@ -1,20 +1,30 @@
 /**
- * For how long many waiting callers are a backlog, and no overload. After the loop has stood,
- * because the storage was away or there was no owner, all come at once who would have come
- * meanwhile. That can be written, given a little time; refused, they would only come again.
+ * Defines the grace period after a stall, in which a large number of waiting callers counts as a backlog and not as an
+ * overload. A stall is a time in which the owner's loop makes no progress, because the storage is unavailable or there
+ * is no owner. After a stall, all delayed requests arrive at once. The owner can write them if it gets a little time,
+ * and refusing them would only cause retries.
  *
- * A stop is told by its length, since a server that falls silent gives no error. An app
- * whose batches always take long does not stand, nor does a loop that has no work.
+ * A stall is detected by its duration, because an unresponsive database server returns no error. Batches that are
+ * always slow are not a stall, and neither is an idle loop.
  */
 
-/** A stop lasts at least `msMin`, and so many times as long as a usual batch: as a whole, and for each command. */
+/**
+ * A batch counts as a stall if it takes at least `msMin`, at least `batchFactorMin` times as long as a usual batch, and
+ * at least `commandFactorMin` times as long per command.
+ */
 const stallThreshold = { msMin: 1_000, batchFactorMin: 10, commandFactorMin: 3 }
-/** Time to catch up, as a multiple of the stop: enough for an app that runs at three quarters of what it can write. */
+/**
+ * The time allowed for catching up after a stall, as a multiple of the stall's duration. This is enough for an app that
+ * runs at three quarters of its write capacity.
+ */
 const graceFactor = 3
 const graceMsMax = 30_000
-/** A shorter overload may be that of a server which slows down before it stands. */
+/**
+ * A stall still starts a grace period if it follows an overload shorter than this, in milliseconds. Such an overload
+ * may be caused by a database server that slows down before it stalls.
+ */
 const overloadMsMin = 2_000
-/** A new owner does not know for how long there was none. */
+/** The grace period after a takeover, in milliseconds. It is fixed, because a new owner does not know how long there was no owner. */
 const afterTakeOverMs = 10_000
 
 export interface TimedBatch {
@@ -22,7 +32,7 @@ export interface TimedBatch {
   readonly ms: number
 }
 
-/** Whether a batch took far longer than another one lets expect. */
+/** Returns true if a batch took far longer than expected from the `usual` batch. */
 export function isStall({ commands, ms }: TimedBatch, usual: TimedBatch): boolean {
   return (
     ms >=
@@ -33,19 +43,22 @@ export function isStall({ commands, ms }: TimedBatch, usual: TimedBatch): boolea
   )
 }
 
-/** What a turn of the loop begins with: room for all, more who may wait, or more who are refused. */
+/**
+ * The load at the start of a loop iteration. 'calm': there is capacity for all callers. 'backlog': callers exceed the
+ * capacity, but may wait. 'overload': the excess callers are refused.
+ */
 export type Pressure = 'calm' | 'backlog' | 'overload'
 
 export class GracePeriod {
   #until: number
-  /** When the first stop ended that is not caught up with. */
+  /** The end time of the earliest stall from which the owner has not yet caught up. */
   #behindSince: number | null = null
   #overloadSince: number | null = null
-  /** When a turn began or ended last. */
+  /** The time at which a loop iteration last began or ended. */
   #markedAt = 0
-  /** The turn under way, together with those that failed in a row before it. */
+  /** The current loop iteration. Its duration includes the consecutive failed iterations directly before it. */
   #iteration: { ms: number; hasFailed: boolean; readonly mayGrantGrace: boolean } | null = null
-  /** The last two turns that had a batch, since one of them may have been a stop. */
+  /** The last two loop iterations that applied a batch. Two are stored because one of them may have been a stall. */
   #recentBatches: readonly TimedBatch[] = []
 
   constructor(tookOver: boolean) {
@@ -59,13 +72,15 @@ export class GracePeriod {
   beginIteration(pressure: Pressure): void {
     const now = performance.now()
     const idleMs = now - this.#markedAt
-    // Writes may fail at once: the stop goes on while commands keep coming. When none came, that was time to catch up.
+    // Writes may fail immediately, so the time between failed iterations counts as part of the stall while commands keep
+    // arriving. A long gap without commands counts as time spent catching up instead.
     if (this.#iteration !== null) this.#iteration.ms += idleMs < stallThreshold.msMin ? idleMs : -idleMs / graceFactor
     this.#markedAt = now
     if (this.#iteration !== null && this.#iteration.ms >= 0) return
     if (pressure === 'calm') this.#behindSince = null
     this.#overloadSince = pressure === 'overload' ? (this.#overloadSince ?? now) : null
-    // Otherwise an overload with stops in it would never be met.
+    // Grant no grace period during a lasting overload or backlog. Otherwise an overload with repeated stalls would never trigger
+    // load shedding.
     const mayGrantGrace = now - (this.#overloadSince ?? now) < overloadMsMin && now - (this.#behindSince ?? now) < graceMsMax
     this.#iteration = { ms: 0, hasFailed: false, mayGrantGrace }
   }
@@ -76,7 +91,7 @@ export class GracePeriod {
     iteration.ms += now - this.#markedAt
     this.#markedAt = now
     if (hasFailed) {
-      // More would give no more time, and only outlast an idle loop.
+      // Cap the recorded stall. A longer stall would not extend the grace period, and would only need more idle time to be canceled out.
       iteration.ms = Math.min(iteration.ms, graceMsMax / graceFactor)
       iteration.hasFailed = true
       return
@@ -88,7 +103,7 @@ export class GracePeriod {
         ? iteration.ms >= stallThreshold.msMin
         : this.#recentBatches.some((usual) => isStall(batch, usual))
     if (hasStalled && iteration.mayGrantGrace) {
-      // A stop uses up nothing of what an earlier one has left.
+      // The time spent in this stall does not use up the grace period that remains from an earlier stall.
       const leftMs = this.#behindSince === null ? 0 : Math.max(0, this.#until - (now - iteration.ms))
       this.#until = Math.max(this.#until, now + Math.min(graceMsMax, leftMs + graceFactor * iteration.ms))
       this.#behindSince ??= now

@@ -1,11 +1,11 @@
 /**
- * Looks up the ids of commands that are about to be refused: such a command may be
- * a resend of one that was accepted.
+ * Looks up the ids of commands that are about to be refused, because such a command may be a resend of a command that
+ * was already accepted.
  *
- * Anybody can cause refusals at any rate, so their lookups must stay cheap:
- * - Lookups share rounds. A round walks through memory once, and reads home at most
- *   twice. Home recognizes a new id by its fingerprint, without reading an outcome.
- * - One round runs at a time, and rounds take at most a quarter of the time.
+ * Any client can cause refusals at any rate, so these lookups must stay cheap:
+ * - Lookups are batched into rounds. A round scans the commands in memory once, and reads home at most twice. Home
+ *   recognizes a new id by its fingerprint, without reading an outcome.
+ * - Only one round runs at a time, and rounds use at most a quarter of the elapsed time.
  */
 import type { Home, StoredOutcome } from '../../home/contract.ts'
 import type { CommandMessage } from '../../link/contract.ts'
@@ -20,18 +20,27 @@ import { scopedId } from '../outcome.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 
 const roundIdsMax = 1_000
-/** With so many ids waiting for a round, lookups that are optional are skipped. */
+/** Optional lookups are skipped while at least this many ids are waiting to be looked up. */
 const backlogIdsMax = 10_000
-/** A round is charged this multiple of its duration. */
+/**
+ * Each round of lookups uses up this multiple of its duration from the time budget. A factor of 4 limits lookups to a
+ * quarter of the time.
+ */
 const chargeFactor = 4
-/** Rounds run without a pause until their charges are so far ahead of the clock, in milliseconds. */
+/** Rounds of lookups run without a pause until they have exceeded their time budget by this much, in milliseconds. */
 const burstMs = 50
-/** The longest pause between two rounds, in milliseconds: a round may have waited for home for seconds. */
+/**
+ * The maximum pause between two rounds of lookups, in milliseconds. Without this limit, a round that waited seconds for
+ * home would cause a very long pause.
+ */
 const pauseMsMax = 250
 /** The pause before a command in progress is looked up again, in milliseconds. */
 const pollMs = 50
 
-/** `persisted`: the command would survive a crash. `running`: it is only in memory, or its outcome must not be reported yet. */
+/**
+ * The result of looking up an id. 'kept' means that the command is persisted and would survive a crash. 'running' means
+ * that the command is only in memory, or that its outcome must not be reported yet.
+ */
 export type IdLookupResult =
   | { readonly state: 'done'; readonly outcome: StoredOutcome }
   | { readonly state: 'kept'; readonly digest: string }
@@ -40,16 +49,16 @@ export type IdLookupResult =
 export interface IdLookupsDependencies {
   readonly home: Pick<Home, 'waitingAmong' | 'outcomes'>
   readonly backlog: Pick<Backlog, 'commandLists' | 'callers'>
-  /** Ends the pauses. */
+  /** Aborts when the owner stops, which cancels all pauses between lookups. */
   readonly stopped: AbortSignal
 }
 
 export class IdLookups {
   readonly #dependencies: IdLookupsDependencies
-  /** The ids that wait for a round, oldest first. */
+  /** The ids that are waiting for a round of lookups, oldest first. */
   readonly #pending = new Map<string, Deferred<IdLookupResult>>()
   readonly #coalescer = new Coalescer(() => this.#runRound())
-  /** When all earlier rounds are paid for, on the monotonic clock. */
+  /** The time at which the time budget will have covered all earlier rounds of lookups, on the monotonic clock. */
   #paidAt = 0
   #poll: Promise<void> | null = null
 
@@ -61,7 +70,7 @@ export class IdLookups {
     return this.#pending.size >= backlogIdsMax
   }
 
-  /** Looks in memory and in home, after this call. Rejects with the errors of home. */
+  /** Looks up an id in memory and in home. The lookup starts after this call. Rejects with home's error if home cannot be read. */
   find(id: string): Promise<IdLookupResult> {
     const result = this.#pending.get(id) ?? deferred<IdLookupResult>()
     this.#pending.set(id, result)
@@ -69,7 +78,7 @@ export class IdLookups {
     return result.promise
   }
 
-  /** Resolves when it is time to look again. All callers share one timer, and so the next round. */
+  /** Resolves when it is time to repeat a lookup. All callers share one timer, so their lookups also share the next round. */
   nextPoll(): Promise<void> {
     this.#poll ??= pause(pollMs, this.#dependencies.stopped).then(() => {
       this.#poll = null
@@ -77,7 +86,10 @@ export class IdLookups {
     return this.#poll
   }
 
-  /** Whether home has this command or its outcome, under the same id and with the same input. Waits while home cannot be read. False after the stop. */
+  /**
+   * Returns true if home has this command or its outcome, with the same id and the same input. Waits while home cannot
+   * be read. Returns false after the owner has stopped.
+   */
   async isInHome(message: CommandMessage): Promise<boolean> {
     const id = validScopedId(message)
     while (id !== null && !this.#dependencies.stopped.aborted) {
@@ -112,7 +124,10 @@ export class IdLookups {
     if (this.#pending.size > 0) this.#coalescer.trigger()
   }
 
-  /** The places are searched in the order in which a command passes them, so that none slips through. */
+  /**
+   * Searches memory, then the waiting commands in home, then the outcomes. A command moves through these places in the
+   * same order, so the search cannot miss a command that moves concurrently.
+   */
   async #lookUp(ids: readonly string[]): Promise<(id: string) => IdLookupResult> {
     const { home, backlog } = this.#dependencies
     const wanted = new Set(ids)
@@ -133,7 +148,10 @@ export class IdLookups {
   }
 }
 
-/** The scoped id of a message. Null if no owner can have accepted it: a slash in a name could even address another tenant. */
+/**
+ * Returns the scoped id (`command/tenant/id`) of a message. Returns null if the address is invalid, because no owner
+ * can have accepted such a message. A slash in a name could even address another tenant's id.
+ */
 export function validScopedId(message: CommandMessage): string | null {
   try {
     checkAddress(message)
@@ -143,7 +161,10 @@ export function validScopedId(message: CommandMessage): string | null {
   return isName(message.command) ? scopedId(message.command, message.tenant, message.id) : null
 }
 
-/** The input of a refused message. It is parsed and digested only when an id is found, and not again at each poll. */
+/**
+ * The input of a refused message. The input is parsed and hashed only if the message's id is found, and the digest is
+ * reused for later polls.
+ */
 export class RefusedInput {
   readonly #input: string
   #digest: string | null | undefined
@@ -153,7 +174,7 @@ export class RefusedInput {
     this.#input = input
   }
 
-  /** Null when the input is not JSON. */
+  /** The digest of the input. Null if the input is not valid JSON. */
   get digest(): string | null {
     try {
       if (this.#digest === undefined) this.#digest = digestOfJson(parseJson(this.#input, { name: 'The input' }))
@@ -163,7 +184,7 @@ export class RefusedInput {
     return this.#digest
   }
 
-  /** Whether a stored digest is that of this input. */
+  /** Returns true if the stored digest matches this input. */
   matches(stored: string): boolean {
     const { digest } = this
     if (this.#compared?.stored !== stored)

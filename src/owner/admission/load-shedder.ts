@@ -1,20 +1,19 @@
 /**
- * Too many callers: who of those that wait for an outcome may stay.
+ * Decides which commands to refuse when too many callers are waiting for an outcome.
  *
- * A burst waits for a moment, and is served. When more comes than can be written
- * for longer than that, a long queue serves nobody sooner: it only lets all of
- * them wait. (RFC 8289 tells the two apart in the same way.)
+ * A short burst waits briefly and is then served. If commands arrive faster than they can be written for a longer time,
+ * a long queue adds no throughput and only delays every caller. RFC 8289 (CoDel) distinguishes these two cases in the
+ * same way.
  *
- *   open ──more wait than have room, and no fewer overloadIntervalMs later──> full
- *   full ──nobody came, or all had room, for overloadIntervalMs──> open
+ *   normal   ──the queue is over capacity, and is no shorter overloadIntervalMs later──> shedding
+ *   shedding ──no arrivals, or the queue is within capacity, for overloadIntervalMs────> normal
  *
- * It stays open while the loop catches up after a stop (grace-period.ts).
+ * No commands are shed while the loop catches up after a stall (see `grace-period.ts`).
  *
- * While it is full, the room is dealt out before each batch, as one deals cards:
- * each tenant in turn has one command more, the one of highest priority first.
- * So nobody is refused who asks for less than a fair share, and what some leave
- * of theirs is there for the others. Until then nothing is done for a command but
- * to remember it, however many tenants there are.
+ * While shedding, the available slots are assigned to the tenants round-robin before each batch. In each round, every
+ * tenant gets one more slot, for its command with the highest priority. So a tenant that uses less than its fair share
+ * is never refused, and unused shares go to the other tenants. Until shedding starts, the only work per command is to
+ * record it, regardless of the number of tenants.
  */
 import type { Priority } from '../../queue/contract.ts'
 import { Deque } from '../../std/collections/deque.ts'
@@ -22,10 +21,10 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { GracePeriod } from './grace-period.ts'
 import type { CommandState } from '../command.ts'
 
-/** How long a crowd must last to be one, in milliseconds: the interval of RFC 8289. */
+/** The queue must stay over capacity for this long to count as an overload, in milliseconds. This is the interval from RFC 8289. */
 const overloadIntervalMs = 100
 
-/** What callers hear who have to go: one error for all of them, since they are many. */
+/** The error for callers whose commands are shed. They all share one instance, because there can be many of them. */
 export const overloadError = new HeadraceError(
   'queue-slow',
   'Commands arrive faster than they can be written. Send the command again after the pause.',
@@ -36,17 +35,20 @@ export const overloadError = new HeadraceError(
 
 export class LoadShedder {
   readonly #gracePeriod: GracePeriod
-  /** Those that came since the last look. */
+  /** The commands that have arrived since the last call to `selectToShed`. */
   #newest: CommandState[] = []
-  /** The others, in order of position. Some that were refused or answered are still among them. */
+  /**
+   * The commands that arrived before the last call to `selectToShed`, in order of position. The queue may still contain
+   * commands that have been refused or completed.
+   */
   #commands = new Deque<CommandState>()
   #isShedding = false
-  /** When more began to wait than have room, and how many did. */
+  /** The start of the current interval in which the queue is over capacity, and the queue length at that time. */
   #intervalStartedAt = 0
   #countAtIntervalStart = 0
-  /** Position of the last command that went into a batch. */
+  /** The position of the last command that was added to a batch. */
   lastBatchedPosition = 0
-  /** When more were seen last than have room. */
+  /** The time at which the queue was last seen to be over capacity. */
   #overCapacityAt = Number.NEGATIVE_INFINITY
 
   constructor(tookOver: boolean) {
@@ -57,15 +59,17 @@ export class LoadShedder {
     this.#newest.push(command)
   }
 
-  /** The loop is through with what it took after `selectToShed`. */
+  /** Records the end of the loop iteration that began with the call to `selectToShed`. */
   endIteration(commands: number, hasFailed: boolean): void {
     this.#gracePeriod.endIteration(commands, hasFailed)
   }
 
   /**
-   * A batch is about to be taken. Returns those that have to go. Room is for as many as the batch
-   * takes; or as many as there are commands that nobody waits for, since these
-   * make callers wait whoever is refused; and for who had room before.
+   * Returns the commands to refuse. Called before each batch is formed. The capacity is the largest of three numbers:
+   * - The maximum batch size.
+   * - The number of queued commands that no caller waits for, because these delay the callers no matter which commands
+   *   are refused.
+   * - The number of commands that were given a slot earlier and are still waiting.
    */
   selectToShed(commandsAhead: number, batchCommandsMax: number): readonly CommandState[] {
     const commands = this.#commands
@@ -79,31 +83,32 @@ export class LoadShedder {
     const isBacklog = !fits && this.#gracePeriod.isActive
     if (isBacklog) this.#overCapacityAt = Number.NEGATIVE_INFINITY
     const mustShed = !fits && !isBacklog && this.#isSustained(commands)
-    // One batch with room for all does not end an overload.
+    // A single batch with capacity for all commands does not end an overload.
     const isOverload = this.#isShedding && performance.now() - this.#overCapacityAt < overloadIntervalMs
     this.#gracePeriod.beginIteration(isOverload ? 'overload' : fits ? 'calm' : 'backlog')
     return mustShed ? this.#shedByFairShare(capacity) : []
   }
 
-  /** More wait than have room: whether they are more than a burst. */
+  /** Called when the queue is over capacity. Returns true if this is a sustained overload and not a short burst. */
   #isSustained(commands: Deque<CommandState>): boolean {
     const now = performance.now()
-    // The first of them came long after the last crowd: nobody came in between, or all had room.
+    // A new episode starts if the oldest waiting command arrived long after the queue was last over capacity. In between, either
+    // no commands arrived or all of them fit.
     const isNew = (commands.peek() as CommandState).takenAt - this.#overCapacityAt >= overloadIntervalMs
     this.#overCapacityAt = now
     if (isNew) this.#isShedding = false
     else if (this.#isShedding || now - this.#intervalStartedAt < overloadIntervalMs) return this.#isShedding
     else this.#isShedding = commands.length >= this.#countAtIntervalStart
-    // It has just begun, or may be a burst on its way out.
+    // Start a new interval. Either the queue has only just exceeded its capacity, or it may be a burst that is already shrinking.
     this.#intervalStartedAt = now
     this.#countAtIntervalStart = commands.length
     return this.#isShedding
   }
 
-  /** Gives each tenant a place in turn, and returns those for whom none is left. */
+  /** Assigns the slots to the tenants round-robin, and returns the commands that get no slot. */
   #shedByFairShare(capacity: number): readonly CommandState[] {
     const ranked: Record<Priority, CommandState[]> = { high: [], normal: [], low: [] }
-    /** How many places each tenant has. */
+    /** The number of slots that have been assigned to each tenant. */
     const slotsByTenant = new Map<string, number>()
     const takeSlot = ({ entry: { tenant } }: CommandState): number => {
       const slot = slotsByTenant.get(tenant) ?? 0
@@ -133,7 +138,10 @@ export class LoadShedder {
   }
 }
 
-/** Whether it may still be refused: it is written nowhere, and nobody was told that it is kept, or is about to be. */
+/**
+ * Returns true if the command can still be refused. That is the case if it has not been written anywhere, and its
+ * caller has neither received nor requested a confirmation that it is persisted.
+ */
 function mayShed({ stage, inHome, persistRequested }: CommandState): boolean {
   return (stage === 'ready' || stage === 'home') && !inHome && !persistRequested
 }

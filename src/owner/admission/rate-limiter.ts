@@ -1,32 +1,37 @@
 /**
- * Counts how often commands come, for each tenant and each key, where the app has
- * declared a rate. There is one owner, so its count is that of all nodes. It is in
- * memory: a new owner begins anew.
+ * Enforces the rate limits that the app declares per tenant and per key. An app has only one owner, so the owner's
+ * counters cover all nodes. The counters are in memory, and a new owner starts from zero.
  *
- * For each name one number is kept, the time at which its rate would be used up
- * by nothing: the generic cell rate algorithm (ITU-T I.371). A rate of 100 in 10 s
- * lets 100 come at once, and then one each 0.1 s.
+ * The limiter uses the generic cell rate algorithm (ITU-T I.371). For each tenant or key it stores one number: the time
+ * at which the full allowance is available again. A rate of 100 in 10 s allows a burst of 100 commands, and then one
+ * command every 0.1 s.
  *
- * The backlog of an earlier owner arrives all at once, although it was accepted over
- * some time. So it has counts of its own, which allow what a rate allows in that time.
+ * The backlog of a previous owner is resent all at once, although its commands were accepted over a period of time. The
+ * backlog therefore has separate counters, which allow as many commands as the rate allows in that period.
  */
 import type { Rate, Rates } from '../../app/rate-limits.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
-/** Names that one rate remembers. Past it the one that came first is forgotten, and begins anew. */
+/**
+ * The maximum number of tenants or keys that one rate limit tracks. Above it, the least recently used entry is deleted,
+ * and its count restarts from zero.
+ */
 const namesMax = 1_000_000
-/** Commands between two looks for names to forget. Each look walks over all that was deleted from the front of the Map. */
+/**
+ * The number of commands between two sweeps for expired entries. Sweeps are infrequent because each sweep iterates over
+ * all slots that were deleted from the front of the Map.
+ */
 const sweepEveryCommands = 1_024
 
-/** The longest time over which the backlog of an earlier owner is taken to have been accepted, in milliseconds. */
+/** The limiter assumes that a previous owner accepted its backlog within at most this many milliseconds. */
 const backlogMsMax = 120_000
 
-/** The sender and the key of a command. */
+/** The tenant and the key of a command. */
 type RateSubjects = { readonly [K in keyof Rates]-?: string }
 
 export class RateLimiter {
   readonly #appCounters: readonly RateCounter[]
-  /** By name of the command. */
+  /** The counters that apply to each command, by command name. */
   readonly #countersByCommand: ReadonlyMap<string, readonly RateCounter[]>
 
   /** `now` is a monotonic clock, in milliseconds. */
@@ -41,17 +46,20 @@ export class RateLimiter {
     )
   }
 
-  /** Throws 'rate-limited' when a command may not come now. */
+  /** Throws 'rate-limited' if the command would exceed a rate limit. */
   check(command: string, subjects: RateSubjects): void {
     for (const counter of this.#countersByCommand.get(command) ?? []) counter.check(subjects)
   }
 
-  /** A command has come. */
+  /** Counts an admitted command against its rate limits. */
   count(command: string, subjects: RateSubjects): void {
     for (const counter of this.#countersByCommand.get(command) ?? []) counter.add(subjects)
   }
 
-  /** In place of `check`, for a command that an earlier owner may have accepted. */
+  /**
+   * Replaces `check` for a resent command that a previous owner may have accepted. Checks and updates the separate
+   * counters for such commands.
+   */
   checkBacklog(command: string, subjects: RateSubjects): void {
     const counters = (this.#countersByCommand.get(command) ?? []).map(({ backlogCounter }) => backlogCounter)
     for (const counter of counters) counter.check(subjects)
@@ -68,12 +76,12 @@ function createCounters(prefix: string, rates: Rates, now: () => number): RateCo
 
 class RateCounter {
   readonly #scope: keyof Rates
-  /** What a client is told: `policy` is `tenant`, or `order.buy/key`. */
+  /** The limit as it is reported to clients. `policy` is, for example, `tenant` or `order.buy/key`. */
   readonly #limit: Rate & { readonly policy: string }
   readonly #now: () => number
-  /** When everything that came is made up for, by name; the one that came last is the last. */
+  /** For each tenant or key, the time at which its full allowance is available again. The most recently used entry comes last. */
   readonly #emptyAt = new Map<string, number>()
-  /** The count allows a further burst of what the rate allows in so many milliseconds. */
+  /** Enlarges the allowed burst by the number of commands that the rate allows in this many milliseconds. */
   readonly #extraMs: number
   #sinceSweep = 0
   #backlogCounter: RateCounter | null = null
@@ -96,7 +104,7 @@ class RateCounter {
     const { commands, seconds } = this.#limit
     const windowMs = seconds * 1_000
     const waitMs = emptyAt + windowMs / commands - windowMs - this.#extraMs - this.#now()
-    // Times are sums of fractions.
+    // The times are sums of fractions, so allow for rounding errors.
     if (waitMs <= 1e-6) return
     throw new HeadraceError(
       'rate-limited',
@@ -110,7 +118,7 @@ class RateCounter {
     const { commands, seconds } = this.#limit
     const now = this.#now()
     const windowMs = seconds * 1_000
-    // A backlog may use up the rate for new commands, but leaves no debt.
+    // A resent backlog may use up the allowance for new commands. The cap prevents the backlog from using up future allowance too.
     const emptyAt = Math.min(now + windowMs + this.#extraMs, Math.max(now, this.#emptyAt.get(name) ?? now) + windowMs / commands)
     this.#emptyAt.delete(name)
     this.#emptyAt.set(name, emptyAt)
@@ -118,7 +126,10 @@ class RateCounter {
     if (this.#sinceSweep === 0) this.#sweep(now)
   }
 
-  /** Two of the oldest go for each that came, as far as nothing is held against them. */
+  /**
+   * Deletes the oldest entries whose allowance has fully recovered, at most two for each command counted since the last
+   * sweep. Also enforces `namesMax`.
+   */
   #sweep(now: number): void {
     let deleted = 0
     for (const [oldest, oldestEmptyAt] of this.#emptyAt) {

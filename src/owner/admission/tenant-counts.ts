@@ -1,16 +1,15 @@
 /**
- * Which tenants have sent most commands lately, and how many of those were refused
- * because too much came. Callers may be any number of tenants, so only the busiest
- * are remembered.
+ * Counts the recent commands of each tenant, and how many of them were refused because of an overload or a rate limit.
+ * The number of tenants is unbounded, so only the busiest tenants are tracked.
  *
- * Edges refuse most of a flood by themselves (`edge/admission/throttle.ts`). The owner still
- * hears from each tenant that they hold back, but counts fewer refusals than clients get.
+ * During a flood, the edges refuse most requests without contacting the owner (`edge/admission/throttle.ts`). The owner
+ * still receives some requests from each throttled tenant, but it counts fewer refusals than the clients see.
  */
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 
-/** "Lately" is the span under way and the one before it, each of so many milliseconds. */
+/** The length of a counting window, in milliseconds. The recent counts cover the current window and the previous window. */
 const windowMs = 5_000
-/** Tenants that one span remembers. Past it the quieter half is forgotten. */
+/** The maximum number of tenants that one window tracks. At this limit, the less active half of the tenants is deleted. */
 const tenantsMax = 1_000
 
 const overloadCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 'queue-full', 'queue-slow', 'rate-limited'])
@@ -25,13 +24,13 @@ export interface TenantCount extends Readonly<Count> {
 }
 
 export interface RecentTenantCounts {
-  /** The time that was counted, in milliseconds: 5 to 10 seconds, and less after a start. */
+  /** The period that the counts cover, in milliseconds. It is 5 to 10 seconds, or less just after startup. */
   readonly overMs: number
-  /** Of all tenants. */
+  /** The number of refused commands, summed over all tenants. */
   readonly refused: number
-  /** Those of them that a rate limit refused: the app had room for them. */
+  /** How many of the refused commands were refused by a rate limit, and not for lack of capacity. */
   readonly limited: number
-  /** The one that sent most comes first. */
+  /** The busiest tenants, in descending order of the number of commands sent. */
   readonly greediest: readonly TenantCount[]
 }
 
@@ -54,7 +53,10 @@ export class TenantCounts {
     this.#countOf(tenant).taken += 1
   }
 
-  /** `wasAdmitted`: the command was counted as taken, and had to go. */
+  /**
+   * Counts a refusal that was caused by an overload or a rate limit. `wasAdmitted` is true if the command had already
+   * been counted as admitted.
+   */
   recordRefused(tenant: string, code: ErrorCode, wasAdmitted = false): void {
     if (!overloadCodes.has(code)) return
     const count = this.#countOf(tenant)
@@ -64,7 +66,10 @@ export class TenantCounts {
     if (code === 'rate-limited') this.#window.limited += 1
   }
 
-  /** To be called about once a second, so that no command has to read the clock. */
+  /**
+   * Starts a new window if the current window has ended. Call it about once a second, so that counting a command does
+   * not have to read the clock.
+   */
   tick(): void {
     const now = this.#now()
     if (now - this.#window.since < windowMs) return

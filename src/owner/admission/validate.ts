@@ -1,6 +1,6 @@
 /**
- * Accepting is pure: a message becomes a checked command, or an error that says
- * what is wrong with it. Nothing is kept, counted or looked up here.
+ * Validates incoming commands. A message becomes either a validated command or an error that says what is wrong with
+ * the message. Validation has no side effects: nothing is stored, counted or looked up here.
  */
 import { type AnyCommand, unknownCommand } from '../../app/command.ts'
 import { checkTenant } from '../../app/identify.ts'
@@ -15,7 +15,7 @@ import { scopedId } from '../outcome.ts'
 
 const idPattern = /^[\x21-\x7e]{1,128}$/
 
-/** What the schemas of a command made of its input and its caller. */
+/** A command's input and caller identity, as the command's schemas returned them. */
 export interface ValidatedInput {
   readonly value: unknown
   readonly caller: unknown
@@ -24,25 +24,23 @@ export interface ValidatedInput {
 export interface ValidatedCommand extends ValidatedInput {
   readonly command: AnyCommand
   readonly key: string
-  /** Unique in all of home. */
+  /** The command's id, scoped by command name and tenant so that it is unique in home. */
   readonly id: string
   readonly digest: string
-  /** In milliseconds since 1970. */
+  /** The time at which the command was accepted, in milliseconds since 1970. */
   readonly acceptedAt: number
 }
 
-/** A command that was checked when it was accepted, and whose schemas are asked again when it is applied. */
+/** A command that was validated when it was accepted. Its schemas run again when the command is applied. */
 export interface AcceptedCommand extends Omit<ValidatedCommand, 'command' | keyof ValidatedInput> {
-  /** Null when the app has no such command any more. */
+  /** The command's definition, or null if the app no longer defines the command. */
   readonly command: AnyCommand | null
 }
 
 /**
- * Checks a message. The answer is a promise only when a schema of the command
- * has checks that take time. Throws, or rejects with, 'command-unknown',
- * 'tenant-invalid', 'id-invalid', 'body-too-large', 'body-not-json',
- * 'caller-unknown', 'caller-refused', 'input-invalid', 'key-invalid' and
- * 'handler-timeout'.
+ * Validates a command message. Returns a promise only if one of the command's schemas is asynchronous. Throws, or
+ * rejects with, 'command-unknown', 'tenant-invalid', 'id-invalid', 'body-too-large', 'body-not-json', 'caller-unknown',
+ * 'caller-refused', 'input-invalid', 'key-invalid' or 'handler-timeout'.
  */
 export function validateCommand(
   commands: ReadonlyMap<string, AnyCommand>,
@@ -59,7 +57,7 @@ export function validateCommand(
       `The input of command '${command.name}' has more than ${limits.inputBytesMax} bytes as JSON (inputBytesMax).`,
     )
   const rawInput = parseJson(input, { name: 'The input' })
-  // Before a schema sees it, and may change it.
+  // Compute the digest before the schema runs, because a schema may modify the input.
   const digest = digestOfJson(rawInput)
   const toCommand = ({ value, caller }: ValidatedInput): ValidatedCommand => ({
     command,
@@ -74,7 +72,10 @@ export function validateCommand(
   return validated instanceof Promise ? validated.then(toCommand) : toCommand(validated)
 }
 
-/** What the schemas of the app make of an input and of the text of its caller. Throws, or rejects with, what they refuse with. */
+/**
+ * Runs the app's schemas on an input and on the serialized caller identity, and returns their output. Throws, or
+ * rejects with, the validation error if a schema refuses its value.
+ */
 export function validateInputAndCaller(
   command: AnyCommand,
   input: unknown,
@@ -82,7 +83,7 @@ export function validateInputAndCaller(
   timeoutMs: number,
 ): ValidatedInput | Promise<ValidatedInput> {
   const validatedCaller = validateCaller(`command '${command.name}'`, command.options.caller, caller, timeoutMs)
-  // Whoever may not send it is not told what is wrong with the input.
+  // Validate the caller first, so that an unauthorized caller does not learn what is wrong with the input.
   if (validatedCaller instanceof Promise)
     return validatedCaller.then(async (resolvedCaller) => ({
       value: await validateCommandInput(command, input, timeoutMs),
@@ -94,7 +95,7 @@ export function validateInputAndCaller(
     : { value, caller: validatedCaller }
 }
 
-/** Throws 'tenant-invalid' and 'id-invalid'. */
+/** Validates the tenant and the id of a command. Throws 'tenant-invalid' or 'id-invalid'. */
 export function checkAddress({ tenant, id }: Pick<CommandAddress, 'tenant' | 'id'>): void {
   checkTenant(tenant)
   if (typeof id !== 'string' || !idPattern.test(id))
@@ -104,7 +105,7 @@ export function checkAddress({ tenant, id }: Pick<CommandAddress, 'tenant' | 'id
     )
 }
 
-/** Throws 'command-unknown'. */
+/** Returns the definition of the named command. Throws 'command-unknown' if the app does not define the command. */
 export function requireCommand(commands: ReadonlyMap<string, AnyCommand>, name: string): AnyCommand {
   const command = commands.get(name)
   if (command !== undefined) return command

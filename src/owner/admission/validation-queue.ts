@@ -1,15 +1,16 @@
 /**
- * Commands that came, and are not among what waits yet: a schema takes time to
- * check them, or they are about to be refused, and may have been accepted before.
+ * Holds commands that have arrived but are not in the backlog yet. A command waits here while an asynchronous schema
+ * validates it. A command that is about to be refused also waits here, because the same command may have been accepted
+ * earlier.
  *
- *   arrived ──checked──> let in (owner/backlog/backlog.ts, or the queue in front)
- *      └────refused────> id looked up ──> told what became of the same command, or else refused
+ *   arrived ──valid────> admitted (to owner/backlog/backlog.ts, or to the command queue)
+ *      └──────refused──> id looked up ──> status of the earlier copy if there is one, otherwise the refusal
  *
- * Those of one name are let in in the order in which they came. Other names do not
- * wait: the key is not known before the check, so one slow schema would hold up all.
+ * Commands with the same name are admitted in order of arrival. Commands with other names do not wait for them. The key
+ * is not known before validation, so ordering across names would let one slow schema delay all commands.
  *
- * A refusal that is not retryable is reported only after a lookup of the id. A retryable
- * refusal says nothing about earlier attempts, so it may go without one.
+ * A refusal that is not retryable is reported only after a lookup of the id. A retryable refusal says nothing about
+ * earlier attempts, so it may be reported without a lookup.
  */
 import type { Caller, CommandAddress, CommandMessage, Taken } from '../../link/contract.ts'
 import { detach } from '../../std/async/detach.ts'
@@ -19,22 +20,25 @@ import type { ValidatedCommand } from './validate.ts'
 import { isFatal } from '../failures/retry-policy.ts'
 import { type Reply, Waiter } from '../backlog/waiter.ts'
 
-/** So many refused commands may wait for a lookup even if inFlightMax is lower. */
+/** At least this many refused commands may wait for a lookup of their id, even if inFlightMax is lower. */
 const lookupsMin = 1_000
 
-/** These pass within moments, and come when the owner has no time to spare: their ids are not looked up. */
+/** The id of a command is not looked up after these refusals. They are short-lived, and they occur when the owner has no time to spare. */
 const overloadCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 'queue-slow'])
 
 export interface ValidationQueueDependencies {
-  /** Also bounds the refused commands that wait for the lookup of their id, or for the command that was accepted under it. */
+  /**
+   * The in-flight limit. It also limits the refused commands that wait for the lookup of their id, or for the outcome
+   * of a command that was accepted with that id.
+   */
   readonly inFlightMax: number
-  /** Throws what refuses the command. */
+  /** Admits a validated command. Throws the reason if the command is refused. */
   readonly admit: (checked: ValidatedCommand, message: CommandMessage, caller: Caller) => Taken
   /** Resolves with the response to a resend of an accepted command, or with null if the refusal stands. */
   readonly resolveResend: (incoming: IncomingCommand, refusal: HeadraceError) => Promise<Reply | null>
-  /** A command is not let in. Others may wait for its id. */
+  /** Called when a command is not admitted, because other callers may be waiting for its id. */
   readonly onNotAdmitted: (address: CommandAddress, error: HeadraceError) => void
-  /** The caller of a command that was not let in is told this. */
+  /** Called with the reply that is sent to the caller of a command that was not admitted. */
   readonly onReply: (message: CommandMessage, reply: Reply) => void
 }
 
@@ -57,7 +61,10 @@ export class IncomingCommand extends Waiter implements Taken {
     this.#delegate?.keep()
   }
 
-  /** Who is told from now on, or at once, that the caller asks to have it kept. */
+  /**
+   * Forwards the caller's request to persist the command (`keep`) to `handle`. If the caller has already made that
+   * request, it is forwarded immediately.
+   */
   delegateTo(handle: Taken): void {
     this.#delegate = handle
     if (this.#persistRequested) handle.keep()
@@ -66,37 +73,40 @@ export class IncomingCommand extends Waiter implements Taken {
 
 export class ValidationQueue {
   readonly #dependencies: ValidationQueueDependencies
-  /** The commands that are being checked. */
+  /** The commands that are being validated. */
   readonly #validating = new Set<IncomingCommand>()
-  /** The commands whose refusal waits for a lookup. */
+  /** The commands whose refusal is held back until their id has been looked up. */
   readonly #awaitingLookup = new Set<IncomingCommand>()
   /** How many of the commands that wait for a lookup came as single requests. */
   #singlesAwaitingLookup = 0
-  /** Resolves when the last command of this name has gone that takes time to check. */
+  /** For each command name, a promise that resolves when the last command in asynchronous validation has been admitted or refused. */
   readonly #lastValidationByName = new Map<string, Promise<void>>()
 
   constructor(dependencies: ValidationQueueDependencies) {
     this.#dependencies = dependencies
   }
 
-  /** How many callers wait here. */
+  /** The number of callers whose commands are waiting for validation or for an id lookup. */
   get size(): number {
     return this.#validating.size + this.#awaitingLookup.size
   }
 
-  /** Whether a command is here under this id. */
+  /** Returns true if a command with this name, tenant and id is being validated. */
   has({ command, tenant, id }: CommandAddress): boolean {
     for (const { message } of this.#validating)
       if (message.id === id && message.command === command && message.tenant === tenant) return true
     return false
   }
 
-  /** Whether commands of this name are being checked: who comes now waits behind them. */
+  /** Returns true if commands with this name are being validated. A new command with the same name must then queue behind them. */
   isValidating(command: string): boolean {
     return this.#lastValidationByName.size > 0 && this.#lastValidationByName.has(command)
   }
 
-  /** Throws 'overloaded' when so many callers wait here. Lines of bulk requests and what is sent again have limits of their own. */
+  /**
+   * Throws 'overloaded' if `callersMax` commands are already being validated. Lines of bulk requests and resent
+   * commands are exempt, because they have separate limits.
+   */
   checkCapacity({ patient, again }: CommandMessage, callersMax: number): void {
     if (patient || again || this.#validating.size < callersMax) return
     throw new HeadraceError(
@@ -106,7 +116,7 @@ export class ValidationQueue {
     )
   }
 
-  /** Lets a command in when it is checked, and those of its name have gone that came before. */
+  /** Admits a command once it is validated and all earlier commands with the same name have been admitted or refused. */
   add(validation: ValidatedCommand | Promise<ValidatedCommand>, message: CommandMessage, caller: Caller): Taken {
     const incoming = new IncomingCommand(message, caller)
     this.#validating.add(incoming)
@@ -123,19 +133,19 @@ export class ValidationQueue {
   /** Refuses a command, unless the same command was accepted before. */
   refuse(message: CommandMessage, caller: Caller, cause: unknown): Taken {
     const incoming = new IncomingCommand(message, caller)
-    // The first copy of the command may be among those that are being checked.
+    // The first copy of this command may still be in validation, so the id lookup may have to wait for that validation.
     detach(this.#refuse(incoming, cause, this.#lastValidationByName.get(message.command)))
     return incoming
   }
 
-  /** Refuses everybody who is here. What is checked later is not let in. */
+  /** Refuses every command in this queue. A command whose validation finishes later is not admitted. */
   close(error: HeadraceError): void {
     for (const incoming of [...this.#validating, ...this.#awaitingLookup]) incoming.sendReply(error)
     this.#validating.clear()
     this.#awaitingLookup.clear()
   }
 
-  /** Never rejects. */
+  /** Admits the command after its validation and the `previous` command have finished, or refuses it on an error. Never rejects. */
   async #admit(
     incoming: IncomingCommand,
     validation: ValidatedCommand | Promise<ValidatedCommand>,
@@ -143,7 +153,7 @@ export class ValidationQueue {
   ): Promise<void> {
     try {
       const [checked] = await Promise.all([validation, previous])
-      // Nobody waits for it once this is closed.
+      // The caller is null if the queue was closed during validation. The command is then dropped.
       if (incoming.caller !== null) {
         const handle = this.#dependencies.admit(checked, incoming.message, incoming.caller)
         incoming.detachCaller()
@@ -157,7 +167,7 @@ export class ValidationQueue {
     }
   }
 
-  /** Never rejects. */
+  /** Sends the refusal to the caller, unless a lookup of the id finds that the command was accepted earlier. Never rejects. */
   async #refuse(incoming: IncomingCommand, cause: unknown, previous?: Promise<void>): Promise<void> {
     const { message } = incoming
     const error = HeadraceError.is(cause) ? cause : new HeadraceError('internal', undefined, { cause })
@@ -169,7 +179,10 @@ export class ValidationQueue {
     incoming.sendReply(reply)
   }
 
-  /** Null when the id is to be looked up. Lines of bulk requests and what is sent again have limits of their own. */
+  /**
+   * Returns the refusal to send immediately, or null if the id must be looked up first. Lines of bulk requests and
+   * resent commands are exempt from the limit on lookups, because they have separate limits.
+   */
   #refusalWithoutLookup({ again, patient }: CommandMessage, error: HeadraceError): HeadraceError | null {
     if (again) return null
     if (overloadCodes.has(error.code)) return error
@@ -177,7 +190,7 @@ export class ValidationQueue {
     return error.retryable ? error : tooManyLookups
   }
 
-  /** Never rejects. */
+  /** Looks up the id of a refused command, and resolves with the reply for its caller. Never rejects. */
   async #lookUp(incoming: IncomingCommand, error: HeadraceError, previous: Promise<void> | undefined): Promise<Reply> {
     const singles = incoming.message.patient || incoming.message.again ? 0 : 1
     this.#awaitingLookup.add(incoming)
@@ -186,7 +199,7 @@ export class ValidationQueue {
       if (previous !== undefined && !error.retryable) await previous
       return (await this.#dependencies.resolveResend(incoming, error)) ?? error
     } catch (cause) {
-      // Home is lost or left: the next owner knows.
+      // This owner has lost home or is stopping. The next owner can determine the status of the command.
       if (HeadraceError.is(cause) && (cause.code === 'stopping' || isFatal(cause))) return cause
       return error.retryable && !incoming.message.again ? error : new HeadraceError('outcome-unknown', undefined, { cause })
     } finally {
@@ -196,7 +209,7 @@ export class ValidationQueue {
   }
 }
 
-/** Its details tell an edge that valid commands are not affected. */
+/** The `details` of this error let an edge recognize that valid commands are not affected. */
 const tooManyLookups = new HeadraceError(
   'overloaded',
   'Too many refused commands are waiting for a lookup of their ids (inFlightMax). Send the command again after the pause.',

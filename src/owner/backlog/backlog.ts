@@ -1,17 +1,15 @@
 /**
- * What waits: every command that was accepted and has no outcome, in order. This
- * object alone changes the state of a command.
+ * The backlog: every command that has been accepted and has no outcome yet, in order. Only this object changes the
+ * state of a command.
  *
- * A command goes straight from memory to its batch; the commit of the batch is
- * the first time that it touches the disk. What does not fit in memory, and what
- * is answered 202, is kept in home. While commands that are nowhere but in home
- * are unread, all that is new goes the same way, since order is the order of
- * positions.
+ * A command normally goes straight from memory to its batch, and is first written to disk by the commit of that batch.
+ * A command is persisted in home earlier if it does not fit in memory, or if its caller is to get a 202 response.
+ * Commands are applied in order of position. So while home has commands that have not been read back into memory, all
+ * new commands also go through home.
  *
- * A failed command is parked in home for its next try, and everything of its key
- * behind it. When the time comes, parked commands are applied from home as
- * batches of their own, in order, and the key is free when none is left: a retry
- * is never overtaken.
+ * A failed command is parked in home until its next attempt, and all later commands of its key are parked behind it.
+ * When the retry is due, the parked commands are read from home and applied in order, in separate batches. The key is
+ * unblocked when no parked command is left, so a later command never overtakes a retry.
  */
 import type { AnyCommand } from '../../app/command.ts'
 import type { Limits } from '../../app/options.ts'
@@ -35,14 +33,20 @@ export interface BacklogOptions {
   readonly firstPosition: number
   readonly counts: HomeCounts
   readonly blocked: readonly BlockedKey[]
-  /** Whether callers may have waited for this owner to come. */
+  /** True if this owner took over from another owner, so callers may have been waiting during the takeover. */
   readonly tookOver?: boolean
 }
 
-/** Commands in one append to home. It is larger than a batch, because a burst is to be stored faster than it can be applied. */
+/**
+ * The maximum number of commands in one append to home. It is larger than a batch, because a burst must be stored
+ * faster than it can be applied.
+ */
 const appendCommandsMax = 2_048
 
-/** The first of these commands that fit into one append; at least one. A driver holds an append in memory several times, and as one string. */
+/**
+ * Returns as many of the first commands as fit into one append to home, and at least one. The size is limited because a
+ * database driver holds several copies of an append in memory, and needs it as a single string.
+ */
 export function nextAppend(commands: readonly Command[], bytesMax: number): readonly Command[] {
   let bytes = 0
   const end = commands.findIndex(({ entry: { input, caller, key } }, index) => {
@@ -61,18 +65,21 @@ export class Backlog {
   readonly #loadShedder: LoadShedder
   readonly #ready: ReadyQueue
   readonly #blockedKeys: BlockedKeys
-  /** On their way to home. */
+  /** The commands that are waiting to be persisted in home. */
   #toPersist: CommandState[] = []
-  /** How many of those are nowhere else. */
+  /** The number of commands that are being spilled to home: they are not persisted yet, and are not in the ready queue either. */
   #spilling = 0
-  /** Position of the first suspect among them: its key is not blocked yet, so nothing behind it may go into a batch. */
+  /**
+   * The position of the first suspect that is waiting to be persisted. The suspect's key is not blocked yet, so no
+   * later command may enter a batch.
+   */
   #firstSuspectPosition = Number.POSITIVE_INFINITY
-  /** The commands of the last batch, and those that home was asked to keep last. */
+  /** The commands of the most recent batch, and the commands that were most recently passed to home to be persisted. */
   #batch: readonly CommandState[] = []
   #persisting: readonly CommandState[] = []
-  /** The highest position given out. */
+  /** The highest position that has been assigned to a command. */
   position: number
-  /** Whether home may keep commands past those in memory. */
+  /** True if home may store commands that come after the commands in memory, and that have not been read back yet. */
   #hasUnread: boolean
   #wake: (() => void) | null = null
 
@@ -89,26 +96,32 @@ export class Backlog {
     this.#blockedKeys = new BlockedKeys(limits, blocked, () => this.wake())
   }
 
-  /** Whether a command waits here under this id, or is being applied. (Home is asked for those that it keeps.) */
+  /**
+   * Returns true if a command with this id is waiting in memory or is being applied. Commands that are stored in home
+   * must be looked up there.
+   */
   has(id: string): boolean {
-    // First what is found by the id: what is in memory is walked through only for the rest.
+    // Check the indexes by id first. Scan the commands in memory only if the indexes do not have the id.
     if (this.isAwaited(id)) return true
     for (const commands of this.commandLists)
       for (const { entry, stage, inHome } of commands) if (entry.id === id && !inHome && stage !== 'over') return true
     return false
   }
 
-  /** The part of `has` that needs no walk through memory: a caller waits under this id, at the gate or by the id. */
+  /**
+   * Returns true if a caller is waiting under this id, either in the bulk queue or among the waiters by id. Unlike
+   * `has`, it does not scan the commands in memory.
+   */
   isAwaited(id: string): boolean {
     return this.callers.has(id) || this.#bulkQueue.has(id)
   }
 
-  /** Every command that was let in; some twice, and some that have their end. */
+  /** The lists that hold the admitted commands in memory. A command may appear twice, and some of the commands have already finished. */
   get commandLists(): readonly Iterable<CommandState>[] {
     return [this.#batch, this.#persisting, this.#ready, this.#toPersist]
   }
 
-  /** Whether home may keep commands that are to be applied, and are not in memory. */
+  /** True if home may store commands that are ready to be applied and are not in memory. */
   get hasMore(): boolean {
     return this.#hasUnread || this.#blockedKeys.hasDueKeys
   }
@@ -130,13 +143,17 @@ export class Backlog {
     return this.#blockedKeys.all()
   }
 
-  // Commands come in.
+  // Admitting commands.
 
-  /** Takes a checked command. Throws 'key-blocked', 'overloaded', 'queue-full' and 'queue-slow', each with a pause, and what it was closed with. */
+  /**
+   * Adds a validated command to the backlog. Throws 'key-blocked', 'overloaded', 'queue-full' or 'queue-slow', each
+   * with a retry delay. After `close`, throws the error that the backlog was closed with.
+   */
   add(checked: ValidatedCommand, message: CommandMessage, caller: Caller): Taken {
     if (this.callers.closed !== null) throw this.callers.closed
     const { again, patient, prompt, input } = message
-    // What is sent again may have been applied, and came before all that waits at the gate.
+    // A resent command is neither refused nor put into the bulk queue. It may already have been applied, and it is older than
+    // every command in the bulk queue.
     const refusal = again ? null : this.#refusal(checked.key, input.length)
     const mustQueue = patient && !again && (refusal === null ? !this.#bulkQueue.isEmpty : !isCommandSpecific(refusal))
     if (mustQueue ? this.#bulkQueue.isFull : refusal !== null) throw refusal ?? overloadError
@@ -156,7 +173,7 @@ export class Backlog {
     return command
   }
 
-  /** Takes a command that the queue in front of the path has delivered. That queue keeps it until its caller hears of it. */
+  /** Adds a command that the command queue has delivered. The command queue retains the message until `caller` has received a reply. */
   deliver(checked: ValidatedCommand | AcceptedCommand, message: CommandMessage, caller: Caller): void {
     this.position += 1
     const validated = 'value' in checked ? checked : null
@@ -171,11 +188,15 @@ export class Backlog {
     command.inHome = false
     command.delivered = true
     this.#admit(command)
-    // Its caller wants to know it in home, and does not ask to have it there.
+    // Notify the caller if the command is persisted in home. The flag is set after `#admit`, so that it does not cause the
+    // command to be persisted.
     command.persistRequested = true
   }
 
-  /** How many commands may be delivered now: none while home has commands that were accepted before. */
+  /**
+   * The number of commands that may be delivered now. It is zero while home has earlier commands that have not been
+   * read back into memory.
+   */
   get freeCapacity(): number {
     return this.#hasUnread ? 0 : this.#ready.freeCapacity
   }
@@ -183,7 +204,8 @@ export class Backlog {
   #admit(command: CommandState): void {
     const { suspect, input } = command.entry
     this.admission.callers += 1
-    // What the queue has delivered stays in memory: after a crash it comes again, and must not come behind a later one that home has.
+    // A command from the command queue stays in memory. After a crash it is redelivered, and it must not end up behind a later
+    // command that is stored in home.
     if (!suspect && (command.delivered || (!this.#hasUnread && this.#ready.hasCapacity(input.length)))) {
       this.#push(command)
       if (command.persistRequested) this.#toPersist.push(command)
@@ -207,7 +229,7 @@ export class Backlog {
     return this.#blockedKeys.refusal(key) ?? this.admission.refusal(bytes)
   }
 
-  /** Lets those in who wait at the gate, as far as there is room. */
+  /** Admits commands from the bulk queue for as long as there is capacity. */
   drainBulkQueue(): void {
     const refusalOf = ({ entry }: Command): HeadraceError | null => this.#refusal(entry.key, entry.input.length)
     this.#bulkQueue.drain(refusalOf, (command, refusal) => {
@@ -218,7 +240,10 @@ export class Backlog {
     })
   }
 
-  /** From the gate, where callers are not counted. */
+  /**
+   * Refuses a command from the bulk queue. Callers in that queue are not counted as in flight, so the count is
+   * incremented before the reply decrements it.
+   */
   #refuseBulkLine(command: CommandState, error: HeadraceError): void {
     this.admission.callers += 1
     this.refuse([command], error)
@@ -230,36 +255,39 @@ export class Backlog {
       this.#toPersist.push(command)
       this.wake()
     } else if (stage === 'over') {
-      // Home has another one under its id, and its caller waited for that outcome until now.
+      // Home stores another command with the same id, and this caller has been waiting for the outcome of that command.
       if (caller !== null && this.callers.removeWaiter(entry.id, caller)) caller.kept()
     } else if (inHome) this.#replyOrAwaitOutcome(command)
   }
 
-  // The owner takes work out.
+  // Taking work out of the backlog.
 
-  /** Resolves when there is something to do. */
+  /** Resolves when there are commands to apply, to persist, or to read from home. */
   waitForWork(): Promise<void> {
     if (this.#ready.length > 0 || this.#toPersist.length > 0 || this.hasMore) return Promise.resolve()
     return new Promise((resolve) => (this.#wake = resolve))
   }
 
-  /** Ends a wait for work. */
+  /** Resolves a pending `waitForWork`. */
   wake(): void {
     this.#wake?.()
     this.#wake = null
   }
 
-  /** Commands that are to be refused, since too many callers wait. */
+  /** Returns the commands that must be refused because too many callers are waiting. */
   selectToShed(): readonly Command[] {
     return this.#loadShedder.selectToShed(this.admission.commandsAhead, this.#limits.batchCommandsMax)
   }
 
-  /** All that was taken since `selectToShed` is through. `hasFailed`: the storage has not taken the last write. */
+  /**
+   * Called when the owner's loop has finished all work that it took since `selectToShed`. `hasFailed` is true if the
+   * last write to storage failed.
+   */
   endIteration(hasFailed: boolean): void {
     this.#loadShedder.endIteration(this.#batch.length, hasFailed)
   }
 
-  /** The next commands in order, up to the limits of a batch; at least one if there is one. */
+  /** Removes and returns the next commands in order, up to the limits of a batch. Returns at least one command if any is ready. */
   takeBatch(): Command[] {
     const { batchCommandsMax, batchBytesMax } = this.#limits
     const taken: CommandState[] = []
@@ -281,8 +309,9 @@ export class Backlog {
   }
 
   /**
-   * Commands to put into home now, in order of position. Of several commands with one id, the first is taken, so that
-   * the id keeps its place in the order of its key. Commands of a batch are left out, because its commit stores them.
+   * Returns the commands to persist in home now, in order of position. If several commands have the same id, only the
+   * first is returned, so that the id keeps its place in the order of its key. Commands in a batch are left out,
+   * because the commit of the batch stores them.
    */
   takeToPersist(): readonly Command[] {
     const byId = new Map<string, CommandState>()
@@ -301,12 +330,15 @@ export class Backlog {
     return this.#persisting
   }
 
-  /** What to read back from home: null while nothing is unread, or memory is more than half full. */
+  /**
+   * Returns the range of commands to read back from home. Returns null if home has no unread commands, or if memory is
+   * more than half full.
+   */
   nextRead(): ReadRange | null {
     return this.#hasUnread ? this.#ready.nextRead : null
   }
 
-  /** What was read back. */
+  /** Adds commands that were read back from home to the ready queue. */
   addFromHome(entries: readonly Entry[]): void {
     for (const entry of entries) this.#push(this.#fromHome(entry, 'ready'))
     if (entries.length === 0 && this.#spilling === 0) this.#hasUnread = false
@@ -318,15 +350,16 @@ export class Backlog {
     return command
   }
 
-  /** Keys whose parked commands are to be applied now. */
+  /** Returns the keys whose parked commands are to be applied now. */
   takeDue(): DueKeys {
     return this.#blockedKeys.takeDue(this.#limits.batchCommandsMax)
   }
 
-  /** The parked commands that go into one batch, of those that home gave for due keys. */
+  /** Selects the commands for one batch from the parked commands that were read from home for the due keys. */
   takeParked(keys: readonly string[], entries: readonly Entry[]): Command[] {
     const chosen = chooseParked(entries)
-    // A suspect is parked without having had its turn, so earlier commands of its key may still wait in memory or in home.
+    // A suspect is parked before it reaches the front of the backlog, so earlier commands of its key may still be waiting in
+    // memory or in home.
     const taken = chosen[0]?.suspect === true && this.#waitsBefore(chosen[0].position) ? [] : chosen
     const applied = new Set(taken.map(({ key }) => key))
     for (const key of keys) if (!applied.has(key)) this.#blockedKeys.continueOrFree(key)
@@ -338,9 +371,12 @@ export class Backlog {
     return (this.#ready.length > 0 || this.#hasUnread) && this.#ready.nextPosition < position
   }
 
-  // The owner tells what became of it.
+  // Recording the results that the owner reports.
 
-  /** Home was asked to keep these, and knew the ids of some. `outcomes` are those that it has for them. */
+  /**
+   * Records that these commands were appended to home. `known` lists the ids that home already had, and `outcomes`
+   * holds the stored outcomes of those ids.
+   */
   persisted(commands: readonly Command[], known: readonly KnownId[], outcomes: ReadonlyMap<string, StoredOutcome>): void {
     const knownById = new Map(known.map((each) => [each.id, each]))
     const replies: PendingReply[] = []
@@ -360,7 +396,7 @@ export class Backlog {
     this.callers.sendReplies(replies)
   }
 
-  /** Nobody was told of these, and nothing of them is kept. */
+  /** Refuses commands whose callers have had no reply yet. Nothing is stored for these commands. */
   refuse(commands: readonly Command[], error: HeadraceError): void {
     for (const command of commands as readonly CommandState[]) {
       if (command.stage === 'home' && !command.inHome) this.#spilling -= 1
@@ -370,12 +406,12 @@ export class Backlog {
     }
   }
 
-  /** A batch is committed. Returns what callers are told once the caches have dropped what is old. */
+  /** Records a committed batch. Returns the replies to send to the callers once the caches have dropped the invalidated results. */
   committed(result: BatchResult, ms: number): PendingReply[] {
     const replies: PendingReply[] = []
     const drained = new Set<string>()
     if (result.committed.visible !== null) for (const outcome of outcomesAwaitingVisibility(result)) this.callers.hide(outcome)
-    // First, since the command that they stand for may be in the same batch.
+    // Handle duplicates first, because the original command may be in the same batch.
     for (const [command, known] of result.duplicatesInHome as ReadonlyMap<CommandState, KnownId>) this.#handleDuplicate(command, known)
     for (const [command, outcome] of result.outcomes as ReadonlyMap<CommandState, StoredOutcome>) {
       if (command.parked) drained.add(command.entry.key)
@@ -409,20 +445,26 @@ export class Backlog {
     replies.push(command.replyFor(outcome), ...this.callers.repliesFor(outcome))
   }
 
-  /** Home keeps a command under the id of this one already: this one stands for it, or is refused. */
+  /**
+   * Handles a command whose id is already used by a command in home. If the inputs are equal, the caller waits for the
+   * stored command. Otherwise the new command is refused.
+   */
   #handleDuplicate(command: CommandState, known: KnownId): void {
     if (known.digest === command.entry.digest) return this.#attachToExisting(command)
     command.stage = 'over'
     this.callers.sendReplies([{ waiter: command, reply: idReusedError(command.entry) }])
   }
 
-  /** What home has under its id stands for it. */
+  /** Drops a duplicate command, and attaches its caller to the command or outcome that home stores under the same id. */
   #attachToExisting(command: CommandState): void {
     command.stage = 'over'
     this.#replyOrAwaitOutcome(command)
   }
 
-  /** Home keeps it: its caller hears so, or waits for the outcome by the id. */
+  /**
+   * Handles the caller of a command that is stored in home. The caller gets 'kept' if it requested persistence, and
+   * otherwise waits for the outcome by id.
+   */
   #replyOrAwaitOutcome(command: CommandState): void {
     if (command.persistRequested) this.callers.sendReplies([{ waiter: command, reply: 'kept' }])
     else if (command.caller !== null) this.callers.registerWaiter(command)
@@ -445,19 +487,19 @@ export class Backlog {
     this.#blockedKeys.decrementParked(entry.key)
   }
 
-  /** A dead letter was parked again in front of its key. */
+  /** Records that a redriven dead letter has been parked again, ahead of the later commands of its key. */
   deadLetterRedriven(key: string, bytes: number): void {
     this.admission.adjustInHome(1, bytes)
     this.admission.parked += 1
     this.#blockedKeys.incrementParked(key)
   }
 
-  /** A dead letter is gone, and no other blocks its key. */
+  /** Makes a key due after its dead letter has been removed and no other dead letter blocks the key. */
   unblockKey(key: string): void {
     this.#blockedKeys.block(key, 0)
   }
 
-  /** Refuses everybody who still waits, and whoever comes. What home keeps stays there. */
+  /** Refuses all waiting callers and all future callers. Commands that are stored in home stay there. */
   close(error: HeadraceError): void {
     this.#blockedKeys.stop()
     this.callers.close(error)

@@ -1,11 +1,11 @@
 /**
- * Keys whose commands are parked in home: a command of theirs failed, and what
- * comes behind it waits.
+ * Tracks blocked keys. A key is blocked when one of its commands has failed, and its later commands are parked in home
+ * behind that command. A key is in one of these states:
  *
- *   waiting   until the time of the next try, or until somebody redrives or
- *             drops the dead letter that blocks (no time);
- *   due       its time has come: its parked commands are applied next, in order;
- *   free      nothing is parked any more: then the key is not in here.
+ *   waiting   until the time of the next attempt or, without a time, until an
+ *             operator redrives or drops the dead letter that blocks the key;
+ *   due       the retry time has come: the key's parked commands are applied next, in order;
+ *   free      no command is parked any more, and the key is no longer tracked.
  */
 import type { Limits } from '../../app/options.ts'
 import type { BlockedKey, DeadLetter, Entry, ParkedPage } from '../../home/contract.ts'
@@ -15,20 +15,26 @@ import { Lifetime } from '../../std/async/lifetime.ts'
 import type { RetryDecision } from '../failures/retry-policy.ts'
 
 /**
- * How long after a start what is parked waits, in milliseconds: until edges have
- * sent again what the last owner did not answer. A command that ends its process
- * would else be tried before them, again and again.
+ * How long parked commands wait after startup, in milliseconds. The delay lets the edges resend the commands that the
+ * previous owner did not reply to. Otherwise a command that crashes the process would run before those commands after
+ * every restart.
  */
 const startupDelayMs = 100
 
-/** How many commands a key's window gains for each command that gets its outcome. It thus grows fourfold with each batch. */
+/**
+ * How much the read window of a key grows for each parked command that gets its outcome. The window thus grows fourfold
+ * with each batch.
+ */
 const windowGrowth = 3
 
 /** The command that blocks a key, and its last error. */
 export type BlockCause = Pick<DeadLetter, 'id' | 'command' | 'position' | 'acceptedAt' | 'code' | 'message'>
 
 export interface BlockedKeyInfo extends BlockedKey {
-  /** Null when no command of the key has failed under this owner: it may only be put off. */
+  /**
+   * The failed command that blocks the key. Null if no command of the key has failed under this owner, for example
+   * because a command was only postponed.
+   */
   readonly cause: BlockCause | null
 }
 
@@ -36,19 +42,23 @@ export type DueKeys = Pick<ParkedPage, 'keys' | 'keyLimit'>
 
 interface Block {
   cause: BlockCause | null
-  /** Milliseconds since 1970, or null. */
+  /** The time of the next attempt, in milliseconds since 1970. Null if a dead letter blocks the key. */
   retryAt: number | null
   parked: number
   /**
-   * How many parked commands are worth reading for the next batch. After a failed attempt it is one, and then it grows, as in
-   * TCP's slow start. Otherwise each retry would read and check a whole batch that only waits behind the failing command.
+   * The read window: how many of the key's parked commands to read for the next batch. After a failed attempt the
+   * window is one command, and then it grows, as in TCP's slow start. Otherwise each retry would read and validate a
+   * whole batch of commands that only wait behind the failing command.
    */
   window: number
-  /** Cancels the timer that runs until the time has come. */
+  /** Cancels the timer that fires at the key's retry time. Null if no timer is running. */
   cancel: (() => void) | null
 }
 
-/** 'held': a dead letter blocks it. 'pausing': it waits for its next try. 'due' also while its commands are being applied. */
+/**
+ * The state of a key. 'held': a dead letter blocks the key. 'pausing': the key waits for its next attempt. 'due': the
+ * key's parked commands are about to be applied, or are being applied. 'free': the key is not blocked.
+ */
 export type KeyState = 'held' | 'pausing' | 'due' | 'free'
 
 export class BlockedKeys {
@@ -63,7 +73,7 @@ export class BlockedKeys {
     this.#limits = limits
     this.#onDue = onDue
     const startupEndsAt = Date.now() + startupDelayMs
-    // One timer for all whose time has come: they may be a million.
+    // All keys that are already due share one timer, because there may be a million of them.
     const startupMarker = (): void => {}
     for (const { key, retryAt, parked } of blocked) {
       if (retryAt === null || retryAt > startupEndsAt) this.block(key, retryAt, parked)
@@ -89,7 +99,10 @@ export class BlockedKeys {
     return block.retryAt === null ? 'held' : block.cancel === null ? 'due' : 'pausing'
   }
 
-  /** Why nothing more may wait behind this key; null while it may. `queued` more commands will be parked when the queue in front delivers them. */
+  /**
+   * Returns 'key-blocked' if no more commands may be parked for this key, and otherwise null. `queued` is the number of
+   * further commands that will be parked when the command queue delivers them.
+   */
   refusal(key: string, queued = 0): HeadraceError | null {
     const parked = (this.#blocks.get(key)?.parked ?? 0) + queued
     const { keyParkedMax } = this.#limits
@@ -101,11 +114,11 @@ export class BlockedKeys {
     )
   }
 
-  /** Blocks a key until a time, or changes the time. */
+  /** Blocks a key until `retryAt`, or indefinitely if `retryAt` is null. Changes the retry time if the key is already blocked. */
   block(key: string, retryAt: number | null, parked = 0): void {
     const block = this.#blocks.get(key) ?? { retryAt, parked: 0, window: Infinity, cancel: null, cause: null }
     this.#blocks.set(key, block)
-    // Its dead letter was redriven or dropped.
+    // The dead letter that blocked the key was redriven or dropped.
     if (block.retryAt === null && retryAt !== null) block.cause = null
     block.parked += parked
     block.retryAt = retryAt
@@ -113,13 +126,13 @@ export class BlockedKeys {
     block.cancel = null
     this.#due.delete(key)
     if (retryAt === null) return
-    // Wall clocks jump: no key waits longer than the longest pause.
+    // The wall clock can jump, so limit the delay to the longest retry delay.
     const ms = Math.min(retryAt - Date.now(), this.#limits.retryMaxMs)
     if (ms <= 0) return this.#markDue(key)
     block.cancel = this.#lifetime.after(ms, 'busy', () => this.#onRetryTime(key, block))
   }
 
-  /** Notes why a key is blocked: for operators, and for the size of its next batch. */
+  /** Records why a key is blocked. The cause is shown to operators, and determines the size of the key's next batch. */
   recordCause({ entry: { id, key, command, position, acceptedAt }, deadLetter, failure = deadLetter ?? undefined }: RetryDecision): void {
     const block = this.#blocks.get(key)
     if (block === undefined) return
@@ -129,19 +142,19 @@ export class BlockedKeys {
       : null
   }
 
-  /** Those that were blocked first come first. */
+  /** Yields the blocked keys in the order in which they were blocked. */
   *all(): Iterable<BlockedKeyInfo> {
     for (const [key, { retryAt, parked, cause }] of this.#blocks) yield { key, retryAt, parked, cause }
   }
 
-  /** One more command is parked behind the others of its key. */
+  /** Records that one more command of this key has been parked. */
   incrementParked(key: string): void {
     const block = this.#blocks.get(key)
     if (block === undefined) this.block(key, 0, 1)
     else block.parked += 1
   }
 
-  /** A parked command has its outcome. */
+  /** Records that a parked command of this key has got its outcome. */
   decrementParked(key: string): void {
     const block = this.#blocks.get(key)
     if (block === undefined) return
@@ -151,9 +164,10 @@ export class BlockedKeys {
   }
 
   /**
-   * Keys whose parked commands are to be applied now, those that became due first; they are due no more.
-   * `keyLimit` shares a batch of `limit` commands among them: what a key with few commands leaves goes to the others.
-   * It is no higher than the largest window of these keys.
+   * Removes up to `limit` keys from the set of due keys and returns them, in the order in which they became due.
+   * `keyLimit` is the number of commands to read per key. It divides a batch of `limit` commands among the keys, and
+   * the share that a key with few commands does not use goes to the other keys. `keyLimit` never exceeds the largest
+   * read window of these keys.
    */
   takeDue(limit: number): DueKeys {
     const keys: string[] = []
@@ -177,7 +191,10 @@ export class BlockedKeys {
     return { keys, keyLimit: Math.min(keyLimit, wanted) }
   }
 
-  /** After some of its commands were applied: the next of them are due, or the key is free, unless one has failed meanwhile. */
+  /**
+   * Called after some parked commands of a key were applied. Marks the key as due again if more commands are parked,
+   * and otherwise frees the key. Does nothing if one of the commands has failed in the meantime.
+   */
   continueOrFree(key: string): void {
     const block = this.#blocks.get(key)
     if (block === undefined || block.retryAt === null || block.cancel !== null) return
@@ -206,7 +223,11 @@ export class BlockedKeys {
   }
 }
 
-/** As home has them, by key. A key that has nothing left behind a dropped letter is free there, and here only after its turn. */
+/**
+ * Lists the blocked keys as home stores them, sorted by key. Leaves out a key whose dead letter was dropped and that
+ * has no parked commands. Home frees such a key immediately, but the owner frees it only when it processes the due
+ * keys.
+ */
 export function listBlockedKeys(blocked: Iterable<BlockedKeyInfo>): BlockedKey[] {
   const keys: BlockedKey[] = []
   for (const { key, retryAt, parked } of blocked) if (retryAt === null || parked > 0) keys.push({ key, retryAt, parked })
@@ -214,8 +235,8 @@ export function listBlockedKeys(blocked: Iterable<BlockedKeyInfo>): BlockedKey[]
 }
 
 /**
- * Which of the parked commands of due keys go into one batch. A suspect goes
- * alone, when nothing else of them is left; what stands behind a suspect waits.
+ * Selects which parked commands of the due keys go into one batch. A suspect runs alone, and only when no other command
+ * can be selected. The later commands of a suspect's key wait.
  */
 export function chooseParked(entries: readonly Entry[]): readonly Entry[] {
   const behindSuspects = new Set<string>()

@@ -1,11 +1,10 @@
 /**
- * Callers who wait. Each is counted from the moment it comes until it is told.
- * Those who wait for a command that home keeps, or that is in a queue, are found
- * by its id.
+ * Tracks the callers that are waiting for a reply. Each caller is counted from its arrival until its reply is sent. A
+ * caller whose command is stored in home or in a queue is indexed by the command's id.
  *
- * Home may show an outcome before it may be told: while its batch is committed,
- * and until every database shows the batch. Whoever finds it there meanwhile
- * leaves it to the batch, which tells all who wait for the id.
+ * An outcome can be readable in home before it may be reported: while its batch is committing, and until the batch is
+ * visible in every database. Such an outcome is *hidden*. Code that finds a hidden outcome in home must not report it.
+ * The batch later replies to all callers that wait for the id.
  */
 import type { Entry, StoredOutcome } from '../../home/contract.ts'
 import type { Caller } from '../../link/contract.ts'
@@ -15,7 +14,7 @@ import type { AdmissionControl } from '../admission/admission-control.ts'
 import { idReusedError } from '../outcome.ts'
 import { type Reply, Waiter } from './waiter.ts'
 
-/** What a caller is told, when `tell` is called. */
+/** A reply that has been determined for a caller, and is sent when it is passed to `sendReplies`. */
 export interface PendingReply {
   readonly waiter: OutcomeWaiter
   readonly reply: Reply
@@ -23,7 +22,7 @@ export interface PendingReply {
 
 /** A caller, and the command that it waits for. */
 export abstract class OutcomeWaiter extends Waiter {
-  /** What the caller sent; `digest` is null when it gave only the id. */
+  /** The command that the caller sent. `digest` is null if the caller supplied only the id. */
   abstract readonly entry: Pick<Entry, 'id' | 'digest' | 'input'> | { readonly id: string; readonly digest: null }
 
   /** Whether the caller counts toward inFlightMax. */
@@ -31,7 +30,10 @@ export abstract class OutcomeWaiter extends Waiter {
     return true
   }
 
-  /** What the caller is to hear of an outcome under its id. */
+  /**
+   * Returns the caller's reply for an outcome that has the caller's id: the outcome itself, or an error if the id was
+   * used with a different input.
+   */
   replyFor(outcome: StoredOutcome): PendingReply {
     const { entry } = this
     return { waiter: this, reply: entry.digest === null || isSameInput(outcome.digest, entry) ? outcome : idReusedError(outcome) }
@@ -47,7 +49,10 @@ class IdWaiter extends OutcomeWaiter {
   }
 }
 
-/** A resend that a check or a limit has refused. `owner/admission/validation-queue.ts` counts it against a limit of its own. */
+/**
+ * The caller of a resent command that was refused by validation or by a limit. `owner/admission/validation-queue.ts`
+ * counts such callers against a separate limit.
+ */
 class UncountedWaiter extends IdWaiter {
   override get isCounted(): boolean {
     return false
@@ -58,59 +63,65 @@ export class Callers {
   readonly #admission: AdmissionControl
   readonly #byId = new Map<string, OutcomeWaiter[]>()
   #closed: HeadraceError | null = null
-  /** Home may show their outcomes already, and cached answers are as old as before. */
+  /**
+   * The commands of the batch that is committing. Their outcomes may already be readable in home, but the cached query
+   * results have not been invalidated yet.
+   */
   committing: readonly Pick<OutcomeWaiter, 'entry'>[] = []
-  /** Their commands were sent to an earlier owner, too. */
+  /** The callers whose commands were also sent to a previous owner. */
   readonly resent = new WeakSet<OutcomeWaiter>()
-  /** Outcomes that a database does not show yet, by id. */
+  /** The outcomes whose batch is not yet visible in every database, by id. */
   readonly #hiddenOutcomes = new Map<string, StoredOutcome>()
 
   constructor(admission: AdmissionControl) {
     this.#admission = admission
   }
 
-  /** Why nobody is told anything more; null as long as somebody is. */
+  /** The error that this object was closed with, or null while it is open. After closing, callers receive no more outcomes. */
   get closed(): HeadraceError | null {
     return this.#closed
   }
 
-  /** Whether an outcome may be decided, and must not be told yet. */
+  /** Returns true if the outcome for this id may already be decided, but must not be reported yet. */
   isHidden(id: string): boolean {
     return this.#hiddenOutcomes.has(id) || this.committing.some(({ entry }) => entry.id === id)
   }
 
-  /** The ids for which `isHidden` is true, found in one walk through the batch. */
+  /** Returns the ids for which `isHidden` is true, scanning the committing batch only once. */
   hiddenAmong(ids: ReadonlySet<string>): Set<string> {
     const hidden = new Set([...ids].filter((id) => this.#hiddenOutcomes.has(id)))
     for (const { entry } of this.committing) if (ids.has(entry.id)) hidden.add(entry.id)
     return hidden
   }
 
-  /** Nobody hears this outcome until it is shown. */
+  /** Withholds an outcome from all callers until `reveal` is called. */
   hide(outcome: StoredOutcome): void {
     this.#hiddenOutcomes.set(outcome.id, outcome)
   }
 
-  /** Every database shows this outcome: whoever waits for its id is told. */
+  /** Sends a hidden outcome to all callers that wait for its id. Called when the outcome's batch is visible in every database. */
   reveal(outcome: StoredOutcome): void {
-    // The id may have expired, and have another outcome by now.
+    // The id may have expired and been reused, and may have a different outcome by now.
     if (this.#hiddenOutcomes.get(outcome.id) !== outcome) return
     this.#hiddenOutcomes.delete(outcome.id)
     this.sendReplies(this.repliesFor(outcome))
   }
 
-  /** Whether anybody waits here for a command under this id that they have sent. */
+  /** Returns true if a caller that sent a command with this id is waiting. Callers that supplied only the id do not count. */
   has(id: string): boolean {
     return this.#waitersFor(id).some(({ entry }) => entry.digest !== null)
   }
 
-  /** Lets a caller wait for the outcome of a command by its id, and by its input where that is known. */
+  /**
+   * Registers a caller that waits for the outcome of a command. The command is matched by its id, and also by its input
+   * if the input is known.
+   */
   addWaiter(entry: OutcomeWaiter['entry'], caller: Caller, isCounted = true): void {
     if (isCounted) this.#admission.callers += 1
     this.registerWaiter(isCounted ? new IdWaiter(entry, caller) : new UncountedWaiter(entry, caller))
   }
 
-  /** The same for a caller who is counted already. */
+  /** Registers a waiter under its command's id. Unlike `addWaiter`, it does not add the caller to the in-flight count. */
   registerWaiter(waiter: OutcomeWaiter): void {
     const { id } = waiter.entry
     const waiters = this.#byId.get(id)
@@ -119,7 +130,7 @@ export class Callers {
     if (this.#closed !== null) this.sendReplies([{ waiter, reply: this.#closed }])
   }
 
-  /** The caller waits no more. False when it does not wait for this id. */
+  /** Unregisters a caller without sending a reply. Returns false if the caller was not waiting for this id. */
   removeWaiter(id: string, caller: Caller): boolean {
     const waiter = this.#waitersFor(id).find((each) => each.caller === caller)
     if (waiter === undefined) return false
@@ -128,26 +139,33 @@ export class Callers {
     return true
   }
 
-  /** Refuses those who wait for a command by its id and the digest of its input, or by the id alone (null). False when nobody does. */
+  /**
+   * Refuses the callers that wait for this id with this input digest. A null `digest` selects the callers that supplied
+   * only the id. Returns false if no caller matched.
+   */
   refuse(id: string, digest: string | null, error: HeadraceError): boolean {
     const refused = this.#waitersFor(id).filter(({ entry }) => entry.digest === digest)
     this.sendReplies(refused.map((waiter) => ({ waiter, reply: error })))
     return refused.length > 0
   }
 
-  /** Why a command goes without having been looked up. An earlier owner may have applied it; once this is closed, the next one tells. */
+  /**
+   * Returns the error for a command that is refused without a lookup of its id. A resent command gets
+   * 'outcome-unknown', because a previous owner may have applied it. After `close` the original error is returned,
+   * because the next owner reports the command's status.
+   */
   refusalFor(waiter: OutcomeWaiter, error: HeadraceError): HeadraceError {
     if (this.#closed !== null || !this.resent.has(waiter)) return error
     return new HeadraceError('outcome-unknown', undefined, { retryAfterMs: 1_000, cause: error })
   }
 
-  /** What those are to be told now who wait for the id of this outcome. */
+  /** Returns the replies for the callers that wait for this outcome's id. Returns no replies while the outcome is hidden. */
   repliesFor(outcome: StoredOutcome): readonly PendingReply[] {
     const waiters = this.#waitersFor(outcome.id)
     return waiters.length === 0 || this.isHidden(outcome.id) ? none : waiters.map((each) => each.replyFor(outcome))
   }
 
-  /** Those who were told before hear nothing. */
+  /** Sends the replies, skipping any caller that has already received a reply. */
   sendReplies(replies: readonly PendingReply[]): void {
     for (const { waiter, reply } of replies) {
       if (waiter.caller === null) continue
@@ -170,11 +188,11 @@ export class Callers {
     if (waiters.length === 0) this.#byId.delete(id)
   }
 
-  /** Refuses everybody who waits for an id, and whoever comes. */
+  /** Refuses all callers that are waiting for an id, and all callers that register later. */
   close(error: HeadraceError): void {
     this.#closed ??= error
     const unknown = new HeadraceError('outcome-unknown')
-    // The next owner applies what home or a queue keeps.
+    // A command that is stored in home or in a queue is still applied by the next owner.
     const mayStillApply = ({ digest }: OutcomeWaiter['entry']): boolean => digest !== null && error.code === 'stopping'
     const errorFor = (entry: OutcomeWaiter['entry']): HeadraceError =>
       this.#hiddenOutcomes.has(entry.id) || mayStillApply(entry) ? unknown : error

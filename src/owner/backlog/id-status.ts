@@ -1,15 +1,16 @@
 /**
- * What is known of an id: that its command waits, what became of it, or that
- * nobody has taken it. The last is what callers order again by, so it is said
- * only when it is true: a command counts wherever it is.
+ * Finds the status of a command id: pending, done with an outcome, or unknown because the command was never accepted.
+ * Callers rely on "unknown" to submit the work again, so that status is reported only when it is certain. Every place
+ * where a command can be is checked:
  *
- *   arrivals ──> queue in front ──> gate, memory, batch ──> home ──> outcome
+ *   validation queue ──> command queue ──> bulk queue, memory, batch ──> home ──> outcome
  *
- * The looks go the same way, so that no command passes between two of them.
+ * The places are checked in the order in which a command moves through them, so that a command cannot be missed by
+ * moving between two checks.
  *
- * What was sent to the owner before this one comes again, from each edge and each
- * node when it has found this owner. Until all that may come has come, an id that
- * nobody knows is one that waits; and so it is while the queue in front may have it.
+ * Each edge and each node resends the commands that it sent to the previous owner, once it has found this owner. Until
+ * all such resends can have arrived (the *resend window*), an id that is found nowhere is reported as pending. The same
+ * applies while the command queue may contain the id.
  */
 import type { AnyCommand } from '../../app/command.ts'
 import { type Home, type RedriveResult, readRetryOptions } from '../../home/contract.ts'
@@ -35,12 +36,12 @@ export interface IdStatusDependencies {
   readonly home: Pick<Home, 'waitingAmong' | 'outcomes' | 'redrive'>
   readonly backlog: Backlog
   readonly validationQueue: Pick<ValidationQueue, 'has'>
-  /** Whether the queue in front may have a command under this id. */
+  /** Returns true if the command queue may contain a command with this id. */
   readonly mayBeQueued: (id: string) => boolean
   readonly queue?: Pick<CommandQueue, 'holds'> | null
-  /** For how long commands may still come that were sent to the owner before this one, in milliseconds. */
+  /** For how long commands that were sent to the previous owner may still be resent to this owner, in milliseconds. */
   readonly resendWindowMs: number
-  /** As `OwnerDependencies` has it. */
+  /** Resolves once it is known whether another owner has taken over. See `OwnerDependencies`. */
   readonly checkOwnership: (() => Promise<void>) | undefined
   /** Aborts when the owner stops. */
   readonly stopped: AbortSignal
@@ -48,23 +49,29 @@ export interface IdStatusDependencies {
 
 type StateLookup = () => Promise<OutcomeState>
 
-/** How often it is looked whether the queue can still have a command, in milliseconds. */
+/** The interval between checks of whether the command queue may still contain a command, in milliseconds. */
 const queuePollMs = 250
-/** The longest delay of a retryable refusal by the lookup of its id, in milliseconds. */
+/** The longest time that a retryable refusal is delayed by the lookup of its id, in milliseconds. */
 const optionalLookupMsMax = 500
-/** The longest delay of a final refusal by the lookup of its id, in milliseconds. The caller then gets 'outcome-unknown'. */
+/**
+ * The longest time that a final refusal is delayed by the lookup of its id, in milliseconds. After this time the caller
+ * gets 'outcome-unknown'.
+ */
 const requiredLookupMsMax = 3_000
-/** The longest wait of a final refusal until the queue in front has delivered what it had before this owner, in milliseconds. */
+/**
+ * The longest time that a final refusal waits for the command queue to deliver the messages that it had before this
+ * owner started, in milliseconds.
+ */
 const queueWaitMsMax = 5_000
 
 export class IdStatus {
   readonly #dependencies: IdStatusDependencies
-  /** On the monotonic clock. */
+  /** The time after which no more resends of commands for the previous owner are expected, on the monotonic clock. */
   readonly #resendWindowEndsAt: number
   readonly #lookups: IdLookups
   readonly #ownerChecks = new Coalescer(() => this.#assertOwner())
   readonly #redrives = { begun: 0, ended: 0 }
-  /** The last redrive. Never rejects. */
+  /** Resolves when the most recent redrive has finished. Never rejects. */
   #redriving: Promise<unknown> = Promise.resolve()
 
   constructor(dependencies: IdStatusDependencies) {
@@ -73,11 +80,14 @@ export class IdStatus {
     this.#resendWindowEndsAt = performance.now() + dependencies.resendWindowMs
   }
 
-  /** Throws 'command-unknown', 'tenant-invalid' and 'id-invalid', and what the owner ended with. */
+  /**
+   * Returns the current status of a command. Throws 'command-unknown', 'tenant-invalid', 'id-invalid', or the error
+   * that stopped the owner.
+   */
   async state(address: CommandAddress): Promise<OutcomeState> {
     requireCommand(this.#dependencies.commands, address.command)
     checkAddress(address)
-    // Before the looks: it may come while they wait.
+    // Evaluate this before the lookups, because the command may arrive while they are in progress.
     const mayArrive = this.#dependencies.validationQueue.has(address) || this.#resendWindowLeftMs > 0
     const stored = await this.#readState(scopedIdOf(address))
     if (stored.state !== 'unknown') return stored
@@ -85,7 +95,10 @@ export class IdStatus {
     return { state: mayArrive ? 'pending' : 'unknown' }
   }
 
-  /** Waits for the outcome. Throws 'wait-aborted', what the owner ends with, and 'outcome-missing' for an id that nobody knows. */
+  /**
+   * Waits for the outcome of a command. Throws 'wait-aborted', the error that stops the owner, or 'outcome-missing' if
+   * the id is unknown.
+   */
   async outcome(address: CommandAddress, signal: AbortSignal): Promise<Settled> {
     const outcome = await this.#waitForOutcome(scopedIdOf(address), () => abortable(this.state(address), signal), signal)
     if (outcome === null) throw new HeadraceError('outcome-missing')
@@ -93,10 +106,12 @@ export class IdStatus {
   }
 
   /**
-   * The response to a command that is about to be refused, if the same command was accepted before: its outcome, or
-   * 'kept' if the caller asks for no more than that. Null when the refusal stands. Rejects when that cannot be known.
+   * Checks whether a command that is about to be refused was accepted before. If so, resolves with its outcome, or with
+   * 'kept' if the caller only needs to know that the command is stored. Resolves with null if the refusal stands.
+   * Rejects if the command's status cannot be determined.
    *
-   * The caller schema hides nothing here, because every caller of a tenant can request the outcome by its id.
+   * Returning an outcome to a caller that the caller schema refused leaks nothing, because every caller of a tenant can
+   * request the outcome by its id.
    */
   async resolveResend(
     incoming: Pick<IncomingCommand, 'message' | 'caller' | 'persistRequested' | 'delegateTo'>,
@@ -107,13 +122,14 @@ export class IdStatus {
     if (id === null) return null
     const input = new RefusedInput(message)
     const mustKnow = message.again || !refusal.retryable
-    // Nodes ask home themselves before they deny a name (`cluster/remote-names.ts`).
+    // 'command-unknown' needs no ownership check, because a node queries home itself before it reports a command name as unknown
+    // (`cluster/remote-names.ts`).
     const mustBeOwner = message.again || (mustKnow && refusal.code !== 'command-unknown')
-    // A caller who may not send this input learns nothing about the input that the id was used with.
+    // A caller that is not allowed to send this input must learn nothing about the input that the id was first used with.
     const otherInputReply = (): Reply | null => (refusal.retryable ? idReusedError({ id }) : null)
     const queueWaitEndsAt = performance.now() + queueWaitMsMax
     if (!mustKnow && this.#lookups.isBehind) return null
-    // Bulk lines may be many, and what is sent again waits for the next owner.
+    // Bulk lines have no lookup timeout because there may be many of them. Resent commands have none because they wait for the next owner.
     const withLookupTimeout = <T>(work: Promise<T>): Promise<T> =>
       message.again || message.patient ? work : withTimeout(work, requiredLookupMsMax, throwLookupTimeout)
     let found = await (mustKnow ? withLookupTimeout(this.#find(id, input)) : withTimeout(this.#find(id, input), optionalLookupMsMax))
@@ -124,7 +140,7 @@ export class IdStatus {
       if (found.state === 'kept') await this.#waitWhilePersisted(id, input, incoming)
       if (found.state === 'unknown') return mustBeOwner ? withLookupTimeout(this.#ownerChecks.run()).then(() => null) : null
       if (found.state === 'perhaps-queued' && !message.again) {
-        // Only a final 4xx tells the caller that the command will never be applied.
+        // Only a final 4xx response means that the command will never be applied, so other refusals need not wait for the command queue.
         if (refusal.retryable || refusal.status >= 500) return null
         if (performance.now() >= queueWaitEndsAt) return new HeadraceError('outcome-unknown', undefined, { cause: refusal })
       }
@@ -135,12 +151,15 @@ export class IdStatus {
     return null
   }
 
-  /** A command may be kept for hours, so its resend waits without polling. Ends early when the caller asks for no more than 'kept'. */
+  /**
+   * Waits while the original of a resent command is stored and has no outcome. That can take hours, so this does not
+   * poll. Returns early if the caller asks only for confirmation that the command is stored.
+   */
   async #waitWhilePersisted(id: string, input: RefusedInput, incoming: Pick<IncomingCommand, 'delegateTo'>): Promise<void> {
     const persistRequested = new AbortController()
     incoming.delegateTo({ keep: () => persistRequested.abort() })
     const lookUp: StateLookup = async () => ({ state: (await this.#find(id, input)).state === 'kept' ? 'pending' : 'unknown' })
-    // The next lookup tells what has happened.
+    // Ignore the result and any error. The next lookup finds the command's current status.
     await this.#waitForReply(id, lookUp, persistRequested.signal, { isCounted: false }).catch(() => undefined)
   }
 
@@ -162,12 +181,15 @@ export class IdStatus {
     return this.#find(id, input)
   }
 
-  /** A command under this id was refused: whoever waits by the id alone looks again. */
+  /** Reports that a command with this id was refused. Callers that wait for the id without having sent a command then look it up again. */
   notifyRefused(address: CommandAddress, error: HeadraceError): void {
     this.#dependencies.backlog.callers.refuse(scopedIdOf(address), null, error)
   }
 
-  /** Redrives dead letters, as home does: whoever asks for one of their ids meanwhile is told when that has ended. */
+  /**
+   * Redrives dead letters through `Home.redrive`. A concurrent status lookup that finds nothing for its id waits until
+   * the redrive has finished.
+   */
   redrive(...args: Parameters<Home['redrive']>): Promise<RedriveResult[]> {
     this.#redrives.begun += 1
     const redriving = this.#dependencies.home.redrive(...args).finally(() => {
@@ -177,7 +199,10 @@ export class IdStatus {
     return redriving
   }
 
-  /** Before an id is called unknown: the next owner may know it. Throws what this one has ended with, and then it is asked there. */
+  /**
+   * Verifies that this process is still the owner. Required before an id is reported as unknown, because a newer owner
+   * may know the id. Throws the error that stopped this owner, and the request then goes to the next owner.
+   */
   async #assertOwner(): Promise<void> {
     const { checkOwnership, backlog } = this.#dependencies
     const check = () => (backlog.callers.closed === null ? checkOwnership?.() : undefined)
@@ -189,7 +214,10 @@ export class IdStatus {
     return this.#resendWindowEndsAt - performance.now()
   }
 
-  /** Whether a command that nobody knows may come under this id without being sent anew. */
+  /**
+   * Returns true if a command with this id may still arrive from an edge, a node or the command queue, without the
+   * client sending it again.
+   */
   #mayArrive(id: string): boolean {
     return this.#resendWindowLeftMs > 0 || this.#dependencies.mayBeQueued(id)
   }
@@ -204,12 +232,13 @@ export class IdStatus {
     const { ended } = this.#redrives
     const waits = mayBeQueued(id) || backlog.has(id) || (await home.waitingAmong([id])).has(id)
     const outcome = (await home.outcomes([id])).get(id)
-    // Asked last: it may have been decided since the first look.
+    // Check this last, because the command's batch may have started to commit since the first lookup.
     if (backlog.callers.isHidden(id)) return { state: 'pending' }
     if (outcome !== undefined) return { state: 'done', status: outcome.status, body: outcome.body }
     if (waits) return { state: 'pending' }
     if (this.#redrives.begun === ended) return { state: 'unknown' }
-    // A redrive moves a command from its outcome back to what waits, against the order of the looks.
+    // A redrive moves a command from the outcomes back to the waiting commands. That is the reverse of the lookup order, so the
+    // lookups may have missed the command.
     await this.#redriving
     return this.#readState(id)
   }
@@ -224,26 +253,26 @@ export class IdStatus {
     }
   }
 
-  /** Waits to be told; null when it is time to look again. */
+  /** Waits for the outcome of this id. Resolves with null if the id must be looked up again. */
   async #waitForReply(id: string, lookUp: StateLookup, signal: AbortSignal, { isCounted = true } = {}): Promise<Settled | null> {
     const { callers } = this.#dependencies.backlog
     const { promise, resolve, reject } = deferred<Settled | null>()
-    // It may be refused before anybody listens.
+    // The promise may be rejected before it is awaited, so prevent an unhandled rejection.
     promise.catch(() => undefined)
     const caller: Caller = {
       settled: resolve,
       kept: () => {},
-      // The command was: another one may wait under its id.
+      // A refusal concerns only one command. Another command with the same id may still be waiting, so look up the id again.
       refused: (error) => (callers.closed === null ? resolve(null) : reject(error)),
     }
     callers.addWaiter({ id, digest: null }, caller, isCounted)
     const finished = new AbortController()
     try {
       const mayArrive = this.#mayArrive(id)
-      // It may have come between the look and the wait.
+      // Look up the id again, because the outcome may have arrived between the previous lookup and the registration of the waiter.
       const status = await lookUp()
       if (status.state !== 'pending') return status.state === 'done' ? status : null
-      // Nobody tells of what never comes.
+      // There is no notification if the command never arrives, so stop waiting once it can no longer arrive.
       if (mayArrive) detach(this.#waitUntilCannotArrive(id, finished.signal).then(resolve))
       return await abortable(promise, signal)
     } finally {

@@ -1,4 +1,4 @@
-/** What waits in memory, in order of position, and the room that is left there. */
+/** Holds the commands that wait in memory, in order of position, and tracks how much memory capacity is left. */
 import type { Limits } from '../../app/options.ts'
 import { Deque } from '../../std/collections/deque.ts'
 import type { CommandState } from '../command.ts'
@@ -14,7 +14,7 @@ export class ReadyQueue {
   readonly #limits: Pick<Limits, 'memoryCommandsMax' | 'memoryBytesMax'>
   readonly #commands = new Deque<CommandState>()
   #bytes = 0
-  /** Position of the last command that came. */
+  /** The position of the most recently added command. */
   #lastPosition = 0
 
   constructor(limits: Pick<Limits, 'memoryCommandsMax' | 'memoryBytesMax'>) {
@@ -25,7 +25,7 @@ export class ReadyQueue {
     return this.#commands.length
   }
 
-  /** For how many commands there is room; for none once their inputs have reached `memoryBytesMax`. */
+  /** The number of commands that can still be added. It is zero once the queued inputs have reached `memoryBytesMax`. */
   get freeCapacity(): number {
     return this.#bytes < this.#limits.memoryBytesMax ? Math.max(0, this.#limits.memoryCommandsMax - this.length) : 0
   }
@@ -34,7 +34,7 @@ export class ReadyQueue {
     return this.freeCapacity > 0 && this.#bytes + bytes <= this.#limits.memoryBytesMax
   }
 
-  /** What there is room for of those that come next; null while memory is more than half full. */
+  /** The range of commands to read next from home, limited to the free capacity. Null while memory is more than half full. */
   get nextRead(): ReadRange | null {
     const { memoryCommandsMax, memoryBytesMax } = this.#limits
     if (this.length * 2 > memoryCommandsMax || this.#bytes * 2 > memoryBytesMax) return null
@@ -61,8 +61,9 @@ export class ReadyQueue {
   }
 
   /**
-   * What came before these of their keys, and is here alone. It goes to home with
-   * them: a next owner applies what it finds there before it hears of the rest.
+   * Returns the commands that exist only in memory and come before one of the given commands with the same key. They
+   * must be persisted together with the given commands, because a new owner applies the commands in home before it
+   * receives the resent commands.
    */
   unpersistedPredecessors(commands: readonly CommandState[]): CommandState[] {
     const lastPositionByKey = new Map<string, number>()
@@ -71,7 +72,7 @@ export class ReadyQueue {
       if (stage === 'home' || stage === 'ready') lastPositionByKey.set(key, Math.max(position, lastPositionByKey.get(key) ?? 0))
     }
     const predecessors: CommandState[] = []
-    // By index, since this comes with each batch while callers want 202: an iterator takes three times as long.
+    // Loop by index, because an iterator takes three times as long. This loop runs for every batch while callers request 202 responses.
     for (let index = 0; lastPositionByKey.size > 0 && index < this.length; index++) {
       const command = this.#commands.at(index) as CommandState
       if (!command.inHome && command.entry.position < (lastPositionByKey.get(command.entry.key) ?? 0)) predecessors.push(command)

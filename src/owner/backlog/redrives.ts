@@ -1,17 +1,20 @@
 /**
- * Puts dead letters back in front of their keys: one, or many in steps.
+ * Redrives dead letters: parks them again, ahead of the later commands of their keys. Redrives either a single dead
+ * letter, or many dead letters page by page.
  *
- * A step is one commit of home, so a letter is either dead or parked, whenever the
- * owner or the operator is gone. What is parked is applied in batches of its own,
- * in turn with those of live callers (owner/loop.ts). So that they keep their share:
+ * Each page is one commit of home, so a command is always either a dead letter or parked, even if the owner or the
+ * operator's process dies. Parked commands are applied in separate batches, which alternate with the batches of live
+ * callers (owner/loop.ts). These rules preserve the share of the live callers:
  *
- * - a step is one batch at most, and waits until the step before it is applied;
- * - it takes half of the room that the limits leave at most;
- * - a key gets letters only while nothing of it is parked, since its live commands wait behind them.
+ * - A page is at most one batch, and waits until the previous page has been applied.
+ * - A page uses at most half of the capacity that is left under the limits.
+ * - A key's dead letters are redriven only while the key has no parked commands, because its live commands wait behind
+ *   them.
  *
- * A key that a dead letter blocks takes any number if that letter is redriven too: the letters
- * before that one must be parked before it, and its redrive is what makes room. Otherwise
- * nothing of the key is applied, so its letters fill half of a limit in all.
+ * A key that is blocked by a dead letter is an exception. If the blocking dead letter is redriven too, the key accepts
+ * any number of dead letters: the earlier ones must be parked first, and only the redrive of the blocking one frees
+ * capacity. Otherwise no command of the key is applied, so its redriven commands may fill only half of a limit in
+ * total.
  */
 import type { Limits } from '../../app/options.ts'
 import type { DeadLetter, Home, RedriveResult } from '../../home/contract.ts'
@@ -22,10 +25,16 @@ import type { IdStatus } from './id-status.ts'
 import type { Loop } from '../loop.ts'
 import type { Backlog } from './backlog.ts'
 
-/** Longest wait of a step for the one before it, and the pause between two looks, in milliseconds. */
+/**
+ * The longest time that a page of redrives waits for the previous page to be applied, and the polling interval during
+ * that wait, in milliseconds.
+ */
 const applyWaitMsMax = 1_000
 const pollMs = 2
-/** Bytes that a step reads beyond batchBytesMax: letters have keys and errors besides their inputs. */
+/**
+ * The number of bytes that a page of redrives may read beyond batchBytesMax. Dead letters contain keys and error
+ * messages in addition to their inputs.
+ */
 const overheadBytesMax = 1024 ** 2
 
 export class Redrives {
@@ -35,7 +44,10 @@ export class Redrives {
   readonly #home: Pick<Home, 'deadLetterBytes'>
   readonly #loop: Pick<Loop, 'betweenBatches'>
   readonly #mutex = new Semaphore(1)
-  /** Keys that steps have made due, and that were still due at the last look: those of the last step, and older ones. */
+  /**
+   * The keys that redrives have made due, and that were still due at the last check. One list is for the most recent
+   * page, and the other is for older pages.
+   */
   #lastPageKeys: readonly string[] = []
   #olderPageKeys: readonly string[] = []
 
@@ -53,7 +65,10 @@ export class Redrives {
     this.#idStatus = idStatus
   }
 
-  /** Whatever waits: an operator has named this one. Undefined when there is no such letter. */
+  /**
+   * Redrives one dead letter regardless of the size of the backlog, because an operator has requested it explicitly.
+   * Resolves with undefined if there is no such dead letter.
+   */
   async redriveOne(position: number): Promise<RedriveResult | undefined> {
     return (await this.#redrive([position], () => true))[0]
   }
@@ -77,7 +92,7 @@ export class Redrives {
     }
   }
 
-  /** The first letters, as many as may be read at once; at least one. */
+  /** Returns as many of the first dead letters as fit into the byte limit of one read, and at least one. */
   async #limitByBytes(deadLetters: readonly ListedDeadLetter[]): Promise<ListedDeadLetter[]> {
     const sizes = await this.#home.deadLetterBytes(deadLetters.map(({ position }) => position))
     let bytesLeft = this.#limits.batchBytesMax + overheadBytesMax
@@ -88,7 +103,10 @@ export class Redrives {
     })
   }
 
-  /** A key that live callers keep busy may be due for long: it is waited for once, and then only counted. */
+  /**
+   * Waits until the previous page has been applied. A key that live callers keep busy may stay due for a long time.
+   * Such a key is waited for only once, and afterwards only reduces the size of later pages.
+   */
   async #waitForLastPage(until: number): Promise<void> {
     const isDue = (key: string): boolean => this.#backlog.keyStateOf(key) === 'due'
     while (this.#lastPageKeys.some(isDue) && performance.now() < until && this.#backlog.callers.closed === null) await pause(pollMs)
@@ -113,19 +131,19 @@ export class Redrives {
   }
 }
 
-/** Which letters one step takes. It is asked in order of position. */
+/** Decides which dead letters are redriven in one page. `select` is called in order of position. */
 class PageSelector {
   reason: string | null = null
   readonly #limits: Limits
   readonly #backlog: Backlog
-  /** By position. */
+  /** The dead letters that were requested for this page, by position. */
   readonly #listed: ReadonlyMap<number, ListedDeadLetter>
   readonly #selectedByKey = new Map<string, number>()
   readonly #deferredKeys = new Set<string>()
   readonly #deferredPositions = new Set<number>()
   #selected = 0
   #bytes = 0
-  /** The position of the first letter that does not fit into the step. */
+  /** The position of the first dead letter that does not fit into the page. */
   #endPosition = Number.POSITIVE_INFINITY
 
   constructor(limits: Limits, backlog: Backlog, listed: readonly ListedDeadLetter[]) {
@@ -169,7 +187,8 @@ class PageSelector {
     if (state !== 'held' && (state !== 'free' || (this.#selectedByKey.get(key) ?? 0) * 2 >= keyParkedMax))
       return `Commands of the key ${JSON.stringify(key)} are parked. The key's dead letters are not redriven until the parked commands are applied.`
     const waiting = admission.inHome + admission.inQueue
-    // What stays parked must not take half of the rest again in each step.
+    // The commands of a key that a dead letter blocks stay parked. Count the backlog twice for such a key, so that each page does
+    // not take half of the remaining capacity again.
     const weight = state === 'held' ? 2 : 1
     const isOverHalf =
       (this.#selected + 1) * 2 > waitingCommandsMax - waiting * weight ||

@@ -1,13 +1,16 @@
-/** Where a caller stands until it is told. */
+/** Holds a caller until the caller has received its reply. */
 import type { Caller, Settled } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
-/** What a caller hears: the outcome, why there is none, or that home keeps the command. */
+/**
+ * The reply to a caller: the command's outcome, an error that explains why there is no outcome, or 'kept' if the
+ * command is stored in home.
+ */
 export type Reply = Settled | HeadraceError | 'kept'
 
 /**
- * A caller hears once, whatever ends: who tells it, or hands it on, takes it out
- * here, and whoever comes later finds nobody.
+ * Ensures that a caller receives at most one reply. Sending a reply, or handing the caller over to another object,
+ * removes the caller from the waiter. Any later reply finds no caller and does nothing.
  */
 export class Waiter {
   #caller: Caller | null
@@ -16,19 +19,19 @@ export class Waiter {
     this.#caller = caller
   }
 
-  /** To know who it is, not to tell it anything. Null when nobody waits any more. */
+  /** The waiting caller, or null if it has been removed. Use it only to identify the caller, never to send a reply. */
   get caller(): Caller | null {
     return this.#caller
   }
 
-  /** Hands the caller on: it does not wait here any more. */
+  /** Removes the caller from this waiter and returns it, so that it can be handed over to another object. */
   detachCaller(): Caller | null {
     const caller = this.#caller
     this.#caller = null
     return caller
   }
 
-  /** False when nobody waits any more. */
+  /** Sends the reply to the caller. Returns false if the caller is no longer waiting here. */
   sendReply(reply: Reply): boolean {
     const caller = this.detachCaller()
     if (caller === null) return false

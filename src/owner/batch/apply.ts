@@ -1,26 +1,28 @@
 /**
- * Applies commands to their end: when it returns, each has an outcome, is parked
- * in home, or was refused. What a failure asks for:
+ * Applies a batch of commands to completion. Afterwards each command has an outcome, is parked in home, or has been
+ * refused. Each kind of failure is handled differently:
  *
- *   culprits known    the batch is repeated without them, and they are judged
- *                     (owner/failures/retry-policy.ts): parked for another try, or dead letters.
- *                     A command that only other nodes know waits for them.
- *   culprit unknown   the batch is split in half, until the command that breaks
- *                     it is alone. In both cases, further failures of `load`, `decide`
- *                     and `save` are undone by savepoints (handlers.ts).
- *   data refused      the batch is repeated under savepoints, which find the culprits
- *                     (owner/failures/constraint-violations.ts). Where they cannot, as at the commit, it is split.
- *   a locked row,     the batch is repeated, and waits for its turn (owner/failures/lock-contention.ts). If that
- *   a deadlock        does not help, it is split until those of one key are left: they are
- *                     set aside until the other program is done, and nobody is blamed.
- *   a promise that    the batch is repeated whole, and then it is known whether it
- *   nobody awaited    was its own (unhandled-rejections.ts).
- *   storage, passing  the batch is repeated whole, with pauses, unless others would
- *                     suffer for a few of its commands: owner/failures/outage.ts tells.
- *   storage, fatal    thrown: nothing is guessed, the next start recovers.
+ *   failing commands    The batch is retried without them. owner/failures/retry-policy.ts decides
+ *   are known           whether they are parked for another attempt or become dead letters.
+ *                       A command that only other nodes define waits for those nodes.
+ *   failing command     The batch is split in half until the failing command is alone. In this case
+ *   is unknown          and the previous one, savepoints undo further failures of `load`, `decide`
+ *                       and `save` (handlers.ts).
+ *   constraint          The batch is retried under savepoints, which isolate the violating commands
+ *   violation           (owner/failures/constraint-violations.ts). If savepoints cannot do that,
+ *                       as for a violation at the commit, the batch is split.
+ *   locked row or       The batch is retried, and waits for the locks (owner/failures/lock-contention.ts).
+ *   deadlock            If that does not help, the batch is split until only commands of one key are
+ *                       left. They are postponed until the other program is done, and do not count as failed.
+ *   unhandled promise   The whole batch is retried, which shows whether the rejection came from
+ *   rejection           its handlers (unhandled-rejections.ts).
+ *   transient storage   The whole batch is retried with delays, unless a few of its commands would
+ *   failure             hold up the other commands. owner/failures/outage.ts decides.
+ *   fatal storage       The error is thrown. The owner does not guess the state of the storage,
+ *   failure             and the next start recovers.
  *
- * A command never passes another of its key: what comes after a parked command
- * is parked behind it.
+ * A command never overtakes another command of its key. A command that comes after a parked command is parked behind
+ * it.
  */
 import { violationOf } from '../../databases/failure-contract.ts'
 import type { Semaphore } from '../../std/async/semaphore.ts'
@@ -49,27 +51,34 @@ export type ApplyContext = BatchContext &
     readonly backlog: Pick<Backlog, 'isBlocked'>
     /** Held from the start of an attempt until it has failed, or `committed` has resolved. See `Loop.betweenBatches`. */
     readonly batchLock: Semaphore
-    /** A part of the commands is committed. Resolves when the next part may begin. */
+    /** Called when a batch, or one part of a split batch, has committed. Resolves when the next part may begin. */
     readonly committed: (result: BatchResult, ms: number) => Promise<void>
   }
 
 /**
- * Where the commands of a batch come from. The keys of parked commands are blocked by nothing but those commands.
- * 'parked-as-suspects': home stores the commands as suspects until their batch commits.
+ * Where the commands of a batch come from. In a batch of parked commands, the keys are blocked only by those commands
+ * themselves, so the commands do not wait. With 'parked-as-suspects', home stores the commands as suspects until their
+ * batch commits.
  */
 export type BatchOrigin = 'memory' | 'parked' | 'parked-as-suspects'
 
-/** What the parts of one batch share. */
+/** The state that all parts of a split batch share. */
 interface SharedBatchState {
   readonly context: ApplyContext
   readonly mustWait: (command: Command) => boolean
-  /** Keys that a part has blocked. */
+  /** The keys that an earlier part of the batch has blocked. */
   readonly blocked: Set<string>
-  /** Commands that wait for something that is not their fault: they are parked, and lose no try. */
+  /**
+   * Commands that must wait for a reason that is not their fault. They are parked, and the attempt does not count
+   * against their retries.
+   */
   readonly toPostpone: Set<Command>
   readonly snapshots: BatchInputs['snapshots']
   readonly clearsSuspects: boolean
-  /** Until an attempt has failed. Later attempts wait for each step, so that a failure shows where it belongs. */
+  /**
+   * True until an attempt has failed, and allows BEGIN and the last writes to be pipelined. Later attempts wait for
+   * each step, so that an error is reported by the step that caused it.
+   */
   mayDefer: boolean
 }
 
@@ -107,7 +116,8 @@ async function applyPart(
   let failed = failures
   let conflicts = 0
   while (remaining.length + failed.length > 0) {
-    // An operator's commit to a home in files holds the event loop for as long as the disk needs.
+    // An operator's request may commit while the batch waits for the lock. With a home in SQLite files, that commit blocks the
+    // event loop until the disk is done.
     if (!context.home.shared) context.heartbeats.waitsForDisk()
     await batchLock.acquire()
     const { ready, keyBlocked, toPostpone } = classifyCommands(remaining, failed, shared)
@@ -158,7 +168,8 @@ async function applyPart(
       } else if (violation !== null && ready.length > 1) {
         mustIsolate = !context.violations.guard(ready, violation)
       } else {
-        // With a deferred BEGIN, a handler's first read is also the first to meet a connection that has gone silent.
+        // If BEGIN was deferred, a handler's first read is also the first statement to hit an unresponsive connection. In that
+        // case, retry the whole batch instead of splitting it.
         mustIsolate = !(mayDefer && isInstance(error, HandlerFailed) && ready.every(isBatchedWithTables))
       }
 
@@ -174,19 +185,20 @@ async function applyPart(
       } else {
         if (!backedOff) reportRetry(definition.name, ready.length, 'split', cause)
         const half = Math.ceil(remaining.length / 2)
-        // A verdict commits in its place in the order: it may block its key.
+        // Commit each retry decision with the half that contains its position, because the decision may block the command's key.
         const middle = (remaining[half] as Command).entry.position
         const earlier = failed.filter(({ entry }) => entry.position < middle)
         const later = failed.filter(({ entry }) => entry.position >= middle)
         await applyPart(shared, remaining.slice(0, half), earlier, outage.forFirstHalf())
-        // Behind a key that the first half has blocked it is void, and its command has its turn later.
+        // If the first half has blocked the key of a later failed command, discard the retry decision of that command. The
+        // command runs again later.
         const behind = later.flatMap(({ command }) => (shared.blocked.has(command.entry.key) ? [command] : []))
         remaining = [...remaining.slice(half), ...behind].sort((a, b) => a.entry.position - b.entry.position)
         failed = later.filter(({ entry }) => !shared.blocked.has(entry.key))
       }
       continue
     }
-    // What fails from here on is no failure of a command.
+    // The batch has committed, so an error after this point is not the failure of a command.
     for (const { key } of result.blocked) shared.blocked.add(key)
     try {
       await context.committed(result, performance.now() - startedAt)
@@ -204,8 +216,9 @@ function withoutFailed(commands: readonly Command[], failures: readonly Pick<Fai
 }
 
 /**
- * Commands whose key must wait are held; so is whoever comes after a command that
- * failed and whose key waits for it. What comes after one that is set aside is set aside, too.
+ * Divides the commands into three groups. A command is `keyBlocked` if its key is blocked, or if it comes after a
+ * failed command that blocks its key. A postponed command and all later commands of its key are `toPostpone`. The
+ * remaining commands are `ready`.
  */
 function classifyCommands(
   commands: readonly Command[],

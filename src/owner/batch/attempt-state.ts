@@ -1,9 +1,10 @@
 /**
- * What the handlers of one batch attempt share, whatever their form: their inputs, their results, and how they fail.
+ * The state that all forms of handlers share during one attempt of a batch: their inputs, their results and their
+ * failures. A failure is reported in one of three ways:
  *
- * - `CommandsFailed` names the commands to blame: the batch is repeated without them.
- * - `HandlerFailed` blames nobody yet: the batch is split.
- * - A command that can be undone alone is noted in `HandlerResults.failed`, and the rest goes on.
+ * - `CommandsFailed` identifies the failing commands. The batch is retried without them.
+ * - `HandlerFailed` does not identify a command. The batch is split.
+ * - A failed command that can be rolled back alone is recorded in `HandlerResults.failed`, and the batch continues.
  */
 import type { Decision, Submitted } from '../../app/command.ts'
 import type { Limits } from '../../app/options.ts'
@@ -25,7 +26,10 @@ import { callerId, outcomeOf } from '../outcome.ts'
 import type { TableSchemas } from '../tables/schemas.ts'
 import type { ConstraintViolations } from '../failures/constraint-violations.ts'
 
-/** A server that answers others within a quarter of a handler's time, or in so many milliseconds, does not stand still. */
+/**
+ * The minimum timeout of the probe for a stalled server, in milliseconds. A server is not stalled if it responds to
+ * other requests within this time or within a quarter of the handler's timeout.
+ */
 const stallProbeMsMin = 100
 
 export interface Failure {
@@ -33,7 +37,7 @@ export interface Failure {
   readonly error: unknown
 }
 
-/** Some commands of the batch cannot be applied. */
+/** Thrown when specific commands of the batch cannot be applied. */
 export class CommandsFailed extends Error {
   readonly failures: readonly Failure[]
   constructor(failures: readonly Failure[]) {
@@ -43,7 +47,7 @@ export class CommandsFailed extends Error {
   }
 }
 
-/** A handler failed, and it is not known for which command. `error` may be any error, also one of the storage's own. */
+/** Thrown when a handler has failed and the failing command is not known. `error` may be any error, including a storage error. */
 export class HandlerFailed extends Error {
   readonly error: unknown
   constructor(error: unknown) {
@@ -55,7 +59,7 @@ export class HandlerFailed extends Error {
 
 export interface HandlerContext {
   readonly limits: Limits
-  /** Topics that commands may emit to. */
+  /** The topics that commands may emit events to. */
   readonly topics: ReadonlySet<string>
   readonly heartbeats: Pick<BatchHeartbeat, 'alive'>
   readonly violations: ConstraintViolations
@@ -64,23 +68,23 @@ export interface HandlerContext {
   readonly costs: CostAccounting
 }
 
-/** What the handlers of a batch have done. */
+/** The results that the handlers of a batch have produced. */
 export interface HandlerResults {
   readonly outcomes: Map<Command, StoredOutcome>
-  /** Of commands that emitted any, in order. */
+  /** The emitted events in order, for each command that emitted any. */
   readonly events: Map<Command, readonly StoredEvent[]>
-  /** They failed alone, and the others go on. */
+  /** The retry decisions for commands that failed individually, without failing the batch. */
   readonly failed: RetryDecision[]
-  /** Commands of keys that must wait for a failed one. */
+  /** The commands that must wait because an earlier command of their key has failed. */
   readonly keyBlocked: Command[]
   readonly invalidated: Set<string>
   readonly times: { loadMs: number; decideMs: number; saveMs: number }
 }
 
 export interface BatchInputs {
-  /** Of commands that were read from home. */
+  /** The inputs of the commands that were read from home, after they have been validated again. */
   readonly revalidated: ReadonlyMap<Command, ValidatedInput>
-  /** As they were before handlers got them. The tries of a batch share it. */
+  /** Snapshots of the inputs, taken before the handlers received them. All attempts of a batch share this map. */
   readonly snapshots: Map<Command, InputSnapshot>
 }
 
@@ -88,15 +92,18 @@ export interface AttemptState extends HandlerContext {
   readonly batch: Batch
   readonly results: HandlerResults
   readonly inputs: BatchInputs
-  /** True if the batch has only table commands, whose last writes may go with the commit. */
+  /** True if the batch has only table commands, and their last writes may be sent together with the commit. */
   readonly mayDefer: boolean
-  /** The names of table commands that have turned out to need a savepoint of their own in this attempt, and why. */
+  /** The names of the table commands that turned out to need their own savepoint in this attempt, each with the reason. */
   readonly runsAlone: Map<string, Fallback>
-  /** Keys of failed commands that are tried again. */
+  /** The keys that a failed command has blocked in this attempt. Later commands of these keys must wait. */
   readonly waitingKeys: Set<string>
-  /** The segments that have not begun, the next one last. */
+  /** The segments that have not started, in reverse order: the next segment is the last element. */
   remainingSegments: (readonly Command[])[]
-  /** Refused ahead of their place, and the later ones of their keys: they run when no segment is left, in order, so that none is put off twice. */
+  /**
+   * Commands that violated a constraint while running ahead of earlier commands, and the later commands of their keys.
+   * They run after all segments, in order of position, so that no command is deferred twice.
+   */
   deferred: { readonly keys: Set<string>; readonly commands: Command[] } | null
 }
 
@@ -123,7 +130,7 @@ export function segmentOf(attempt: AttemptState, candidates: readonly Command[])
   }
 }
 
-/** Of a command that ran alone, and was refused. False: it has to run once more, now. */
+/** Handles a constraint violation by a command that ran alone. Returns false if the command must be run again immediately. */
 export function handleViolation(attempt: AttemptState, command: Command, violation: Violation): boolean {
   const { position, key } = command.entry
   const retryDecision = attempt.violations.decideRetry(command, violation)
@@ -140,7 +147,10 @@ export function handleViolation(attempt: AttemptState, command: Command, violati
   return true
 }
 
-/** Nothing may pass a command of its own key that is tried again, or put off. */
+/**
+ * Holds back a command and returns true if an earlier command of its key has failed or was deferred. A command must
+ * never overtake an earlier command of its key.
+ */
 export function deferIfKeyWaits({ waitingKeys, deferred, results }: AttemptState, command: Command): boolean {
   if (waitingKeys.has(command.entry.key)) results.keyBlocked.push(command)
   else if (deferred?.keys.has(command.entry.key) === true) deferred.commands.push(command)
@@ -176,7 +186,10 @@ export async function callHandler<T>(
   }
 }
 
-/** Why a handler ran out of time, if it waited for its turn or a server stands still, and no command is to blame; else null. */
+/**
+ * Returns the external cause of a handler timeout: the handler was waiting for a row lock, or a database server has
+ * stalled. Such a timeout does not count against any command. Returns null in all other cases.
+ */
 export async function externalTimeoutCause(
   { batch, contention }: AttemptState,
   error: unknown,
@@ -193,7 +206,10 @@ export function recordFailure({ results, waitingKeys }: AttemptState, retryDecis
   if (retryDecision.blocks) waitingKeys.add(retryDecision.entry.key)
 }
 
-/** Notes what a decision brings. Throws 'result-invalid', 'cache-key-invalid', 'topic-unknown' and 'message-invalid'. */
+/**
+ * Records the outcome, the invalidated cache keys and the events of a handler's decision. Throws 'result-invalid',
+ * 'cache-key-invalid', 'topic-unknown' or 'message-invalid'.
+ */
 export function recordDecision(
   { results, limits, topics }: AttemptState,
   command: Command,
@@ -209,7 +225,10 @@ export function recordDecision(
   if (events !== undefined && events.length !== 0) results.events.set(command, storedEvents(command.entry, events, topics))
 }
 
-/** Notes keys of cached answers that are old. They are checked now: once the batch is committed, nothing can be refused. */
+/**
+ * Records the cache keys that a command invalidates. The keys are validated here, because a command can no longer fail
+ * once its batch has committed.
+ */
 function recordInvalidated({ invalidated }: HandlerResults, keys: readonly string[]): void {
   for (const key of keys) {
     if (invalidated.has(key)) continue

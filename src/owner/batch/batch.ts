@@ -1,14 +1,15 @@
 /**
- * Applies one batch in one transaction: a function. Commands go in; outcomes,
- * parked commands and dead letters come out, all of them true by one commit.
+ * Applies one batch in one transaction. The input is a list of commands. The results are outcomes, parked commands and
+ * dead letters, and they all take effect with a single commit. The phases are:
  *
- *   look up    ids that have an outcome are answered from it
- *   handlers   segments of one kind of command each, in order per key (handlers.ts)
- *   judge      what failed is parked for another try, or a dead letter (owner/failures/retry-policy.ts)
- *   commit     home's record of all that, with the changes on the databases
+ *   look up    a command whose id already has an outcome gets that outcome
+ *   handlers   run in segments of one kind of command each, in order per key (handlers.ts)
+ *   failures   a failed command is parked for another attempt, or becomes a dead letter
+ *              (owner/failures/retry-policy.ts)
+ *   commit     writes home's record of these results together with the changes to the databases
  *
- * When it throws, nothing of the batch is true (but see `Batch.commit`), and
- * apply.ts knows by the error what to do.
+ * If `applyBatch` throws, nothing in the batch has taken effect (see `Batch.commit` for the exception). apply.ts uses
+ * the error to decide what to do next.
  */
 import { databasesIn } from '../../app/table.ts'
 import { violationOf } from '../../databases/failure-contract.ts'
@@ -27,49 +28,57 @@ import type { Stalls } from '../health/stall-tracker.ts'
 import { trackRejections } from './unhandled-rejections.ts'
 import { CommandsFailed, type Failure, type HandlerContext, type BatchInputs, type HandlerResults } from './attempt-state.ts'
 
-/** What a batch is made of. */
+/** The commands and options for one attempt of a batch. */
 export interface BatchPlan {
-  /** To be applied, in order. */
+  /** The commands to apply, in order. */
   readonly ready: readonly Command[]
-  /** To be parked, since their keys are blocked, unless they are decided already. */
+  /** The commands to park because their keys are blocked. A command that already has an outcome is not parked. */
   readonly keyBlocked: readonly Command[]
-  /** Failed before: they are not applied again. A verdict is void when home knows the id: the command may have failed before it was looked up. */
+  /**
+   * The retry decisions for commands that failed in an earlier attempt. These commands are not applied again. A
+   * decision is discarded if home already knows the id, because the command may have failed before its id was looked
+   * up.
+   */
   readonly failed: readonly RetryDecision[]
-  /** The same as `keyBlocked`, but it is for them that their keys are blocked, for a while. */
+  /** The commands to postpone. They are parked like `keyBlocked`, but they also block their keys themselves for a limited time. */
   readonly toPostpone: readonly Command[]
   readonly snapshots: BatchInputs['snapshots']
-  /** If true, and all of `ready` are table commands, BEGIN goes with the first reads, and the last writes go with the commit. */
+  /** If true, and all of `ready` are table commands, BEGIN is sent with the first reads, and the last writes are sent with the commit. */
   readonly mayDefer?: boolean
-  /** Home stores the commands as suspects, although they are none. Those that stay parked are therefore written again. */
+  /**
+   * True if home has marked the commands as suspects only as a precaution. Commands that stay parked are then written
+   * again, to clear that mark.
+   */
   readonly clearsSuspects?: boolean
-  /** Called when some of `ready` have no outcome yet, before their handlers. */
+  /** Called before the handlers run, if any command in `ready` has no outcome yet. */
   readonly beforeHandlers: () => void
 }
 
 export interface BatchResult {
-  /** By command, decided now or before; those of dead letters as well. */
+  /** The outcome of each command, whether it was decided in this batch or earlier. Includes the outcomes of dead letters. */
   readonly outcomes: ReadonlyMap<Command, StoredOutcome>
-  /** Commands whose id had an outcome, or stood in the batch before them. */
+  /** The commands whose id already had an outcome, or was used by an earlier command in the same batch. */
   readonly repeated: ReadonlySet<Command>
-  /** Commands under whose id home keeps another one; nothing was done for them. */
+  /** The commands whose id is used by another command that is waiting in home. They were neither applied nor stored. */
   readonly duplicatesInHome: ReadonlyMap<Command, KnownId>
-  /** Commands that wait in home for their key, as home keeps them. */
+  /** The commands that are parked in home until their key is unblocked, each with its stored entry. */
   readonly parked: readonly { readonly command: Command; readonly entry: Entry }[]
   readonly blocked: BatchRecord['blocked']
   readonly dead: BatchRecord['dead']
-  /** What is behind `blocked` and `dead`. */
+  /** The retry decisions from which `blocked` and `dead` were derived. */
   readonly retryDecisions: readonly RetryDecision[]
-  /** Keys of cached answers that must be dropped before the outcomes go out. */
+  /** The keys of the cached query results that must be dropped before the outcomes are sent. */
   readonly invalidated: ReadonlySet<string>
-  /** How many events the batch has added to those that wait to be published. */
+  /** The number of events that the batch has stored for publishing. */
   readonly events: number
   readonly committed: Committed
   readonly times: Readonly<HandlerResults['times']> & { readonly commitMs: number }
 }
 
 /**
- * The outcomes that this batch has decided itself, which must wait until every database shows the batch. That excludes
- * failed commands: they have written nothing, and a redrive may replace their outcomes in the meantime.
+ * Returns the outcomes that this batch has decided, which must not be reported until the batch is visible in every
+ * database. Failed commands are excluded: they have written nothing, and a redrive may replace their outcomes in the
+ * meantime.
  */
 export function outcomesAwaitingVisibility({ outcomes, repeated }: Pick<BatchResult, 'outcomes' | 'repeated'>): StoredOutcome[] {
   return [...outcomes].flatMap(([command, outcome]) => (repeated.has(command) || outcome.status === 'failed' ? [] : [outcome]))
@@ -78,9 +87,9 @@ export function outcomesAwaitingVisibility({ outcomes, repeated }: Pick<BatchRes
 export interface BatchContext extends HandlerContext {
   readonly home: Home
   readonly stalls: Stalls
-  /** Null without a log beside the path. */
+  /** Adds the read positions of the command log to each commit. Null if the app does not read commands from a log. */
   readonly log: { recordWith(commands: readonly Command[]): LogRecord | null } | null
-  /** Of `Waiting`. */
+  /** The parts of `Backlog` that a batch uses. */
   readonly backlog: { readonly position: number; readonly callers: Pick<Callers, 'committing'> }
   readonly heartbeats: Pick<BatchHeartbeat, 'alive' | 'waitsForDisk'>
 }
@@ -91,7 +100,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
   const { ready, keyBlocked, toPostpone } = plan
   context.stalls.enterPhase('begin')
   crashPoint('apply.before-load')
-  // A home in files may move its log first, which holds the event loop for as long as the disk needs.
+  // A home in SQLite files may run a checkpoint first, which blocks the event loop until the disk is done.
   if (!home.shared) heartbeats.waitsForDisk()
   const mayDefer = plan.mayDefer === true && ready.length > 0 && ready.every(isBatchedWithTables)
   const batch = await home.begin(
@@ -127,7 +136,8 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     context.stalls.enterPhase('commit')
     const commitStartedAt = performance.now()
     const record = recordOf(context.backlog.position, plan, { results, outcomes, parked: [...parked.values()], retryDecisions })
-    // A command that was decided before may be another one under the same id: that is known only when its caller is told.
+    // Leave out commands whose id already had an outcome. Such a command may be a different command that reuses the id, which is
+    // detected only when its caller gets the reply.
     const logRecord = context.log?.recordWith([...results.outcomes.keys(), ...[...parked.values()].map(({ command }) => command)]) ?? null
     crashPoint('apply.before-commit')
     const committed = await batch.commit(logRecord === null ? record : { ...record, ...logRecord.record })
@@ -161,9 +171,10 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     const { failure } = batch
     await batch.abort()
     callers.committing = []
-    // The statement of a handler that ran out of time tells only when it is cancelled that it waited for a row.
+    // If a handler timed out, its statement reveals that it was waiting for a row lock only when the abort cancels the statement.
     if (failure === null && isRowLocked(batch.failure)) throw batch.failure
-    // A handler may hide that the storage has failed, and it may throw the storage's own errors: only the batch tells.
+    // A handler may swallow a storage error, or throw an error that only looks like one. Only `batch.failure` shows reliably
+    // whether the storage has failed.
     throw isStorageError(failure) || isRowLocked(failure) || violationOf(failure) !== null ? failure : error
   }
 }
@@ -176,21 +187,24 @@ function databasesOf(commands: readonly Command[]): string[] {
 }
 
 interface LookupResult {
-  /** To be applied. */
+  /** The commands to apply. */
   readonly fresh: Command[]
-  /** Verdicts that count. */
+  /** The retry decisions that are still valid after the lookup of the ids. */
   readonly failed: RetryDecision[]
-  /** To be parked. */
+  /** The commands to park behind their blocked keys. */
   readonly waiting: Command[]
-  /** To be parked, and to block their keys. */
+  /** The commands to park that must also block their keys. */
   readonly delayed: Command[]
   readonly outcomes: Map<Command, StoredOutcome>
-  /** Second copies of an id within the batch. */
+  /** The commands whose id is used by another command in the same batch. */
   readonly repeated: Command[]
   readonly duplicatesInHome: Map<Command, KnownId>
 }
 
-/** Commands that have an outcome or wait in home, and second copies of an id within the batch, are not applied. */
+/**
+ * Classifies the commands of a batch by looking up their ids. A command is not applied if its id has an outcome, is
+ * waiting in home, or is already used in this batch.
+ */
 function lookUpIds(batch: Batch, { ready, keyBlocked, toPostpone, failed }: BatchPlan): LookupResult {
   const found: LookupResult = {
     fresh: [],
@@ -215,7 +229,8 @@ function lookUpIds(batch: Batch, { ready, keyBlocked, toPostpone, failed }: Batc
     }
   }
   const stillFailed: Command[] = []
-  // Keys that a void verdict would have blocked: commands that are held behind it have to block them.
+  // The keys that a discarded retry decision would have blocked. The commands that were held back behind that decision must block
+  // these keys instead.
   const unblocked = new Set<string>()
   for (const retryDecision of failed) {
     classify(retryDecision.command, stillFailed)
@@ -228,7 +243,10 @@ function lookUpIds(batch: Batch, { ready, keyBlocked, toPostpone, failed }: Batc
   return found
 }
 
-/** Home keeps inputs as they were sent: the schemas of the version that applies them make them what handlers take. */
+/**
+ * Validates the inputs of commands that were read from home. Home stores each input as it was sent, so the schemas of
+ * the running app version must convert it into the value that handlers receive.
+ */
 async function inputsOf(
   { limits: { handlerTimeoutMs }, heartbeats }: BatchContext,
   commands: readonly Command[],
@@ -236,7 +254,7 @@ async function inputsOf(
 ): Promise<BatchInputs> {
   const inputs = new Map<Command, ValidatedInput>()
   const failures: Failure[] = []
-  // Side by side, as when they came: all of them may wait for one database that is away.
+  // Validate the commands concurrently, as on their arrival, because all of their schemas may be waiting for the same unavailable database.
   const revalidate = async (command: Command): Promise<void> => {
     const { definition, entry } = command
     snapshots.delete(command)
@@ -258,7 +276,10 @@ async function inputsOf(
   return { revalidated: inputs, snapshots }
 }
 
-/** Of the commands of one key that failed, the first whose key must wait counts; the others stand behind it, and have their turn later. */
+/**
+ * Keeps the failures of each key up to the first failure that blocks the key. Later failed commands of that key are
+ * returned in `behind`. They are parked, and run again later.
+ */
 function firstFailurePerKey(failed: readonly RetryDecision[]): { retryDecisions: RetryDecision[]; behind: Command[] } {
   const blockedKeys = new Set<string>()
   const retryDecisions: RetryDecision[] = []
@@ -291,7 +312,7 @@ function recordOf(
     position,
     outcomes: [...results.outcomes.values()],
     done,
-    // Home has those already that stay as they are.
+    // Skip commands that are already parked in home and have not changed.
     parked: parked.filter(({ command, entry }) => clearsSuspects || !command.parked || command.entry !== entry).map(({ entry }) => entry),
     blocked: retryDecisions.filter(({ blocks }) => blocks).map(({ entry, retryAt }) => ({ key: entry.key, retryAt })),
     dead: retryDecisions.flatMap(({ deadLetter }) => (deadLetter === null ? [] : [deadLetter])),

@@ -1,10 +1,13 @@
 /**
- * The databases of a batch as `run` gets them. When one of two functions under
- * Promise.all throws, the other goes on. Its statements would come after the savepoint
- * was rolled back, and be committed with the batch. So the handles of a command that is
- * undone are closed first, and the next command gets new ones. What plainly reads
- * still passes: nobody may await it any more, and its refusal would end the process.
- * The rollback waits for calls that are under way, so a loop of reads gets no answer in the end.
+ * Wraps the database handles that a `run` handler receives, so that they can be closed when its command is rolled back.
+ *
+ * If one of two functions under Promise.all throws, the other function continues. Its statements would run after the
+ * rollback to the savepoint, and would be committed with the batch. So the handles of a command are closed before its
+ * rollback, and the next command gets new handles.
+ *
+ * A closed handle still allows plain reads. Such a read may no longer be awaited, so rejecting it would terminate the
+ * process. The rollback waits for calls that are in flight, so after a limited number of late reads, further reads
+ * never resolve. That stops a loop of reads.
  */
 import type { Database } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -12,7 +15,7 @@ import { isPlainRead } from '../../std/text/sql-text.ts'
 
 export interface ClosableHandles {
   readonly databases: Readonly<Record<string, Database>>
-  /** From now on a call that may write is refused with 'transaction-closed'. That is no failure of the batch. */
+  /** Makes every later call that may write fail with 'transaction-closed'. Such an error does not fail the batch. */
   close(): void
 }
 
@@ -52,7 +55,7 @@ function rejectAsClosed(): Promise<never> {
       'A command that used this database handle was rolled back. Await every database call before the handler returns.',
     ),
   )
-  // A handler may leave a call unawaited: its failure must not end the process.
+  // A handler may leave a call unawaited. The rejection of that call must not terminate the process.
   refused.catch(() => undefined)
   return refused
 }

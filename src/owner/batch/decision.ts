@@ -1,13 +1,13 @@
-/** Holds handlers to what they may answer. */
+/** Verifies that a handler has returned a valid decision. */
 import { inspect } from 'node:util'
 import type { Decision } from '../../app/command.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isThenable } from '../../std/async/thenable.ts'
 
-/** Of an answer that is no decision, in an error message, in characters. */
+/** The maximum number of characters of an invalid handler result that an error message quotes. */
 const quotedResultMax = 200
 
-/** The answer of a handler when it is a decision. Throws 'decide-invalid'. */
+/** Returns the handler's result if it is a valid decision. Otherwise throws 'decide-invalid'. */
 export function validateDecision(command: string, result: Decision): Decision {
   const valid =
     typeof result === 'object' &&
@@ -15,7 +15,7 @@ export function validateDecision(command: string, result: Decision): Decision {
     (result.accepted === true || (result.accepted === false && typeof result.code === 'string' && result.code !== ''))
   if (valid) return result
   const value: unknown = result
-  // Nobody awaits it, so its refusal must not end the process.
+  // The returned promise is never awaited, so make sure that its rejection does not terminate the process.
   if (isThenable(value)) value.then(undefined, () => undefined)
   throw new HeadraceError(
     'decide-invalid',

@@ -1,10 +1,9 @@
 /**
- * Events that commands emit: `accept(result, { emit: [{ topic, message }] })`.
+ * Prepares the events that commands emit with `accept(result, { emit: [{ topic, message }] })` for storage.
  *
- * They are written by the commit that holds the outcome of their command, and
- * published from there: if and only if the command has committed, and in the
- * order of the commits, whatever crashes. One that is published twice, since a
- * crash came between publishing and forgetting it, has the same id both times.
+ * Events are stored in the same commit as the outcome of their command, and are published from home. So an event is
+ * published if and only if its command has committed, and in commit order, even after a crash. A crash between
+ * publishing an event and deleting it causes the event to be published twice, with the same id both times.
  */
 import { checkNames } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -14,12 +13,15 @@ import { newMessage } from '../../queue/message.ts'
 import { digestOf } from '../../std/hash.ts'
 import type { EmittedEvent } from '../../app/command.ts'
 
-/** Most events of one command. */
+/** The maximum number of events that one command may emit. */
 const eventsPerCommandMax = 100
 
 const eventNames = ['topic', 'message', 'key', 'headers']
 
-/** What is stored of the events of a command. Throws 'option-unknown', 'topic-unknown', 'message-invalid', 'message-too-large'. */
+/**
+ * Validates the events of a command and converts them to their stored form. Throws 'option-unknown', 'topic-unknown',
+ * 'message-invalid' or 'message-too-large'.
+ */
 export function storedEvents(entry: Entry, emitted: readonly EmittedEvent[], topics: ReadonlySet<string>): StoredEvent[] {
   const { command, id: scoped, traceparent } = entry
   if (!Array.isArray(emitted) || emitted.length > eventsPerCommandMax)

@@ -1,11 +1,12 @@
 /**
- * Calls the handlers of a batch, segment by segment:
+ * Calls the handlers of a batch, segment by segment. The form of a handler determines how it is called:
  *
  *   run with tables        all commands together, against a row cache (owner/tables/apply.ts)
  *   run with databases     one command at a time, each inside a savepoint (run-in-savepoints.ts)
  *   load / decide / save   load once, decide once for each command, save once
  *
- * After one of them has thrown, or a database has refused their data, `load` and `save` run under a savepoint, and in parts (owner/failures/constraint-violations.ts).
+ * After `load`, `decide` or `save` has thrown, or has violated a constraint, these handlers run under a savepoint and
+ * on smaller groups of commands (owner/failures/constraint-violations.ts).
  */
 import type { Applied, BatchHandlers, Decision, Handles, Submitted } from '../../app/command.ts'
 import { type Violation, violationOf } from '../../databases/failure-contract.ts'
@@ -77,7 +78,8 @@ export async function callHandlers(
   costs.start(batch, segments)
   try {
     for (let commands = nextSegment(attempt); commands !== undefined; commands = nextSegment(attempt)) {
-      // A handler has caught it. A savepoint would take it for that of its own command, and go on with half of the work before it.
+      // A handler has swallowed a database error. Stop here: the next savepoint would attribute the error to its own command, and
+      // the batch would continue with the earlier work half done.
       if (batch.failure !== null) throw new HandlerFailed(batch.failure)
       try {
         await (commands[0]?.definition?.options.tables === undefined ? applySegment : applyTables)(attempt, commands)
@@ -103,7 +105,7 @@ async function applySegment(attempt: AttemptState, commands: readonly Command[])
     if (violations.hasFailed(first)) await decideInParts(attempt, segment.commands, handlers, null)
     else await decideSegment(attempt, segment, handlers)
   } catch (error) {
-    // This attempt is lost. The next one finds all culprits within its transaction.
+    // This attempt cannot be saved. Make the next attempt use savepoints, so that it finds all failing commands within one transaction.
     if (violationOf(batch.failure) === null && canUndo(attempt, error)) violations.guard([first], null)
     throw error
   }
@@ -117,15 +119,16 @@ function nextSegment(attempt: AttemptState): readonly Command[] | undefined {
   return attempt.remainingSegments.pop()
 }
 
-/** Why a segment was undone. `culprit` is the command to blame for an error, where that is known. */
+/** The reason why a segment was rolled back. `culprit` is the command that caused the error, or null if that command is not known. */
 type SegmentFailure =
   | { readonly violation: Violation }
   | { readonly violation: null; readonly error: unknown; readonly culprit: Command | null }
 
 /**
- * Applies the commands but for those that fail, or whose data is refused. Parts run in their order, and
- * each loads what those before it have saved. `expected` spares a try that would fail.
- * Resolves with whether nothing failed or was refused.
+ * Applies all commands except those that fail or violate a constraint, by splitting the commands into parts. The parts
+ * run in order, and each part loads the data that the earlier parts have saved. `expected` is a failure that these
+ * commands are known to cause, and avoids an attempt that would fail. Resolves with true if no command failed or
+ * violated a constraint.
  */
 async function decideInParts(
   attempt: AttemptState,
@@ -147,11 +150,11 @@ async function decideInParts(
   if (segmentFailure.violation === null && segmentFailure.culprit !== null) {
     const { culprit, error } = segmentFailure
     const index = commands.indexOf(culprit)
-    // If an earlier command fails too, the culprit has met a state that never comes about, so it runs again.
+    // If an earlier command also fails, the failing command saw a state that is never committed, so it must run again.
     if (await decideInParts(attempt, commands.slice(0, index), handlers, null))
       recordFailure(attempt, decideRetry(culprit, error, attempt.limits))
     else await decideInParts(attempt, [culprit], handlers, null)
-    // In halves, since otherwise each further culprit would load all the rest again.
+    // Apply the remaining commands in halves. Otherwise each further failing command would cause all remaining commands to be loaded again.
     for (const part of halvesOf(commands.slice(index + 1))) await decideInParts(attempt, part, handlers, null)
     return false
   }
@@ -162,7 +165,10 @@ async function decideInParts(
   return false
 }
 
-/** Under a savepoint. If it resolves with a setback, nothing of the segment is left. Any other failure ends the batch. */
+/**
+ * Applies a segment under a savepoint. If it resolves with a `SegmentFailure`, the whole segment has been rolled back.
+ * Any other failure is thrown and aborts the batch.
+ */
 async function decideOrUndo(attempt: AttemptState, segment: Segment, handlers: LoadDecideSave): Promise<SegmentFailure | null> {
   const { batch, results } = attempt
   const { commands } = segment
@@ -189,7 +195,10 @@ async function decideOrUndo(attempt: AttemptState, segment: Segment, handlers: L
   }
 }
 
-/** Whether a handler has failed on its own, so that a savepoint can undo it. A handler that ran out of time may still use the batch. */
+/**
+ * Returns true if the error came from the handler itself, so that a rollback to a savepoint can undo it. A timeout
+ * cannot be undone, because the handler may still be using the transaction.
+ */
 function canUndo({ batch: { failure } }: AttemptState, error: unknown): boolean {
   if (isStorageError(failure) || conflictIn(failure) !== null) return false
   if (!isInstance(error, HandlerFailed)) return isInstance(error, CommandsFailed)
@@ -226,7 +235,8 @@ function decideAll(
       const decision = validateDecision(command.entry.command, handlers.decide(state, submission.input, submission))
       acceptedFlags.push(decision.accepted)
       recordDecision(attempt, command, submission, decision)
-      // On Node 20, `{ ...given, result }` takes five times as long, and gives each object a shape of its own, which slows `save`, too.
+      // On Node 20, `{ ...submission, result }` takes five times as long. It also creates a different hidden class for each
+      // object, which slows down `save`.
       if (decision.accepted) accepted.push(Object.assign({}, submission, { result: decision.result as never }))
     } catch (error) {
       throw new CommandsFailed([{ command, error }])

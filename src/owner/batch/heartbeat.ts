@@ -1,27 +1,30 @@
 /**
- * The signs of life that the loop gives to whoever watches its process. While code
- * of the app runs, the next sign is due within the time that this code was given.
- * While the disk is waited for, and between batches, none is due.
+ * Sends heartbeats from the owner's loop to the supervisor of its process. While the app's code runs, the supervisor
+ * expects the next heartbeat within the timeout of that code. No heartbeat is expected while the owner waits for the
+ * disk, or between batches.
  */
 import type { BatchObserver } from '../../link/contract.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import type { Command } from '../command.ts'
 
-/** A sign of life is sent when the last one is as old as this, in milliseconds. */
+/** A new heartbeat is sent when the last heartbeat is this old, in milliseconds. */
 const heartbeatEveryMs = 100
 
 export class BatchHeartbeat {
   readonly #watch: BatchObserver | null
-  /** While the app is called: the time that it was given, in milliseconds. */
+  /** The timeout of the app code that is running, in milliseconds. Null if no app code is running. */
   #timeoutMs: number | null = null
   #lastSentAt = 0
 
-  /** `watch` is null when nobody watches. */
+  /** `watch` receives the heartbeats. It is null if the process has no supervisor. */
   constructor(watch: BatchObserver | null) {
     this.#watch = watch
   }
 
-  /** Gives signs as long as the event loop turns: a wait for a database is no reason to end the process. */
+  /**
+   * Sends heartbeats for as long as the event loop is running, so that the process is not killed merely because it
+   * waits for a database.
+   */
   repeatDuring(lifetime: Lifetime): void {
     const watch = this.#watch
     if (watch !== null) lifetime.every(heartbeatEveryMs, 'busy', () => this.#timeoutMs !== null && watch.heartbeat(this.#timeoutMs))
@@ -36,7 +39,10 @@ export class BatchHeartbeat {
     this.#lastSentAt = performance.now()
   }
 
-  /** Before each call of the app's code, with the time that it may take. */
+  /**
+   * Sends a heartbeat unless an equivalent one was sent recently. Call it before each call into the app's code, with
+   * the timeout of that call.
+   */
   alive(timeoutMs: number): void {
     if (this.#watch === null) return
     const now = performance.now()
@@ -46,7 +52,7 @@ export class BatchHeartbeat {
     this.#watch.heartbeat(timeoutMs)
   }
 
-  /** What follows takes as long as the disk needs. */
+  /** Announces a wait for the disk. The wait has no time limit, so no heartbeat is expected during it. */
   waitsForDisk(): void {
     this.#timeoutMs = null
     this.#watch?.commitStarted()

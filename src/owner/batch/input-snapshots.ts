@@ -1,28 +1,36 @@
 /**
- * Handlers may change an input: decide() puts a part of it into its state, and a later
- * command changes the state there. But an input may be used again, by the check of purity
- * and by the next try of its batch. So before handlers get it, the content of each of its
- * objects is noted. Later they get the same objects where nothing in them has changed, for
- * these may be constants of the app that they know by identity, and new ones for the others.
+ * Takes snapshots of command inputs, so that an input can be restored after a handler has modified it. For example,
+ * decide() may put a part of an input into its state, where a later command modifies it. The original input is needed
+ * again by the purity check and by the next attempt of the batch.
  *
- * That holds for plain objects, arrays, maps, sets and dates. Instances of other classes are
- * always shared: no copy would have their private fields.
+ * The content of each object in an input is recorded before a handler receives the input. A restored input reuses every
+ * object that has not changed, because the object may be a constant that the app compares by identity. Changed objects
+ * are replaced by new objects.
+ *
+ * This applies to plain objects, arrays, maps, sets and dates. Instances of other classes are always shared, because a
+ * copy would lack their private fields.
  */
 import type { Entry } from '../../home/contract.ts'
 import type { ValidatedInput } from '../admission/validate.ts'
 
-/** What one object holds, in order: its items, or names and values by turns. */
+/** The content of one object, in order: either its items, or alternating names and values. */
 type Content = readonly unknown[]
 type BorrowedObjects = [object, Content][]
 
-/** In the place of a getter, which is never called, and of a field that is not enumerable. */
+/** A placeholder in a snapshot for a getter or a non-enumerable property. Getters are never called. */
 const originalField = Symbol('as it is')
 
-/** A schema may add anything to an input: so many items are noted beyond what its JSON text can hold, and so deep. */
+/**
+ * Limits for a snapshot, because a schema may add anything to an input: the number of items beyond what the input's
+ * JSON text could contain, and the nesting depth.
+ */
 const addedItemsMax = 16_384
 const depthMax = 256
 
-/** Objects with more than `smallItemsMax` below them. One that is met again is a constant of the app, too wide to note for each command. */
+/**
+ * The objects that contain more than `smallItemsMax` items, including nested items. If such an object appears again, it
+ * is a constant of the app, and is too large to record for every command.
+ */
 const largeObjects = new WeakSet<object>()
 const smallItemsMax = 512
 
@@ -38,7 +46,10 @@ export class InputSnapshot {
     this.#capture(validated.caller, 0)
   }
 
-  /** `borrowed` is told of the objects in it that are not new: see `withBorrowedInputs`. */
+  /**
+   * Returns the input as it was when the snapshot was taken. Objects that are reused instead of copied are added to
+   * `borrowed`; see `withBorrowedInputs`.
+   */
   restore(borrowed?: BorrowedObjects): ValidatedInput {
     const copies = new Map<unknown, object>()
     for (const [object, content] of this.#contents) if (!isUnchanged(object, content)) copies.set(object, emptyLike(object))
@@ -63,7 +74,10 @@ export class InputSnapshot {
     if (left - this.#itemsLeft > smallItemsMax) largeObjects.add(value)
   }
 
-  /** Whatever holds a new object is new, too. Parts come after their holders, unless they are held twice. */
+  /**
+   * Also copies every object that contains a copied object. Children are recorded after their parents, except for a
+   * child with two parents, so one reverse pass may not be enough.
+   */
   #copyParents(copies: Map<unknown, object>): void {
     const childrenFirst = [...this.#contents].reverse()
     for (let known = 0; known < copies.size; ) {
@@ -74,7 +88,10 @@ export class InputSnapshot {
   }
 }
 
-/** For decisions that are only a trial: the real state may hold what they are lent, so their changes to it are undone. `dryRun` must not wait. */
+/**
+ * Runs `dryRun` with restored inputs, and then undoes its changes to the objects that were reused instead of copied.
+ * The real state may refer to those objects. `dryRun` must be synchronous.
+ */
 export function withBorrowedInputs<T>(dryRun: (borrow: (snapshot: InputSnapshot) => ValidatedInput) => T): T {
   const borrowed: BorrowedObjects = []
   try {
@@ -84,7 +101,10 @@ export function withBorrowedInputs<T>(dryRun: (borrow: (snapshot: InputSnapshot)
   }
 }
 
-/** Null for an instance of another class, and for what has more than `itemsMax`. */
+/**
+ * Returns the content of an object. Returns null if the object is an instance of an unsupported class, or has more than
+ * `itemsMax` items.
+ */
 function contentOf(object: object, itemsMax: number): Content | null {
   if (Array.isArray(object)) return object.length > itemsMax ? null : object.slice()
   const kind: unknown = Object.getPrototypeOf(object)
@@ -97,11 +117,11 @@ function contentOf(object: object, itemsMax: number): Content | null {
     return content
   }
   if (kind !== Object.prototype && kind !== null) return null
-  // In half the time of Reflect.ownKeys.
+  // This takes half as long as Reflect.ownKeys.
   const names: (string | symbol)[] = Object.getOwnPropertyNames(object)
   for (const symbol of Object.getOwnPropertySymbols(object)) names.push(symbol)
   if (2 * names.length > itemsMax) {
-    // To count them takes long, too.
+    // Even listing the properties of such an object is slow, so skip the object from now on.
     if (names.length > smallItemsMax) largeObjects.add(object)
     return null
   }
@@ -151,7 +171,7 @@ function fillFields(object: object, content: Content, original: object): void {
   for (let at = 0; at < content.length; at += 2) {
     const [name, value] = [content[at] as string | symbol, content[at + 1]]
     const field = value === originalField ? fields.get(name) : { value, writable: true, enumerable: true, configurable: true }
-    // Not by assignment: a field may be named __proto__. A sealed object takes the value alone.
+    // Define the property instead of assigning it, because it may be named __proto__. A sealed object allows only its value to be set.
     if (field !== undefined && !Reflect.defineProperty(object, name, field) && value !== originalField) Reflect.set(object, name, value)
   }
 }

@@ -1,21 +1,20 @@
 /**
- * Holds decide() to its word: a command that it rejects leaves nothing.
+ * Verifies that decide() does not change the state when it rejects a command.
  *
- * Watching every change to the state would slow every command, so the batch is
- * checked as a whole. The state is serialized before the first decision. When
- * something was rejected, the accepted commands alone are decided once more
- * from that copy: the two ends must be alike. Only if they are not is every
- * rejected command looked at alone, to find the one to blame. The price is one
- * serialization per batch, and a second pass over batches with rejections.
+ * Tracking every change to the state would slow every command, so the batch is checked as a whole. The state is
+ * serialized before the first decision. If a command was rejected, only the accepted commands are decided again on that
+ * copy, and the two final states must be equal. Only if they differ is each rejected command checked individually, to
+ * find the command that changed the state. The cost is one serialization per batch, and a second pass over batches with
+ * rejections.
  *
- * A state that cannot be cloned (functions, private fields) is not checked, and
- * a decide() that gives different ends from the same start (it uses a clock or
- * randomness) is checked one rejection at a time only while it blames somebody.
+ * A state that cannot be cloned, because it has functions or private fields, is not checked. A decide() that uses a
+ * clock or randomness produces different final states from the same start. It is then checked one rejection at a time,
+ * and fails only if a rejection is seen to change the state.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { deserialize, serialize } from 'node:v8'
 
-/** The state as it was, or null when it cannot be copied. */
+/** Returns a serialized copy of the state, or null if the state cannot be serialized. */
 export function snapshotState(state: unknown): Buffer | null {
   try {
     return serialize(state)
@@ -25,11 +24,10 @@ export function snapshotState(state: unknown): Buffer | null {
 }
 
 /**
- * Places in the batch of the rejected commands that changed the state; empty
- * when all is well.
+ * Returns the indexes of the rejected commands that changed the state, or an empty list if there are none.
  *
- * `decide(state, index)` decides the command at `index` on a state and says
- * whether it was accepted; `accepted[index]` is what it said the first time.
+ * `decide(state, index)` decides the command at `index` on the given state, and returns true if the command is
+ * accepted. `accepted[index]` is the result of the original decision.
  */
 export function impureRejections(
   before: Buffer,
@@ -47,7 +45,8 @@ export function impureRejections(
     if (end?.equals(serialize(replayed)) === true) return []
     if (isDeepStrictEqual(replayed, after)) return []
   } catch {
-    // A copy without its prototypes may not be decidable at all; then each rejection below is not either.
+    // The copy has lost its prototypes, so decide() may throw on it. The check of each rejection below then fails in the same
+    // way, and reports nothing.
   }
   return findImpure(deserialize(before), accepted, decide)
 }

@@ -1,4 +1,4 @@
-/** Calls `run` for one command at a time, each inside a savepoint, so that a command that rejects or throws is undone alone. */
+/** Calls `run` for one command at a time, each inside a savepoint, so that a command that rejects or throws can be rolled back alone. */
 import type { Decision, Handles, RunHandler, Submitted } from '../../app/command.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
 import { violationOf } from '../../databases/failure-contract.ts'
@@ -52,9 +52,10 @@ export async function runInSavepoints(
     } catch (error) {
       closeHandles()
       const backedOff = contention.recordIfConflict(batch.failure, [command])
-      // Nothing is lost by beginning again, with a turn: else each command would miss the same row.
+      // No work has been done yet, so restart the batch and let it wait for the row lock. Otherwise every command would fail to
+      // lock the same row.
       if (backedOff && index === 0 && results.outcomes.size === 0 && contention.mayWaitForLocks) throw error
-      // The storage itself failed, or the handler may still use the batch: it cannot go on.
+      // The batch cannot continue if the storage itself has failed, or if a handler has timed out and may still be using the transaction.
       if (isStorageError(batch.failure)) throw error
       if (HeadraceError.is(error) && error.code === 'handler-timeout')
         throw (await externalTimeoutCause(attempt, error, timeoutMs)) ?? new CommandsFailed([{ command, error }])

@@ -1,9 +1,10 @@
 /**
- * Cuts a batch into segments of one kind each, so that reads and writes work on sets, while commands of
- * one key keep their order. All batched table commands are of one kind. Any other command's kind is its name.
+ * Divides a batch into segments, each with commands of one kind. Reads and writes can then work on sets of commands,
+ * while the commands of each key keep their order. All batched table commands are of the same kind. The kind of any
+ * other command is its name.
  *
- * A command joins the first segment of its kind that does not stand before the
- * last segment of its key. One transaction holds all segments.
+ * A command joins the first segment of its kind that is not earlier than the last segment that contains its key. All
+ * segments run in one transaction.
  */
 import type { Command } from '../command.ts'
 
@@ -13,12 +14,12 @@ export function isBatchedWithTables({ definition }: Command): boolean {
   return databases === undefined || Object.keys(databases).length === 0
 }
 
-/** No command has an empty name. */
+/** The empty string is the kind of all batched table commands. It cannot collide with a command name, because names are never empty. */
 const kindOf = (command: Command): string => (isBatchedWithTables(command) ? '' : command.entry.command)
 
 export function segmentsOf(commands: readonly Command[]): Command[][] {
   const segments: Command[][] = []
-  /** Per kind, its segments by index. */
+  /** The indexes of the segments of each kind. */
   const indexesByKind = new Map<string, number[]>()
   const lastOfKey = new Map<string, number>()
   for (const item of commands) {
@@ -41,7 +42,7 @@ export function segmentsOf(commands: readonly Command[]): Command[][] {
   return segments
 }
 
-/** Segments in which no command passes any other, whatever their keys. */
+/** Divides the commands into segments in strict order of position. No command overtakes another command, even if their keys differ. */
 export function segmentsInOrder(commands: readonly Command[]): Command[][] {
   return segmentsBy(
     commands.toSorted((a, b) => a.entry.position - b.entry.position),
@@ -49,7 +50,7 @@ export function segmentsInOrder(commands: readonly Command[]): Command[][] {
   )
 }
 
-/** Starts a new segment wherever the kind changes. */
+/** Divides the commands into segments, starting a new segment wherever the kind changes. */
 export function segmentsBy(commands: readonly Command[], kind: (command: Command) => string): Command[][] {
   const segments: Command[][] = []
   let last: string | null = null

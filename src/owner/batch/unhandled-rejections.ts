@@ -1,19 +1,17 @@
 /**
- * Finds out whose a rejected promise was that nobody awaited. A handler that left
- * one behind has done half of its work, and its batch must not commit. But schemas
- * run in the same process, and what earlier handlers have left running, and our own
- * code: no batch answers for theirs.
+ * Traces an unhandled promise rejection to the batch that caused it. A handler that leaves such a rejection has done
+ * only part of its work, so its batch must not commit. But the same process also runs schemas, work left over from
+ * earlier handlers, and Headrace's own code. A rejection from those sources must not fail a batch.
  *
- * Node tells where a promise comes from when an AsyncLocalStorage is in use, which
- * makes every promise of the process slower on Node 20 and 22 (an await takes 0.3 µs
- * in place of 0.1). So handlers are called without one until the first such
- * rejection. A call that it meets is in doubt and has to be repeated; that one and
- * the next ones are marked, and are blamed for nothing but their own.
+ * An AsyncLocalStorage reveals where a promise was created, but it slows down every promise in the process on Node 20
+ * and 22 (an await takes 0.3 µs instead of 0.1 µs). So handlers run without it until the first unhandled rejection. A
+ * batch that is running at that moment may or may not be the cause, and must be retried. The retry and the following
+ * batches are *tracked* with the AsyncLocalStorage, and fail only for their own rejections.
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { HandlerFailed } from './attempt-state.ts'
 
-/** Calls that are marked after a rejection. */
+/** The number of `trackRejections` calls that use the AsyncLocalStorage after an unhandled rejection. */
 const trackedCallsAfterRejection = 1_000
 
 interface HandlerCall {
@@ -25,7 +23,10 @@ const callStorage = new AsyncLocalStorage<HandlerCall>()
 const activeCalls = new Set<HandlerCall>()
 let callsToTrack = 0
 
-/** A promise was rejected meanwhile, and it is not known whose it was: nobody is to blame, and the batch has to be repeated. */
+/**
+ * Thrown if an unhandled rejection of unknown origin occurred while the handlers were running. No command counts as
+ * failed, and the batch must be retried.
+ */
 export class UnattributedRejection extends Error {
   readonly error: unknown
   constructor(error: unknown) {
@@ -35,14 +36,17 @@ export class UnattributedRejection extends Error {
   }
 }
 
-/** Calls the handlers of a batch. Throws 'HandlerFailed' when they leave a rejected promise behind, and 'UnattributedRejection' when they may have. */
+/**
+ * Calls the handlers of a batch. Throws `HandlerFailed` if they have caused an unhandled rejection, and
+ * `UnattributedRejection` if they may have caused one.
+ */
 export async function trackRejections<Work>(handlers: () => Promise<Work>): Promise<Work> {
   const call: HandlerCall = { isTracked: callsToTrack > 0, rejection: null }
   if (call.isTracked) callsToTrack -= 1
   activeCalls.add(call)
   try {
     const work = await (call.isTracked ? callStorage.run(call, handlers) : handlers())
-    // Only after a turn of the event loop is it known that a promise was rejected and that nobody awaits it.
+    // Node reports an unhandled rejection only after a turn of the event loop.
     await new Promise(setImmediate)
     if (call.rejection !== null)
       throw call.isTracked ? new HandlerFailed(call.rejection.error) : new UnattributedRejection(call.rejection.error)
@@ -53,7 +57,10 @@ export async function trackRejections<Work>(handlers: () => Promise<Work>): Prom
   }
 }
 
-/** Called by the process with every such rejection, where it comes up. False when no batch answers for it for sure. */
+/**
+ * Attributes an unhandled rejection to a running batch. The process calls it for every unhandled rejection, in the
+ * async context of that rejection. Returns true only if a running batch is certainly the cause.
+ */
 export function attributeRejection(error: unknown): boolean {
   if (activeCalls.size === 0) return false
   callsToTrack = trackedCallsAfterRejection

@@ -1,24 +1,24 @@
 /**
- * When home will remember so many outcomes, if commands go on at their recent rate.
+ * Predicts when the number of outcomes in home will reach a limit, if commands continue at their recent rate.
  *
- * Outcomes expire in the order of their coming. So after a time t, home has those that
- * come until then, and those of the present ones that are younger than their life less t.
+ * Outcomes expire in the order in which they were written. So after a time t, home has the outcomes that are written
+ * until then, plus the current outcomes that are younger than their TTL minus t.
  *
- * - The recent rate is the lowest of three spans in a row: a spike that is no longer than
- *   one of them does not count, and a new owner foresees nothing for two.
- * - The ages of an earlier owner's outcomes are not known. They count as written at the
- *   recent rate up to the start of this owner, or faster if there are too many for that.
- * - A rate that is no higher than one retention ago is taken to repeat the course since
- *   then: the peak of each day is followed by its night.
+ * - The recent rate is the lowest rate of three consecutive time spans. So a spike that lasts no longer than one span
+ *   is ignored, and a new owner makes no prediction during its first two spans.
+ * - The ages of a previous owner's outcomes are not known. They are assumed to have been written at the recent rate
+ *   until this owner started, or faster if there are too many for that rate.
+ * - If the recent rate is no higher than it was one retention period ago, the load is assumed to repeat the pattern of
+ *   that period. For example, each daily peak is followed by a quiet night.
  */
 import { TimeSeries } from './time-series.ts'
 
 const spanMs = 600_000
 const spanCount = 3
 export const recentMs = spanCount * spanMs
-/** A rate repeats an earlier one when it is at most so many times as high. */
+/** The load counts as repeating if the recent rate is at most this many times the rate of one retention period ago. */
 const repeatsFactorMax = 1.1
-/** Times within a life that are looked at. */
+/** The number of points in time within one outcome TTL at which the forecast is evaluated. */
 const steps = 360
 
 export class OutcomeForecast {
@@ -29,7 +29,7 @@ export class OutcomeForecast {
   readonly #ttlSeries: TimeSeries
   #ageMs = 0
 
-  /** `outcomeTtlMs`: for how long home keeps an outcome at most. */
+  /** `outcomeTtlMs` is the longest time for which home stores an outcome. */
   constructor(retentionMs: number, outcomeTtlMs: number, now: number) {
     this.#retentionMs = retentionMs
     this.#outcomeTtlMs = outcomeTtlMs
@@ -38,7 +38,7 @@ export class OutcomeForecast {
     this.#ttlSeries = new TimeSeries(outcomeTtlMs + recentMs, now, 0)
   }
 
-  /** `decided`: all outcomes that this owner has made. */
+  /** Records a sample. `decided` is the total number of outcomes that this owner has produced. */
   record(now: number, decided: number): void {
     this.#ageMs = now - this.#startedAt
     this.#recentSeries.record(now, decided)
@@ -55,7 +55,7 @@ export class OutcomeForecast {
     return (Math.min(...Array.from({ length: spanCount }, (_, span) => inSpan(span))) * 1_000) / spanMs
   }
 
-  /** Milliseconds until the `stored` outcomes have become `limit`; null when they will not. */
+  /** Returns the milliseconds until the number of outcomes grows from `stored` to `limit`, or null if it will not reach the limit. */
   msUntil(stored: number, limit: number): number | null {
     if (stored >= limit) return 0
     const perMs = this.perSecond / 1_000
@@ -70,7 +70,7 @@ export class OutcomeForecast {
     return null
   }
 
-  /** The outcomes that come within so many milliseconds. */
+  /** Returns a function that predicts how many new outcomes are written within the next `ms` milliseconds. */
   #arriving(perMs: number): (ms: number) => number {
     const roundMs = this.#retentionMs
     const inRound = this.#ttlSeries.growthWithin(roundMs)
@@ -79,13 +79,13 @@ export class OutcomeForecast {
     return (ms) => Math.floor(ms / roundMs + 1) * inRound - this.#ttlSeries.growthWithin(roundMs - (ms % roundMs))
   }
 
-  /** Those of the present outcomes that are still there after so many milliseconds. */
+  /** Returns a function that predicts how many of the current outcomes are still stored after `ms` milliseconds. */
   #remaining(stored: number, perMs: number): (ms: number) => number {
     const [outcomeTtlMs, ageMs] = [this.#outcomeTtlMs, this.#ageMs]
     const inherited = Math.max(0, stored - this.#ttlSeries.growthWithin(outcomeTtlMs))
     const inheritedPerMs = ageMs < outcomeTtlMs ? Math.max(perMs, inherited / (outcomeTtlMs - ageMs)) : 0
     const youngerThan = (ms: number): number => this.#ttlSeries.growthWithin(ms) + Math.max(0, ms - ageMs) * inheritedPerMs
-    // What has outlived its life is held back by something, and may stay.
+    // Outcomes that are older than their TTL are being prevented from expiring, so assume that they stay.
     const overdue = Math.max(0, stored - youngerThan(outcomeTtlMs))
     return (ms) => Math.min(stored, overdue + youngerThan(outcomeTtlMs - ms))
   }

@@ -1,6 +1,6 @@
 /**
- * What an owner can run out of. A row of `capacityLimits` is all that a limit needs to get
- * its gauges, its alert, its line in the log and its finding in the doctor.
+ * Defines the resources that an owner can run out of. One entry in `capacityLimits` is enough to provide a limit's
+ * gauges, its alert, its log line and its finding in `headrace doctor`.
  */
 import type { Limits } from '../../app/options.ts'
 import type { HomeSpace } from '../../home/contract.ts'
@@ -8,15 +8,18 @@ import { idBytes, idBytesAtStart, outcomesWarnShare } from '../../models/storage
 import { formatBytes } from '../../std/text/format.ts'
 import type { AdmissionControl } from '../admission/admission-control.ts'
 
-/** How things stand. */
+/** The current resource usage of the owner, from which each limit is measured. */
 export interface CapacitySnapshot {
   readonly limits: Limits
   readonly admission: AdmissionControl
-  /** Null for a home on a server. */
+  /** The disk space of home. Null if home is on a database server. */
   readonly space: HomeSpace | null
-  /** What one more outcome takes of the disk, in bytes. */
+  /** The disk space that one additional outcome needs, in bytes. */
   readonly outcomeBytes: number
-  /** By how much home has grown in a millisecond beside its outcomes, over the last day: the rows of the app do not expire. */
+  /**
+   * The growth of home over the last day, excluding outcomes, in bytes per millisecond. This growth is permanent,
+   * because the app's rows do not expire.
+   */
   readonly permanentBytesPerMs: number
   readonly memory: { readonly usedBytes: number; readonly bytes: number }
 }
@@ -24,33 +27,39 @@ export interface CapacitySnapshot {
 export interface Usage {
   readonly used: number
   readonly max: number
-  /** From this much on it is a trouble. */
+  /** The usage at or above which the limit is reported as a problem. */
   readonly warnsFrom: number
-  /** The remembered outcomes at which it is used up, where they use it. */
+  /** The number of stored outcomes at which the limit is reached. Set only for a resource that outcomes consume. */
   readonly outcomesAtMax?: number
-  /** When it is used up even if no outcome is added, in milliseconds. */
+  /** The time until the limit is reached even if no outcome is added, in milliseconds. */
   readonly reachedInMs?: number
 }
 
 export interface CapacityLimit {
-  /** The option, or the part of the machine: the label of its gauges. */
+  /** The name of the option or of the machine resource. It is the label of the limit's gauges. */
   readonly name: string
-  /** Of its finding. */
+  /** The name of the doctor's check that reports this limit. */
   readonly check: string
-  /** Default: a plain number. */
+  /** Formats an amount for display. By default, the amount is shown as a plain number. */
   readonly format?: (amount: number) => string
-  /** What happens when it is used up. Default: commands are refused. */
+  /** Describes what happens when the limit is reached. The default text says that new commands are refused. */
   readonly atMax?: string
   readonly remedy: string
-  /** Null where it does not apply. */
+  /** Returns the current usage, or null if the limit does not apply. */
   measure(snapshot: CapacitySnapshot): Usage | null
 }
 
-/** What waits has no forecast, and is near 0 while all is well. */
+/**
+ * Returns the usage of a limit on a backlog, with a warning at half of the limit. A backlog has no forecast, and is
+ * close to 0 in a healthy app.
+ */
 const backlogUsage = (used: number, max: number): Usage => ({ used, max, warnsFrom: max / 2 })
 
 const memoryWarnShare = 0.8
-/** A large disk that is nearly full of other things may have plenty for a small home. */
+/**
+ * The share of the disk from which a warning is possible. The free bytes count too, because a large disk that is nearly
+ * full of other data may still have plenty of space for a small home.
+ */
 const diskWarnShare = 0.9
 const logBytes = 1024 ** 3
 const plentyBytes = (homeBytes: number): number => Math.max(2 * 1024 ** 3, homeBytes / 4)
@@ -109,7 +118,7 @@ export const capacityLimits: readonly CapacityLimit[] = [
       if (space === null) return null
       const max = space.usedBytes + space.leftBytes
       const warnsFrom = Math.max(max * diskWarnShare, max - plentyBytes(space.homeBytes))
-      // Logs and other files cannot use the free pages of home.
+      // Logs and other files cannot use the free pages inside home's database file.
       const freeBytes = space.leftBytes - space.reusableBytes
       const leftBytes = freeBytes < Math.min(logBytes, max - warnsFrom) ? freeBytes : space.leftBytes
       const permanentGrowth = permanentBytesPerMs > 0 && { reachedInMs: leftBytes / permanentBytesPerMs }
@@ -126,7 +135,7 @@ export const capacityLimits: readonly CapacityLimit[] = [
       used: usedBytes,
       max: bytes,
       warnsFrom: bytes * memoryWarnShare,
-      // The next start must fit, too.
+      // The memory must also be enough for the next start of the owner, which needs more bytes per id.
       outcomesAtMax: (bytes - usedBytes + admission.outcomes * idBytes) / idBytesAtStart,
     }),
   },

@@ -1,7 +1,9 @@
 /**
- * How near an owner is to each limit (limits.ts), so that no refusal comes unannounced.
+ * Monitors how close the owner is to each limit in limits.ts, so that operators are warned before commands are refused.
+ * Each limit is either far or near:
  *
- *   far ──used up to its mark, or reached within warnsAheadMs──> near ──clearly short of both──> far
+ *   far ───usage reaches warnsFrom, or the limit is predicted within warnsAheadMs──> near
+ *   near ──clearly below both thresholds (clearFactor)─────────────────────────────> far
  */
 import type { Limits } from '../../app/options.ts'
 import type { Home, HomeSpace } from '../../home/contract.ts'
@@ -17,16 +19,28 @@ import { OutcomeForecast, recentMs } from './forecast.ts'
 import { type CapacityLimit, capacityLimits, type CapacitySnapshot, type Usage } from './limits.ts'
 import { TimeSeries } from './time-series.ts'
 
-/** Long enough for a warning of the evening to be read in the morning. */
+/**
+ * How long before a limit is predicted to be reached the warning starts. It is long enough that a warning from the
+ * evening can be read the next morning.
+ */
 const warnsAheadMs = 12 * 3_600_000
-/** A limit that is near stays so until it has a quarter more room, and time, than where it became near. */
+/**
+ * Hysteresis for warnings. A warning ends only when both the remaining capacity and the remaining time are 25% above
+ * the thresholds that start the warning.
+ */
 const clearFactor = 1.25
 const dayMs = 86_400_000
-/** Growth over a shorter time may be that of one spike. */
+/** The shortest period over which the permanent growth of home is measured. Growth over a shorter period may come from a single spike. */
 const permanentGrowthMsMin = 3 * 3_600_000
-/** While outcomes grow by more than this share, their bytes cannot be told from those that last. */
+/**
+ * If the number of outcomes grows by more than this share, the disk space of outcomes cannot be distinguished from the
+ * permanent growth of home.
+ */
 const steadyShareMax = 0.05
-/** With fewer outcomes, the growth of home says nothing of what one costs. */
+/**
+ * The minimum number of recent outcomes for measuring the disk space per outcome. With fewer outcomes, the growth of
+ * home is not a meaningful measure.
+ */
 const measuredOutcomesMin = 10_000
 
 export interface CapacitySources {
@@ -49,7 +63,7 @@ export class CapacityMonitor {
   readonly #kind: HomeKind
   readonly #forecast: OutcomeForecast
   readonly #homeBytes: TimeSeries
-  /** Over a day, so that nights count. */
+  /** The size of home and the number of outcomes over a whole day, so that the quiet nights are included. */
   readonly #day: { readonly bytes: TimeSeries; readonly outcomes: TimeSeries; readonly since: number }
   readonly #nearLimits = new Set<CapacityLimit>()
   #space: HomeSpace | null
@@ -67,7 +81,7 @@ export class CapacityMonitor {
     this.#day = { bytes, outcomes, since: now() }
   }
 
-  /** Called every few seconds at least. */
+  /** Samples the size of home and the number of outcomes. Must be called at least every few seconds. */
   tick(): void {
     const { home, admission, now } = this.#sources
     this.#space = home.space?.() ?? this.#space
@@ -87,7 +101,10 @@ export class CapacityMonitor {
     )
   }
 
-  /** Whether this machine is large enough for the usual rate, whatever the rate is now. */
+  /**
+   * A finding that says whether this machine is large enough for the rate that the default options are designed for,
+   * regardless of the current rate.
+   */
   get sustainableRateFinding(): Finding {
     const { admission, limits, memory } = this.#sources
     const diskBytes = this.#space === null ? null : diskForOutcomes(this.#space, admission.outcomes)
@@ -118,7 +135,10 @@ export class CapacityMonitor {
     })
   }
 
-  /** Large results, and the rows that commands add, cost more than the model says. */
+  /**
+   * Returns the disk space per outcome: the model's value or the measured value, whichever is higher. Large results,
+   * and the rows that commands add, need more space than the model predicts.
+   */
   #outcomeBytes(): number {
     const { recentOutcomes } = this.#forecast
     const measured = recentOutcomes < measuredOutcomesMin ? 0 : this.#homeBytes.growthWithin(recentMs) / recentOutcomes

@@ -1,4 +1,7 @@
-/** Whether a machine carries the rate that the default options are made for, for the start and the doctor alike. */
+/**
+ * Checks whether a machine can sustain the command rate that the default options are designed for. Both startup and
+ * `headrace doctor` use this check.
+ */
 import type { Limits } from '../../app/options.ts'
 import type { HomeSpace } from '../../home/contract.ts'
 import { type Finding, finding } from '../../link/finding-contract.ts'
@@ -9,15 +12,21 @@ import { memoryBytes } from '../../std/os/machine.ts'
 export interface Machine {
   readonly home: HomeKind
   readonly memoryBytes: number
-  /** What outcomes can have of the disk; null when it is not known, as that of a server. */
+  /** The disk space that is available for outcomes, in bytes. Null if it is not known, as for a home on a database server. */
   readonly diskBytes: number | null
 }
 
-/** What is left, and what the outcomes of now will give back. The rows of the app stay. */
+/**
+ * Returns the disk space that is available for outcomes: the free space, plus the space that the current outcomes
+ * release when they expire. The app's rows never expire.
+ */
 export const diskForOutcomes = ({ leftBytes, homeBytes }: HomeSpace, outcomes: number): number =>
   leftBytes + Math.min(homeBytes, outcomes * outcomeCosts.sqlite.diskBytes)
 
-/** 'info' for a machine that is too small: most apps never have that rate, and a running one warns by its own. */
+/**
+ * Reports whether the machine has enough disk and memory for the target rate. A machine that is too small gets only the
+ * level 'info', because most apps never reach that rate, and a running app warns based on its actual rate.
+ */
 export function checkSustainableRate(machine: Machine, limits: Pick<Limits, 'outcomeRetentionMs' | 'outcomesMax'>): Finding {
   const { home, diskBytes } = machine
   const { outcomeRetentionMs: retentionMs, outcomesMax } = limits
@@ -41,15 +50,15 @@ export function checkSustainableRate(machine: Machine, limits: Pick<Limits, 'out
   return finding('room', 'info', found, undefined, { perSecond: Math.floor(perSecond), lacks: shortfalls.map(({ name }) => name) })
 }
 
-/** It may own home next. */
+/** Checks the sustainable rate of a standby node, because a standby may become the owner. */
 export const checkStandbyRate = (limits: Limits): Finding =>
   checkSustainableRate({ home: 'postgres', memoryBytes: memoryBytes(), diskBytes: null }, limits)
 
-/** Rounded down to two digits: the model knows no more. */
+/** Formats a rate, rounded down to two significant digits because the model is not more precise than that. */
 function rateText(perSecond: number): string {
   if (perSecond < 1) return 'less than 1 command a second'
   const step = 10 ** Math.max(0, Math.floor(Math.log10(perSecond)) - 1)
   const rate = Math.floor(perSecond / step) * step
-  // Every start needs this text, and the first `toLocaleString` of a process takes about 25 ms.
+  // Avoid `toLocaleString`: every start needs this text, and the first call in a process takes about 25 ms.
   return `${String(rate).replace(/\B(?=(?:\d{3})+$)/g, ',')} command${rate === 1 ? '' : 's'} a second`
 }

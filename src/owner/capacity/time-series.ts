@@ -1,15 +1,18 @@
-/** The past of a number, in bounded memory: its values at even steps, and straight lines between them. */
+/**
+ * Stores the history of a number in bounded memory. Values are stored at equal time steps, and are interpolated
+ * linearly between the steps.
+ */
 
 const stepsMax = 360
 
 export class TimeSeries {
   readonly #stepMs: number
-  /** The last of them is of `#stepAt`. */
+  /** The value at each time step. The last value belongs to the time `#stepAt`. */
   readonly #values: number[]
   #stepAt: number
   #last: { readonly at: number; readonly value: number }
 
-  /** Reaches `spanMs` back. Before `at`, the number counts as having been `value`. */
+  /** Creates a series that covers the last `spanMs` milliseconds. For all times before `at`, the number is assumed to have been `value`. */
   constructor(spanMs: number, at: number, value: number) {
     this.#stepMs = spanMs / stepsMax
     this.#values = [value]
@@ -29,7 +32,7 @@ export class TimeSeries {
     this.#last = { at, value }
   }
 
-  /** By how much the number has grown in so many milliseconds up to the last note. */
+  /** Returns how much the number grew in the `ms` milliseconds before the last recorded sample. */
   growthWithin(ms: number): number {
     if (ms <= 0) return 0
     const { at, value } = this.#last

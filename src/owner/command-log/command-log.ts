@@ -1,10 +1,11 @@
 /**
- * The log beside the path, from which other programs send commands:
+ * Reads the commands that other programs send through a log (Kafka or RocketMQ). HTTP commands do not go through the
+ * log.
  *
- *   the log ──> intake.ts ──> what waits ──> batch: outcomes, and positions (lane-progress.ts)
+ *   the log ──> intake.ts ──> backlog ──> batch: outcomes and read positions (lane-progress.ts)
  *
- * Only the owner reads, and only its commits move a position, so two owners do no harm.
- * A log that is away holds up no caller over HTTP, and no start but the first.
+ * Only the owner reads the log, and only a commit of home advances a read position, so two concurrent owners do no
+ * harm. An unavailable log does not delay HTTP callers, and blocks only the very first start of the app.
  */
 import type { Definition } from '../../app/definition.ts'
 import type { Home } from '../../home/contract.ts'
@@ -25,13 +26,13 @@ import type { Backlog } from '../backlog/backlog.ts'
 import { LogIntake } from './intake.ts'
 import { LaneProgress, type LogRecord } from './lane-progress.ts'
 
-/** Longest wait of a start for a log that home has read before, and of `close`, in milliseconds. */
+/** The longest time that startup waits for a log that the app has read before, and the longest time that `close` waits, in milliseconds. */
 const openMsMax = 2_000
 const closeMsMax = 2_000
-/** Between two tries to open the reader, in milliseconds. */
+/** The initial and the maximum delay between attempts to open the log reader, in milliseconds. */
 const openBaseMs = 100
 const openMaxMs = 2_000
-/** After home has not taken a commit of positions alone, and between two looks for a trouble, in milliseconds. */
+/** The delay after a failed commit that contained only read positions, and the interval between checks for a problem, in milliseconds. */
 const retryDelayMs = 1_000
 
 export interface CommandLogDependencies {
@@ -47,22 +48,28 @@ export class CommandLog {
   readonly #backlog: Backlog
   readonly #lanes: LaneProgress
   readonly #intake: LogIntake
-  /** Over when nothing more is taken. */
+  /** Closed when the owner stops reading commands from the log. */
   readonly #lifetime = new Lifetime()
   #reader: LogReader | null = null
-  /** Why there is no reader. */
+  /** The error of the last attempt to open the log reader, or null once the reader is open. */
   #failure: HeadraceError | null = null
   #problemSince: number | null = null
   #isBackingOff = false
-  /** As `settledAt` of the reader, once all that it had given by then is passed. */
+  /**
+   * A past value of the reader's `settledAt`. The value is adopted only after all entries that had been read by then
+   * are covered by a commit.
+   */
   #settledAt: number | null = null
   #settling: { readonly at: number; readonly serial: number } | null = null
-  /** What `mayExpireOutcomes` has said last. */
+  /** The most recent result of `mayExpireOutcomes`. */
   #mayExpireOutcomes = false
-  /** Entries that were read, and that the intake may not have yet. */
+  /** The number of entries that have been read from the log, including entries that the intake has not processed yet. */
   #readSerial = 0
 
-  /** With `isFirstStart` somebody sees the start fail: it throws what will not pass by itself, and any failure of a log that was never reached. */
+  /**
+   * Starts reading the log. If `isFirstStart` is true, an operator sees a failed start, so this throws permanent
+   * errors, and any error of a log that has never been reached. Other errors are retried in the background.
+   */
   static async open(engine: LogEngine, dependencies: CommandLogDependencies, isFirstStart: boolean): Promise<CommandLog> {
     const storedPositions = await dependencies.home.positions()
     const log = new CommandLog(engine, dependencies, storedPositions)
@@ -72,7 +79,7 @@ export class CommandLog {
     if (failure !== null && isFirstStart && (storedPositions === null || !failure.retryable || isTlsFailure(failure))) throw failure
     if (failure !== null) log.#publishNotice('warn', `Commands wait in their log until it can be read: ${failure.message}`, failure)
     detach(log.#lifetime.track(log.#run(opening)))
-    // A trouble has its age also when nobody asks.
+    // Evaluate `problem` periodically, so that the duration of a problem is tracked even if no other code reads it.
     log.#lifetime.every(retryDelayMs, 'idle', () => log.problem)
     return log
   }
@@ -88,7 +95,7 @@ export class CommandLog {
     this.#intake = new LogIntake({ definition, backlog, lanes: this.#lanes, lookups, watch, retainsOutcomes, stopped })
   }
 
-  /** Why commands wait in the log, and for how long that has been seen; null when they do not. */
+  /** The reason why commands are stuck in the log, and for how long that has been observed. Null if there is no such problem. */
   get problem(): { readonly reason: string; readonly ms: number } | null {
     const reason = this.#reader === null ? (this.#failure?.message ?? 'The log does not respond.') : this.#reader.trouble?.message
     const found = reason ?? this.#intake.problem
@@ -101,12 +108,12 @@ export class CommandLog {
     return { behind: behind === null ? null : behind + this.#readSerial - this.#lanes.serial, troubleMs: this.problem?.ms ?? 0 }
   }
 
-  /** Whether a commit without any command is due. */
+  /** True if home should commit now, even without any command, to store the progress in the log. */
   get needsCommit(): boolean {
     return !this.#isBackingOff && this.#lanes.needsCommit
   }
 
-  /** Home has not taken such a commit. */
+  /** Delays the next commit that contains only log progress. Called when such a commit has failed. */
   backOff(): void {
     this.#isBackingOff = true
     this.#lifetime.after(retryDelayMs, 'idle', () => {
@@ -115,7 +122,10 @@ export class CommandLog {
     })
   }
 
-  /** For the commit that decides or parks these commands. Null when it has nothing to keep. */
+  /**
+   * Returns the log progress to store in the commit that decides or parks these commands. Returns null if there is no
+   * progress to store.
+   */
   recordWith(commands: readonly Command[]): LogRecord | null {
     const advance = this.#lanes.advance(new Set(commands.map(({ caller }) => caller)))
     if (advance === null) return null
@@ -128,7 +138,10 @@ export class CommandLog {
     return { record: advance.record, committed }
   }
 
-  /** Whether no message can come again whose outcome is older than `retentionMs`: then outcomes may be forgotten. */
+  /**
+   * Returns true if outcomes may expire. That is the case if the log cannot redeliver any message whose outcome is
+   * older than `retentionMs`.
+   */
   mayExpireOutcomes(retentionMs: number): boolean {
     const at = this.#reader?.settledAt ?? null
     if (this.#settling !== null && this.#lanes.firstSerial > this.#settling.serial) {
@@ -140,7 +153,7 @@ export class CommandLog {
     return this.#mayExpireOutcomes
   }
 
-  /** Takes nothing more. What was taken goes on. */
+  /** Stops reading from the log. Commands that are already in the backlog are still processed. */
   stop(): void {
     this.#lifetime.end()
   }
@@ -150,14 +163,14 @@ export class CommandLog {
     if (this.#reader !== null) await withTimeout(this.#reader.close(), closeMsMax)
   }
 
-  /** Never rejects. */
+  /** Makes one attempt to open the log reader, and stores any error in `#failure`. Never rejects. */
   async #open(): Promise<void> {
     try {
       const opening = this.#engine.reader({ app: this.#app, positions: this.#lanes.positions })
       const reader = await this.#lifetime.untilClosed(opening, (unwanted) => unwanted.close())
       this.#reader = reader
       this.#failure = null
-      // Home notes that it has reached the log, whatever that has.
+      // Add an empty entry, so that home records that the log has been reached even if the log has no messages.
       this.#lanes.add({ entry: { lane: '', position: '', message: null }, serial: 0, isDone: true, deadEvent: null })
       this.#backlog.wake()
       if (this.#lifetime.isClosed) await reader.close()
@@ -177,12 +190,13 @@ export class CommandLog {
       const entries = await reader.read(this.#intake.paused)
       this.#readSerial += entries.length
       const { trouble: problem } = reader
-      // What may pass is told when it has lasted (`owner/health/problem-log.ts`).
+      // Report only a gap in the log immediately. A problem that may be transient is reported after it has lasted for a while
+      // (`owner/health/problem-log.ts`).
       if (problem?.code === 'log-gap' && problem !== reportedProblem) this.#publishNotice('error', problem.message, problem)
       reportedProblem = problem
       await this.#intake.take(entries)
       if (entries.length > 0) crashPoint('log.delivered')
-      // A reader may answer without a turn of the event loop, and one that is closed does so for ever.
+      // Yield to the event loop. `read` may resolve without a turn of the event loop, and on a closed reader it always does.
       await (problem?.code === 'queue-closed' ? pause(retryDelayMs, this.#lifetime.signal) : endOfTurn())
     }
   }

@@ -1,14 +1,15 @@
 /**
- * Publishes the events in home to a log: one page of a topic at a time, with a *receipt* that
- * names its events. Whoever does not know what became of a page asks for the last receipt:
+ * Publishes the events in home to a log, one page per topic at a time. Each page is written with a *receipt* that lists
+ * its events. After a start and after every failure, the publisher does not know whether the last page was published,
+ * so it reads the last receipt:
  *
- *   1 a new writer fences the older ones, and ends the page that they have left open
- *   2 home is asked whether this node still owns it: the log gives the fence to whoever asks last
- *   3 events of the last receipt that home still has are forgotten, not published
+ * 1. A new writer fences the older writers, and ends any page transaction that they have left open.
+ * 2. The publisher checks that this node still owns home, because the log lets the most recent writer fence all others.
+ * 3. Events that are listed in the last receipt and are still in home are deleted without being published again.
  *
- * That is so after a start and after every failure. A receipt names events by their numbers,
- * which home may give again when they are gone. So it names its last event by id and time too:
- * while home has that one, no number up to it was given again.
+ * A receipt lists events by their numbers, and home may reuse a number after its event is deleted. So a receipt also
+ * has the id and the time of its last event. While home still has that event, no number up to that event's number has
+ * been reused.
  */
 import type { Home, QueuedEvent } from '../../home/contract.ts'
 import type { LogEngine, LogEvent, LogWriter } from '../../command-log/contract.ts'
@@ -29,7 +30,7 @@ interface Receipt {
 
 interface TopicWriter {
   readonly writer: LogWriter
-  /** Of events that the log has, and home too. */
+  /** The receipt for events that are already in the log but have not been deleted from home. Null if there are no such events. */
   published: Receipt | null
 }
 
@@ -50,12 +51,18 @@ export class LogEventPublisher {
     return this.#topics.has(topic)
   }
 
-  /** Opens a topic before it has events: readers of the log wait for a page that an older owner has left open. */
+  /**
+   * Opens the writer of a topic even before there are events to publish. Consumers of the log are blocked for as long
+   * as a previous owner's page transaction stays open.
+   */
   async open(topic: string): Promise<void> {
     await this.#topicWriterOf(topic)
   }
 
-  /** As `send` of an outlet. The caller has forgotten what was published before it calls again. */
+  /**
+   * Publishes a page of events, with the same contract as `RelaySender.send`. The caller must delete the published
+   * events from home before it calls again.
+   */
   async send(topic: string, events: readonly QueuedEvent[]): Promise<SendResult<QueuedEvent>> {
     let topicWriter: TopicWriter | null = null
     const published: QueuedEvent[] = []
@@ -72,25 +79,26 @@ export class LogEventPublisher {
       const failure = headraceErrorOf(error, 'engine-failed')
       const culprit = events.find((event) => isCausedBy(event, failure) && !published.includes(event))
       if (culprit === undefined) return { published, refused: [], blockedBy: failure }
-      // No event may follow, whose writer would end the page that is open.
+      // Open a new writer now, to end the open page transaction. There may be no further event that would cause a writer to be opened.
       detach(this.open(topic).catch(() => undefined))
       return { published, refused: [toRefusedItem(culprit, failure)], blockedBy: null }
     }
   }
 
-  /** A page on its way may be published: the next owner finds its receipt. */
+  /** Closes all writers. A page that is in flight may still be published, and the next owner then finds its receipt. */
   close(): Promise<void> {
     return this.#lifetime.close(() =>
       Promise.allSettled([...this.#topicWriters.values()].map(async (topicWriter) => (await topicWriter).writer.close())),
     )
   }
 
-  /** Adds to `confirmed` what the log has of a page that may yet fail. */
+  /** Publishes one page with its receipt. Each event that the log confirms is added to `confirmed`, even if the page fails later. */
   async #publish(topic: string, topicWriter: TopicWriter, events: readonly QueuedEvent[], confirmed: QueuedEvent[]): Promise<void> {
     const startedAt = performance.now()
     const last = events.at(-1) as QueuedEvent
     const numbers = events.map(({ n }) => n)
-    // Events that were redriven come before those of the last receipt, which must stay in the next one.
+    // Redriven events come before the events of the last receipt. In that case the new receipt must still list the events of the
+    // last receipt.
     if (topicWriter.published !== null && topicWriter.published.last.n < last.n) topicWriter.published = null
     const receipt = serializeReceipt(topicWriter.published?.last ?? last, [...numbers, ...(topicWriter.published?.numbers ?? [])])
     const page = new Map<LogEvent, QueuedEvent>(events.map((event) => [logEventOf(event), event]))
@@ -113,7 +121,8 @@ export class LogEventPublisher {
 
   async #open(topic: string): Promise<TopicWriter> {
     const engine = this.#topics.get(topic) as LogEngine
-    // Before, too: else an owner that was followed fences the next one at each try.
+    // Also check the ownership before opening the writer. Otherwise an owner that has been replaced would fence its successor on
+    // every attempt.
     await this.#assertOwnership()
     const writer = await this.#lifetime.untilClosed(engine.writer({ app: this.#app, topic }), (unwanted) => unwanted.close())
     try {
@@ -140,7 +149,10 @@ export class LogEventPublisher {
 
 const logEventOf = ({ key, id, headers, body }: QueuedEvent): LogEvent => ({ key, id, headers: JSON.parse(headers), body })
 
-/** Those of the events that were published before. The last event of a receipt comes last, so the receipt ends with it. */
+/**
+ * Returns the events that the last receipt lists as published, and removes them from the receipt. The receipt's last
+ * event is always sent last, so the receipt is discarded once that event has been seen.
+ */
 function takeAlreadyPublished(topicWriter: TopicWriter, events: readonly QueuedEvent[]): QueuedEvent[] {
   const { published } = topicWriter
   if (published === null) return []
@@ -149,12 +161,12 @@ function takeAlreadyPublished(topicWriter: TopicWriter, events: readonly QueuedE
   return alreadyPublished
 }
 
-/** The numbers stand as distances from the last one. */
+/** Serializes a receipt. The event numbers are stored as distances from the number of the last event. */
 function serializeReceipt({ n, id, at }: Receipt['last'], numbers: readonly number[]): string {
   return JSON.stringify({ n, id, at, before: numbers.map((each) => n - each) })
 }
 
-/** Null for what is no receipt: anybody may have written to its topic. */
+/** Parses a receipt. Returns null if the text is not a valid receipt, because any program may have written to the topic of the receipts. */
 function parseReceipt(text: string | null): Receipt | null {
   try {
     const { n, id, at, before } = JSON.parse(text ?? '') as Receipt['last'] & { readonly before: readonly number[] }

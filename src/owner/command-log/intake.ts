@@ -1,13 +1,14 @@
 /**
- * What becomes of a message of a log:
+ * Handles each message that is read from a command log:
  *
- *   a command         goes among what waits, when there is room
- *   its check fails   waits for that to pass, for a while, and its lane behind it
- *   a refused repeat  is done, if home has the same command or its outcome
- *   no command        is done, with a letter to set aside
+ *   a valid command           is added to the backlog when there is capacity
+ *   validation fails for      is retried for a limited time; later messages of its lane
+ *   a transient reason        (such as a Kafka partition) wait behind it
+ *   a refused duplicate       is done, if home has the same command or its outcome
+ *   not a valid command       is done, and becomes a dead event
  *
- * The log has two batches in memory at most: one is applied while the next is gathered.
- * So a caller over HTTP never waits for a backlog of the log.
+ * At most two batches of log messages are in memory: one batch is applied while the next is collected. So an HTTP
+ * caller never waits behind a large backlog in the log.
  */
 import type { Definition } from '../../app/definition.ts'
 import type { Caller, CommandMessage } from '../../link/contract.ts'
@@ -28,11 +29,11 @@ import type { Backlog } from '../backlog/backlog.ts'
 import type { LaneProgress, TrackedEntry } from './lane-progress.ts'
 import { commandOf, deadEventOf } from './message.ts'
 
-/** Bytes of messages that are held back, past which no more of their lanes is read. */
+/** When the deferred messages exceed this many bytes, the owner stops reading the log lanes that they came from. */
 const pauseBytesMin = 1024 ** 2
-/** Between two looks for room that no end of a command has announced, in milliseconds. */
+/** The polling interval for capacity that is freed by anything other than a finished log command, in milliseconds. */
 const capacityPollMs = 20
-/** Least time between two warnings of messages that are no commands, in milliseconds. */
+/** The minimum time between two warnings about messages that are not valid commands, in milliseconds. */
 const warnEveryMs = 1_000
 
 export interface IntakeDependencies {
@@ -41,13 +42,13 @@ export interface IntakeDependencies {
   readonly lanes: LaneProgress
   readonly lookups: IdLookups
   readonly watch: QueueWatch | undefined
-  /** Whether home forgets no outcome before more of the log is read. */
+  /** Returns true if no outcome can expire until more of the log has been read. */
   readonly retainsOutcomes: () => boolean
-  /** Aborts when nothing more is taken. */
+  /** Aborts when the owner stops reading commands from the log. */
   readonly stopped: AbortSignal
 }
 
-/** An entry on its way. For the owner it is the caller of its command. */
+/** A log entry that is being processed. It also acts as the `Caller` of its command, and so receives the owner's reply. */
 class IncomingEntry implements TrackedEntry, Caller {
   readonly entry: LogEntry
   readonly serial: number
@@ -66,7 +67,7 @@ class IncomingEntry implements TrackedEntry, Caller {
     return this.entry.message as LogMessage
   }
 
-  // As `DeferredMessages` sees it.
+  // `DeferredMessages` reads these properties. It uses the lane as the key that orders messages.
   get key(): string {
     return this.entry.lane
   }
@@ -86,7 +87,8 @@ class IncomingEntry implements TrackedEntry, Caller {
   }
 
   refused(error: HeadraceError): void {
-    // The owner stops or has failed: the position stays in front of it.
+    // A retryable error means that the owner is stopping or has failed. The entry stays unfinished, so the read position does not
+    // move past it.
     if (!error.retryable) this.#onFinished(this, error)
   }
 }
@@ -98,10 +100,10 @@ export class LogIntake {
   readonly #heldBack: DeferredMessages<IncomingEntry>
   readonly #capacityFreed = new Wakeup()
   readonly #commandsMax: number
-  /** Messages that were put among what waits or are being looked up, and have not ended. */
+  /** The number of unfinished messages that are in the backlog or whose ids are being looked up. */
   #inFlight = 0
   #inFlightBytes = 0
-  /** Of those, invalid messages whose ids are being looked up. Each may become a dead event. */
+  /** The number of in-flight messages that are invalid and whose ids are being looked up. Each may become a dead event. */
   #lookupsInFlight = 0
   #heldBackReason = ''
   #warnedAt = Number.NEGATIVE_INFINITY
@@ -120,22 +122,29 @@ export class LogIntake {
     })
   }
 
-  /** Lanes of which no more is to be read for now. Until then, what comes behind a message tells whether its check fails for all. */
+  /**
+   * The log lanes that must not be read for now, because too many bytes are deferred. Below that limit reading
+   * continues, because later messages show whether validation fails for all messages or only for one.
+   */
   get paused(): ReadonlySet<string> | undefined {
     return this.#heldBack.bytes > pauseBytesMin ? this.#heldBack.keys : undefined
   }
 
-  /** Why some or all commands wait in the log though it can be read; null when none does. */
+  /** The reason why some or all commands are stuck in the log although the log is readable. Null if no command is stuck. */
   get problem(): string | null {
     return this.#blockedReason ?? (this.#heldBack.bytes > 0 ? this.#heldBackReason : null)
   }
 
-  /** Resolves when each entry waits, is done, or is held back; or when nothing more is taken. */
+  /**
+   * Processes entries that were read from the log. Resolves when every entry is in the backlog, done or deferred, or
+   * when the intake stops.
+   */
   async take(entries: readonly LogEntry[]): Promise<void> {
     const { lanes, stopped, definition } = this.#dependencies
     const { memoryBytesMax } = definition.options
     for (const entry of entries) {
-      // The first positions of a topic go into one commit: a partition without one would be taken for a new one.
+      // An entry without a message never waits for capacity. The initial positions of a topic must go into one commit, because a
+      // partition without a stored position would be mistaken for a new partition.
       const needsCapacity = entry.message !== null
       while (needsCapacity && !stopped.aborted && (!this.#hasCapacity() || this.#heldBack.bytes > memoryBytesMax))
         await this.#waitForCapacity()
@@ -148,7 +157,10 @@ export class LogIntake {
     }
   }
 
-  /** Why nothing is taken though memory has room: what refuses callers, too. Letters leave half of their limit to events. */
+  /**
+   * The limit that stops the intake even though memory has capacity, or null. These limits also refuse other callers.
+   * Invalid messages may use only half of deadEventsMax, which leaves the other half for the app's events.
+   */
   get #blockedReason(): string | null {
     const { backlog, lanes, retainsOutcomes } = this.#dependencies
     const { admission } = backlog
@@ -157,7 +169,7 @@ export class LogIntake {
       return `${setAside} messages and events are among the dead events, which is half of deadEventsMax. Redrive or drop some (headrace dlq ls --events).`
     if (admission.deadLetters >= admission.deadLettersMax)
       return `There are ${admission.deadLetters} dead letters, which reaches deadLettersMax. Redrive or drop some (headrace dlq ls).`
-    // Outcomes that are kept until the log is read would never make room for that.
+    // Ignore the limit on outcomes if outcomes cannot expire until more of the log is read. Otherwise the intake would wait forever.
     const refusal = admission.refusal(0, retainsOutcomes() ? Number.POSITIVE_INFINITY : undefined)
     return refusal?.code === 'queue-full' ? refusal.message : null
   }
@@ -175,7 +187,10 @@ export class LogIntake {
     return this.#capacityFreed.wait({ signal: this.#dependencies.stopped, ms: capacityPollMs })
   }
 
-  /** A promise only when it takes time. Rejects when the message is to be tried again. */
+  /**
+   * Validates an entry and adds its command to the backlog, or refuses it. Returns null if that completed
+   * synchronously, and otherwise a promise. The promise rejects if the message must be retried.
+   */
   #admit(incoming: IncomingEntry): Promise<void> | null {
     const { message } = incoming.entry
     if (message === null) return this.#finish(incoming)
@@ -201,7 +216,7 @@ export class LogIntake {
       await this.#check(message, command)
       this.#checks.recordSuccess(command.command, message.id)
     } catch {
-      // That says nothing of the others.
+      // Ignore the error. A failed probe says nothing about the other messages.
     }
   }
 
@@ -210,7 +225,8 @@ export class LogIntake {
     const { id, body } = incoming.message
     this.#checks.recordSuccess(command.command, id)
     if (stopped.aborted) return null
-    // Callers over HTTP may have taken the room during the check. A command in memory must not pass those that went to home.
+    // HTTP callers may have used up the capacity during validation. Wait for capacity, because a command in memory must not
+    // overtake commands that were spilled to home.
     if (backlog.freeCapacity === 0 || this.#inFlight >= this.#commandsMax) return this.#deliverLater(incoming, command, checked)
     this.#inFlight += 1
     this.#inFlightBytes += body?.length ?? 0
@@ -236,12 +252,15 @@ export class LogIntake {
     }
     this.#checks.remove(id)
     if (command === null) return this.#finish(incoming, reason)
-    // The messages behind it go on meanwhile, so that many invalid ones share a lookup.
+    // Do not wait for the lookup. Later messages proceed in the meantime, so that many invalid messages can share one lookup.
     detach(this.#setAsideUnlessRepeat(incoming, command, reason))
     return null
   }
 
-  /** The message takes the room of a command during the lookup. Never rejects. */
+  /**
+   * Turns a refused message into a dead event, unless home already has the same command. During the lookup, the message
+   * counts as an in-flight command. Never rejects.
+   */
   async #setAsideUnlessRepeat(incoming: IncomingEntry, command: CommandMessage, reason: HeadraceError): Promise<void> {
     this.#inFlight += 1
     this.#inFlightBytes += incoming.body.length

@@ -1,11 +1,12 @@
 /**
- * How far each lane of a log is done, and what a commit of home has to keep of that.
+ * Tracks the progress in each lane of a log, and determines which read positions a commit of home must store. A lane is
+ * the unit in which a log orders messages, such as a Kafka partition. Each entry goes through these states:
  *
- *   read ──> open ──> done ──> passed: a commit has kept a position behind it
+ *   read ──> open ──> done ──> passed (a commit has stored a position after the entry)
  *
- * An entry is done when home has its command, or when it is no command. The commit that
- * decides a command passes its entry too, unless an earlier entry of its lane is open.
- * An entry that is no command is set aside by the commit that passes it, and so only once.
+ * An entry is done when home has its command, or when the entry is not a valid command. The commit that decides a
+ * command also passes its entry, unless an earlier entry of the same lane is still open. An invalid entry is stored as
+ * a dead event by the commit that passes it, so it is stored only once.
  */
 import type { BatchRecord, SetAsideEvent } from '../../home/contract.ts'
 import type { LogEntry } from '../../command-log/contract.ts'
@@ -13,32 +14,35 @@ import { Deque } from '../../std/collections/deque.ts'
 
 export interface TrackedEntry {
   readonly entry: LogEntry
-  /** Its place among all entries that this owner has read. */
+  /** The sequence number of the entry among all entries that this owner has read. */
   readonly serial: number
   isDone: boolean
   deadEvent: SetAsideEvent | null
 }
 
-/** What one commit has to keep of the log. */
+/** The log progress that one commit of home must store: read positions and dead events. */
 export interface LogRecord<Passed = void> {
   readonly record: Pick<BatchRecord, 'positions' | 'setAside'>
-  /** Call it when that commit is on disk, before the next record is asked for. */
+  /** Call this when the commit is on disk, and before requesting the next record. */
   committed(): Passed
 }
 
 export class LaneProgress {
-  /** Those with entries that are not passed. */
+  /** The log entries that no commit has moved past yet, by lane. A lane without such entries is removed. */
   readonly #lanes = new Map<string, Deque<TrackedEntry>>()
   readonly #positions: Map<string, string>
-  /** Home has no positions yet, not even none. */
+  /** True if home has never stored read positions, not even an empty set. */
   #isNew: boolean
-  /** Entries that were read. */
+  /** The number of entries that have been read from the log. */
   serial = 0
-  /** Letters that no commit has yet, and the bytes of their messages. */
+  /** The number of dead events that have not been committed yet, and the total size of their messages in bytes. */
   deadEvents = 0
   deadEventBytes = 0
 
-  /** `storedPositions` is what home has. Lanes of topics that are not read any more keep their positions: they may be read again. */
+  /**
+   * `storedPositions` is the JSON of the read positions in home. The positions of topics that are no longer read are
+   * preserved, because those topics may be read again later.
+   */
   constructor(storedPositions: string | null) {
     this.#positions = new Map(Object.entries(JSON.parse(storedPositions ?? '{}') as Record<string, string>))
     this.#isNew = storedPositions === null
@@ -48,13 +52,13 @@ export class LaneProgress {
     return this.#positions
   }
 
-  /** Whether a commit without any command would pass something. */
+  /** True if a commit without any command would move past at least one log entry. */
   get needsCommit(): boolean {
     for (const lane of this.#lanes.values()) if (lane.peek()?.isDone === true) return true
     return false
   }
 
-  /** Every entry before this serial is passed. */
+  /** The lowest serial that is not yet covered by a commit. Commits have moved past all earlier entries. */
   get firstSerial(): number {
     let first = this.serial + 1
     for (const lane of this.#lanes.values()) first = Math.min(first, lane.peek()?.serial ?? first)
@@ -71,14 +75,17 @@ export class LaneProgress {
     lane.push(tracked)
   }
 
-  /** The entry is done; with a letter, it is no command. */
+  /** Marks an entry as done. `deadEvent` is set if the entry is not a valid command. */
   finish(tracked: TrackedEntry, deadEvent: SetAsideEvent | null): void {
     tracked.isDone = true
     tracked.deadEvent = deadEvent
     if (deadEvent !== null) this.#countDeadEvent(tracked, 1)
   }
 
-  /** For a commit that makes the entries in `finishing` done. Null when it passes nothing. */
+  /**
+   * Returns the progress to store in a commit that completes the entries in `finishing`. Returns null if that commit
+   * would not move past any entry.
+   */
   advance(finishing: ReadonlySet<unknown>): LogRecord<LogEntry[]> | null {
     const passed: LogEntry[] = []
     const setAside: SetAsideEvent[] = []

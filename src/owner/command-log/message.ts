@@ -1,4 +1,4 @@
-/** A message of a log as a command, or as the letter that is set aside when it is none. */
+/** Converts a message from a log into a command, or into a dead event if the message is not a valid command. */
 import { isUtf8 } from 'node:buffer'
 import type { Limits } from '../../app/options.ts'
 import type { SetAsideEvent } from '../../home/contract.ts'
@@ -11,12 +11,15 @@ import { bodyText } from '../../std/json/json-body.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 import { commandFromHeaders } from '../command-queue/message.ts'
 
-/** Of the key, and of each header, that a letter keeps. */
+/** The maximum number of characters of the key, and of each header, that a dead event stores. */
 const storedCharactersMax = 8_192
 
 const source = { name: 'The body' }
 
-/** Its body is read as that of a request is. Throws 'message-invalid', 'body-not-json', 'body-too-deep' and 'body-forbidden-key'. */
+/**
+ * Converts a log message into a command. The body is parsed like the body of an HTTP request. Throws 'message-invalid',
+ * 'body-not-json', 'body-too-deep' or 'body-forbidden-key'.
+ */
 export function commandOf(message: LogMessage, { jsonDepthMax }: Pick<Limits, 'jsonDepthMax'>): CommandMessage {
   const { body } = message
   if (body === null) throw new HeadraceError('message-invalid', 'The message has no body. Send the input as JSON.')
@@ -25,7 +28,10 @@ export function commandOf(message: LogMessage, { jsonDepthMax }: Pick<Limits, 'j
   return commandFromHeaders(message, () => bodyText(body, jsonDepthMax, source))
 }
 
-/** A redrive publishes it to its topic again. A body that is no text, or too large for an input, is only in the log. */
+/**
+ * Converts an invalid log message into a dead event, which a redrive publishes to its topic again. A body that is not
+ * text, or is too large for an input, is not stored and remains only in the log.
+ */
 export function deadEventOf(message: LogMessage, reason: HeadraceError, { inputBytesMax }: Pick<Limits, 'inputBytesMax'>): SetAsideEvent {
   const { topic, id, place, key, headers, body } = message
   const at = Date.now()

@@ -1,6 +1,6 @@
 /**
- * Which messages of a partition are done: the engine wants one position, all up
- * to which is done, while parallel lanes finish in any order.
+ * Tracks which messages of a partition are done. Messages are processed in parallel and finish in any order, but the
+ * queue engine needs a single position up to which all messages are done.
  */
 import { Deque } from '../../std/collections/deque.ts'
 
@@ -9,27 +9,27 @@ export class AckProgress {
   readonly #done = new Set<number>()
   #ackPosition = 0
 
-  /** Messages between the first that is not done and the newest. */
+  /** The number of messages from the first unfinished message to the newest message. */
   get span(): number {
     return this.#begun.length
   }
 
-  /** Messages that are done behind one that is not. */
+  /** The number of messages that are done but come after an unfinished message. */
   get doneOutOfOrder(): number {
     return this.#done.size
   }
 
-  /** The position up to which everything is done; 0 before the first. */
+  /** The position up to which all messages are done. It is 0 until the first message is done. */
   get ackPosition(): number {
     return this.#ackPosition
   }
 
-  /** Begins a message; positions come in order. */
+  /** Records that the processing of a message has started. Must be called in order of position. */
   begin(position: number): void {
     this.#begun.push(position)
   }
 
-  /** True when `ackPosition` has changed. */
+  /** Marks a message as done. Returns true if `ackPosition` has advanced. */
   finish(position: number): boolean {
     this.#done.add(position)
     const before = this.#ackPosition

@@ -1,4 +1,7 @@
-/** The gate of the queue in front: lines of bulk requests wait here for room, in order, where single requests are refused. */
+/**
+ * Holds lines of bulk requests, in order, until there is capacity to publish them to the command queue. A single
+ * request is refused instead when there is no capacity.
+ */
 import type { Caller, CommandMessage, Taken } from '../../link/contract.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import type { ValidatedCommand } from '../admission/validate.ts'
@@ -35,7 +38,7 @@ export class BulkPublishQueue {
     return this.#bulkQueue.has(id)
   }
 
-  /** As `add` of the queue. */
+  /** Like `CommandQueue.add`, but a line of a bulk request waits for capacity instead of being refused. */
   add(checked: ValidatedCommand, message: CommandMessage, caller: Caller): Taken {
     const mustQueue = message.patient && (!this.#bulkQueue.isEmpty || this.#admission.refusal(message.input.length) !== null)
     if (!mustQueue) return this.#queue.add(checked, message, caller)
@@ -45,7 +48,7 @@ export class BulkPublishQueue {
     return line
   }
 
-  /** Puts those into the queue for whom there is room, and refuses those that have waited for too long. */
+  /** Publishes waiting lines to the command queue while there is capacity, and refuses lines that have waited too long. */
   drain(): void {
     this.#bulkQueue.drain(
       ({ message }) => this.#admission.refusal(message.input.length),

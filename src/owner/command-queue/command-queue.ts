@@ -1,13 +1,12 @@
 /**
- * The queue in front of the path: RabbitMQ, PostgreSQL, or a SQLite file of its own.
+ * The command queue: an optional queue in front of the owner, on RabbitMQ, PostgreSQL or a separate SQLite file.
  *
- *   take ──> the queue ──> partitions ──> what waits ──> batch ──> acknowledged
+ *   take ──> the queue ──> partitions ──> backlog ──> batch ──> acknowledged
  *
- * Every command goes through the queue, so that those of other senders keep
- * their place among those of callers over HTTP. A command is accepted when the
- * queue has it; it takes its position when it is delivered; it is acknowledged
- * when the commit with its outcome, or the commit that parks it, is on disk.
- * `intake.ts` makes commands of what is delivered.
+ * Every command goes through the queue, so that commands from other programs keep their order relative to HTTP
+ * commands. A command is accepted when the queue has stored it, and gets its position when it is delivered. Its message
+ * is acknowledged when the commit that stores its outcome, or that parks the command, is on disk. `intake.ts` converts
+ * the delivered messages into commands.
  */
 import type { Definition } from '../../app/definition.ts'
 import type { Home } from '../../home/contract.ts'
@@ -37,19 +36,22 @@ import { OwnershipCheck } from './ownership-check.ts'
 import { InFlightCommands } from './in-flight-commands.ts'
 import type { QueueWatch } from './poison-messages.ts'
 
-/** Between two looks at the depth of the queue, in milliseconds; and how many times as long as a look took at least. */
+/**
+ * The minimum interval between polls of the queue depth, in milliseconds. The interval is also at least
+ * `depthPauseFactor` times the duration of the last poll.
+ */
 const depthPollMs = 500
 const depthPauseFactor = 10
-/** Errors that come before anything was sent. */
+/** The errors that can only occur before a message is sent to the queue. */
 const notSentCodes: readonly ErrorCode[] = ['overloaded', 'queue-full', 'queue-closed', 'message-too-large']
-/** Longest wait of `close` for the queue, in milliseconds: the next owner gets home after it. */
+/** The longest time that `close` waits for the queue, in milliseconds. The next owner can take over home only afterwards. */
 const closeMsMax = 2_000
 
 export interface CommandQueueDependencies {
   readonly definition: Definition
   readonly backlog: Backlog
   readonly home: Home
-  /** As `OwnerDependencies` has it. */
+  /** Resolves once it is known whether another owner has taken over. See `OwnerDependencies`. */
   readonly checkOwnership: (() => Promise<void>) | undefined
   readonly watch: QueueWatch | undefined
 }
@@ -64,24 +66,27 @@ export class CommandQueue {
   readonly #partitions: CommandPartition[]
   readonly #sharedPartition: SharedPartition
   readonly #inFlight: InFlightCommands
-  /** Null where nobody else can own home. */
+  /** Null if no other node can become the owner of home. */
   readonly #ownershipCheck: OwnershipCheck | null
-  /** Over when nothing more is taken. */
+  /** Closed when the owner stops consuming from the queue. */
   readonly #lifetime = new Lifetime()
-  /** Whoever holds partitions that are asked for here has been told of. */
+  /** True once the warning has been logged that another process holds partitions of the command topic. */
   #hasWarnedOfForeignLease = false
   readonly #unavailability = new SustainedFailure()
-  /** Why the look under way, or the last one, has no answer; null when it has. */
+  /** The reason why the current or the last depth poll has no result. Null if the last poll succeeded and no poll is in flight. */
   #pollFailure: string | null = null
-  /** What the last look failed with. */
+  /** The kind of storage fault that made the last depth poll fail, or null. */
   #pollFault: StorageFault | null = null
   #polledAt = Number.NEGATIVE_INFINITY
-  /** Messages that each partition had when it was looked at last. */
+  /** The number of messages in each partition at the last successful poll. */
   #depths: readonly number[] = []
-  /** When the oldest message that waits was published; null when none waits or the engine cannot tell. */
+  /**
+   * The time at which the oldest waiting message was published. Null if no message is waiting, or if the engine does
+   * not report this time.
+   */
   oldestPublishedAt: number | null = null
 
-  /** Makes the topic, and begins to deliver. Throws what the engine refuses with. */
+  /** Declares the command topic and starts consuming from it. Throws the engine's error if the engine refuses the declaration. */
   static async open(engine: QueueEngine, dependencies: CommandQueueDependencies): Promise<CommandQueue> {
     const { definition } = dependencies
     const topic = await engine.declare({
@@ -127,7 +132,8 @@ export class CommandQueue {
           app,
           topic,
           partition,
-          // Messages of other programs cannot be refused. While home is full they stay in the queue, whose limit their publishers meet.
+          // Messages from other programs cannot be refused. While home is full they stay in the queue, and their publishers
+          // eventually reach the queue's limit.
           freeCapacity: () => (backlog.admission.isHomeFull ? 0 : backlog.freeCapacity),
           mayLease: () => this.#ownershipCheck?.isHomeUnresponsive !== true,
           onLeasedElsewhere: () => this.#warnOfForeignLease(),
@@ -139,17 +145,23 @@ export class CommandQueue {
     this.#lifetime.every(pollMs, 'idle', () => this.#pollFailure !== null && this.#unavailability.record(this.#pollFailure))
   }
 
-  /** Why the queue has not answered for long, or takes no commands; else null. */
+  /**
+   * The current problem of the queue: it has not responded for a long time, or it does not accept commands. Null if
+   * there is no problem.
+   */
   get problem(): PublishHealth['problem'] {
     const { reason } = this.#unavailability
     return reason === null ? this.#publishHealth.problem : { reason, kind: this.#pollFault ?? 'away' }
   }
 
-  /** Puts a command into the queue. Its caller waits for it by its id. Throws 'key-blocked', 'overloaded', 'queue-full' and 'queue-slow'. */
+  /**
+   * Publishes a command to the queue, and registers its caller to wait for the outcome by id. Throws 'key-blocked',
+   * 'overloaded', 'queue-full' or 'queue-slow'.
+   */
   add(checked: ValidatedCommand, message: CommandMessage, caller: Caller): Taken {
     const { id, key, digest } = checked
     const isBlocked = this.#backlog.isBlocked(key)
-    // As without a queue, a command that was sent to an earlier owner is not refused for its key.
+    // A command that was sent to a previous owner is not refused because of a blocked key. The same rule applies without a queue.
     const keyRefusal = isBlocked && !message.again ? this.#backlog.keyRefusal(key, this.#inFlight.expectedParkedCount(key)) : null
     const refusal = keyRefusal ?? this.#backlog.admission.refusal(message.input.length)
     if (refusal !== null) throw refusal
@@ -176,10 +188,10 @@ export class CommandQueue {
       (error: unknown) => {
         const headraceError = HeadraceError.is(error) ? error : new HeadraceError('internal', undefined, { cause: error })
         const wasSent = !notSentCodes.includes(headraceError.code)
-        // Delivered all the same: then its batch answers.
+        // The message may have been delivered despite the error. In that case its batch may already have replied to the caller.
         if (this.#backlog.callers.removeWaiter(id, caller))
           caller.refused(wasSent ? unconfirmedError(message, headraceError) : headraceError)
-        // The same command may have come before, and be in the queue.
+        // Even if this copy was not sent, an earlier copy of the same command may be in the queue.
         if (wasSent || !isNew || this.#backlog.callers.has(id)) this.#inFlight.markUnconfirmed(id, published.partition)
         else this.#inFlight.end(id)
       },
@@ -193,20 +205,23 @@ export class CommandQueue {
   }
 
   /**
-   * Whether a command that neither home nor memory knows may be in the queue, or
-   * on its way from there. Ask this first: a command leaves the queue for memory,
-   * and memory for home.
+   * Returns true if a command that is neither in home nor in memory may be in the queue, or in transit from the queue.
+   * Call this before checking memory and home, because a command moves from the queue to memory, and from memory to
+   * home.
    */
   mayContain(id: string): boolean {
     return this.#inFlight.has(id) || this.#partitions.some((partition) => partition.mayContain(id))
   }
 
-  /** Whether the queue is known to have a command with this id and the input of this digest. */
+  /** Returns true if the queue is known to contain a command with this id and this input digest. */
   holds(id: string, digest: string): boolean {
     return this.#inFlight.isStored(id, digest)
   }
 
-  /** Whether no message can come again whose outcome is older than `retentionMs`: then outcomes may be forgotten. */
+  /**
+   * Returns true if outcomes may expire. That is the case if the queue cannot redeliver any message whose outcome is
+   * older than `retentionMs`.
+   */
   mayExpireOutcomes(retentionMs: number): boolean {
     const now = performance.now()
     return this.#partitions.every((partition) => {
@@ -215,14 +230,17 @@ export class CommandQueue {
     })
   }
 
-  /** Takes nothing more from the queue. What was taken goes on. */
+  /** Stops consuming from the queue. Commands that have already been delivered are still processed. */
   stop(): void {
     this.#lifetime.end()
     this.#sharedPartition.stop()
     for (const partition of this.#partitions) partition.stop()
   }
 
-  /** Acknowledges what is done, and gives the partitions back. A server that is silent is not waited for: the leases run out, and what was done is known when it comes again. */
+  /**
+   * Acknowledges the finished messages and releases the partitions. Gives up after a timeout if the server does not
+   * respond. The leases then expire, and finished commands are recognized by their ids when they are redelivered.
+   */
   async close(): Promise<void> {
     this.stop()
     await withTimeout(this.#close(), closeMsMax)
@@ -230,19 +248,21 @@ export class CommandQueue {
 
   async #close(): Promise<void> {
     await Promise.all([this.#sharedPartition.close(), ...this.#partitions.map((partition) => partition.close())])
-    // Last: what the partitions have taken may be on its way to another one.
+    // Close these last, because a message that a partition has received may still be in the process of being forwarded to another
+    // partition.
     await Promise.all([this.#producer.close(), this.#intake.close()])
   }
 
   async #pollLoop(): Promise<void> {
     const startedAt = performance.now()
     await this.#pollDepth()
-    // A look that met an outage says nothing of what looks cost, and the end of that is to be seen soon.
+    // After a failed poll, use the short fixed interval. The duration of a failed poll says nothing about the cost of polling,
+    // and the end of the outage should be detected soon.
     const pauseMs = this.#pollFailure !== null ? pollMs : Math.max(depthPollMs, (performance.now() - startedAt) * depthPauseFactor)
     this.#lifetime.after(pauseMs, 'idle', () => this.#pollLoop())
   }
 
-  /** How much waits, for admission. */
+  /** Polls the number of messages in the queue, which admission control needs. */
   async #pollDepth(): Promise<void> {
     const requestedAt = performance.now()
     const onDepths = this.#inFlight.beginDepthPoll()
@@ -261,7 +281,7 @@ export class CommandQueue {
       this.#depths = counts.map(({ depth: own }) => own)
       onDepths((partition) => this.#depths[partition])
     } catch (error) {
-      // The last answer stands.
+      // Keep the depths from the last successful poll.
       this.#pollFault = storageFaultOf(error)
       this.#pollFailure = `The command queue is unavailable: ${errorMessage(error)}`
     }

@@ -1,7 +1,6 @@
 /**
- * Messages of a partition that cannot be admitted yet, each with all that came
- * behind it of the same key: they are tried again in their order, while other
- * keys go on.
+ * Holds the messages of a partition that cannot be admitted yet, together with all later messages of the same key.
+ * These messages are retried in order, while the messages of other keys proceed.
  */
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { Deque } from '../../std/collections/deque.ts'
@@ -15,20 +14,20 @@ interface DeferrableMessage {
 export interface DeferredMessagesContext<Message> {
   readonly retryBaseMs: number
   readonly retryMaxMs: number
-  /** Rejects while the message cannot be admitted. */
+  /** Admits a message. Rejects if the message cannot be admitted yet. */
   readonly admit: (message: Message) => Promise<void>
-  /** Looks whether a message behind the first one has the same trouble. */
+  /** Validates a later message without admitting it, to find out whether it fails like the first deferred message. */
   readonly probe: (message: Message) => Promise<void>
-  /** The id by which `has` finds a message. Default: messages are not looked for. */
+  /** Returns the id under which `has` finds a message. If omitted, messages are not indexed by id. */
   readonly idOf?: (message: Message) => string
 }
 
 export class DeferredMessages<Message extends DeferrableMessage> {
   readonly #context: DeferredMessagesContext<Message>
   readonly #byKey = new Map<string, Deque<Message>>()
-  /** The number of messages by id. */
+  /** The number of deferred messages with each id. */
   readonly #countById = new Map<string, number>()
-  /** Of all that is held back, about. */
+  /** The approximate size of all deferred messages, in bytes. */
   bytes = 0
 
   constructor(context: DeferredMessagesContext<Message>) {
@@ -43,14 +42,17 @@ export class DeferredMessages<Message extends DeferrableMessage> {
     return this.#countById.has(id)
   }
 
-  /** Puts a message behind an earlier one of its key that is held back; false when there is none. */
+  /** Defers a message if an earlier message of its key is deferred. Returns false if the key has no deferred message. */
   appendIfKeyDeferred(message: Message): boolean {
     const queue = this.#byKey.size === 0 ? undefined : this.#byKey.get(message.key)
     if (queue !== undefined) this.#push(queue, message)
     return queue !== undefined
   }
 
-  /** Holds back a message that could not be admitted, until it can be, or the signal aborts. */
+  /**
+   * Defers a message that could not be admitted. Retries the message, and then admits the later messages of its key,
+   * until all are admitted or the signal aborts.
+   */
   async defer(first: Message, signal: AbortSignal): Promise<void> {
     const { retryBaseMs, retryMaxMs, admit, probe } = this.#context
     const queue = new Deque<Message>()
@@ -93,12 +95,12 @@ interface Messages<Message> {
   at(index: number): Message | undefined
 }
 
-/** The newest message of the same command behind the one at `index`. */
+/** Returns the newest message after `index` that has the same command name as the message at `index`. */
 export function newestOfSameCommand<Message extends DeferrableMessage>(messages: Messages<Message>, index: number): Message | undefined {
   const type = messages.at(index)?.headers['type']
   for (let last = messages.length - 1; last > index; last--) if (messages.at(last)?.headers['type'] === type) return messages.at(last)
   return undefined
 }
 
-/** With what a message takes beside its body. */
+/** Estimates the memory that a message needs: its body plus a fixed overhead. */
 const bytesOf = ({ body }: DeferrableMessage): number => body.length + 500

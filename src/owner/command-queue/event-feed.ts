@@ -1,33 +1,36 @@
 /**
- * The events in home as a feed.
+ * Provides the events in home as a feed for the relay.
  *
- * Home is read once, from the first event to the newest, since reading takes the thread
- * that applies commands. Each topic has its first events in memory. When they are too many,
- * the others stay in home, and are read again from where the topic stopped. A backlog of
- * such topics is passed without being read, so that other topics do not wait for it after a start.
+ * Reading runs on the thread that applies commands, so home is read only once, from the first event to the newest. Each
+ * topic buffers its first events in memory. When a buffer is full, the topic's further events stay in home, and are
+ * read again later from where the buffer ended. A backlog of such topics is skipped without being read, so that it does
+ * not delay the other topics after a start.
  */
 import type { Home, QueuedEvent } from '../../home/contract.ts'
 import type { Feed, FeedPage, RefusedItem } from '../../queue/outbox/feed-contract.ts'
 
-/** Events in one read, and how long their bodies are together, about, in characters. */
+/** The maximum number of events in one read, and the approximate maximum length of their bodies in total, in characters. */
 const defaultReadMax = 500
 const readCharactersMax = 4 * 1024 ** 2
-/** The same for what one topic has in memory. */
+/** The maximum number of events that one topic buffers in memory, and the maximum length of their bodies in total, in characters. */
 const bufferEventsMax = 1_000
 const bufferCharactersMax = 4 * 1024 ** 2
-/** Events that are passed at once. */
+/** The maximum number of events that are skipped in one call to home. */
 const skipMax = 10_000
 
 export type EventHome = Pick<Home, 'events' | 'skipEvents' | 'deleteEvents' | 'markEvents' | 'isOwned'>
 
-/** Hears how many more events wait, and how many more are set aside; or fewer. */
+/** Receives the change in the number of waiting events and the change in the number of dead events. A change may be negative. */
 export type EventCountListener = (waiting: number, setAside: number) => void
 
-/** The first events of a topic. */
+/** The first waiting events of a topic, buffered in memory. */
 interface TopicBuffer {
   events: QueuedEvent[]
   characters: number
-  /** The event after which its own must be read again; null when it has all that were read. */
+  /**
+   * The event number after which this topic's events must be read from home again. Null if the buffer has all of the
+   * topic's events that have been read so far.
+   */
   rereadAfter: number | null
 }
 
@@ -36,16 +39,19 @@ export class EventFeed implements Feed<QueuedEvent> {
   readonly #declared: ReadonlySet<string>
   readonly #onCountChange: EventCountListener
   readonly #buffers = new Map<string, TopicBuffer>()
-  /** Events that wait again, and that no line knows of yet. */
+  /** The redriven events whose topic buffers have not been rewound yet. */
   readonly #redriven: Pick<QueuedEvent, 'n' | 'topic'>[] = []
-  /** The last event that was read. */
+  /** The number of the last event that was read from home. */
   #lastRead = 0
   readonly #readLimit: number
   #readMax: number
-  /** The last read has found as many events as it has asked for. */
+  /** True if the last read returned as many events as were requested, so home may have more. */
   #hasBacklog = false
 
-  /** With `fullPages` one read fills a page: for a log, where each page costs a transaction. */
+  /**
+   * If `fullPages` is true, one read can fill a whole page of events. It is set when events go to a log, where each
+   * page costs a transaction.
+   */
   constructor(home: EventHome, declared: ReadonlySet<string>, onCountChange: EventCountListener, fullPages = false) {
     this.#readLimit = fullPages ? bufferEventsMax : defaultReadMax
     this.#readMax = this.#readLimit
@@ -78,25 +84,29 @@ export class EventFeed implements Feed<QueuedEvent> {
     this.#onCountChange(-refused.length, refused.length)
   }
 
-  /** Lets events that are set aside wait again, in their old places. Returns how many of them were still set aside. */
+  /**
+   * Turns dead events back into waiting events, at their original positions. Returns how many of the given events were
+   * still dead events.
+   */
   async redrive(events: readonly QueuedEvent[]): Promise<number> {
     try {
       const count = await this.#home.markEvents(events.map((event) => ({ ...event, refusal: undefined })))
       this.#onCountChange(count, -count)
       return count
     } finally {
-      // A call that failed may have had its effect.
+      // Read the events again even after an error, because a failed call may still have taken effect.
       for (const { n, topic } of events) this.#redriven.push({ n, topic })
     }
   }
 
-  /** Takes the events that nobody has read yet. False when there are none. */
+  /** Reads the events that have not been read yet into the topic buffers. Returns false if there are none. */
   async #readNew(): Promise<boolean> {
     if (this.#hasBacklog && (await this.#skipBacklog())) return true
     const limit = this.#readMax
     const events = await this.#readAfter(this.#lastRead)
     this.#hasBacklog = events.length === limit
-    // Before any later event of their topic is taken. The next page reads them again.
+    // Redrive dead events whose topic is declared again, before any later event of that topic is buffered. The next page reads
+    // these events again.
     const declaredAgain = events.filter(({ topic, refusal }) => refusal?.code === 'topic-unknown' && this.#declared.has(topic))
     if (declaredAgain.length > 0) await this.redrive(declaredAgain)
     else
@@ -108,7 +118,7 @@ export class EventFeed implements Feed<QueuedEvent> {
     return events.length > 0
   }
 
-  /** Passes events that their topics will read again. True when there may be more of those. */
+  /** Skips the events of topics that will read their events again anyway. Returns true if there may be more events to skip. */
   async #skipBacklog(): Promise<boolean> {
     const topics = [...this.#buffers].flatMap(([topic, { rereadAfter }]) => (rereadAfter === null ? [] : [topic]))
     if (topics.length === 0) return false
@@ -120,14 +130,14 @@ export class EventFeed implements Feed<QueuedEvent> {
   async #catchUp(topic: string, buffer: TopicBuffer, rereadAfter: number): Promise<void> {
     const events = await this.#readAfter(rereadAfter)
     buffer.rereadAfter = null
-    // What comes after the last that was read is for `#readNew`.
+    // Events after `#lastRead` are left to `#readNew`.
     for (const event of events)
       if (event.topic === topic && event.n <= this.#lastRead && buffer.rereadAfter === null) bufferEvent(buffer, event)
     const last = events.at(-1)?.n ?? this.#lastRead
     if (last < this.#lastRead) buffer.rereadAfter ??= last
   }
 
-  /** The next events, fewer when they are large. */
+  /** Reads the events after event number `n`. Reduces the size of later reads if the events are large. */
   async #readAfter(n: number): Promise<QueuedEvent[]> {
     const events = await this.#home.events(this.#readMax, n)
     const characters = charactersOf(events)
@@ -136,7 +146,10 @@ export class EventFeed implements Feed<QueuedEvent> {
     return events
   }
 
-  /** Has a line read again from this event on, or from its first. */
+  /**
+   * Empties a topic's buffer, so that the topic is read again from event `n`, or from its first buffered event if that
+   * event is earlier.
+   */
   #rewind(buffer: TopicBuffer, n: number): void {
     if (n > this.#lastRead) return
     buffer.rereadAfter = Math.min(n - 1, (buffer.events[0]?.n ?? n) - 1, buffer.rereadAfter ?? n)
@@ -144,7 +157,7 @@ export class EventFeed implements Feed<QueuedEvent> {
     buffer.characters = 0
   }
 
-  /** These wait no more. */
+  /** Removes events that are no longer waiting from their topic buffers. */
   #removeFromBuffers(events: readonly QueuedEvent[]): void {
     const numbers = new Set(events.map(({ n }) => n))
     for (const topic of new Set(events.map((event) => event.topic))) {
@@ -164,7 +177,7 @@ export class EventFeed implements Feed<QueuedEvent> {
   }
 }
 
-/** Puts an event that waits at the end of its line, or notes that the line stopped before it. */
+/** Appends a waiting event to the buffer of its topic. If the buffer is full, records that reading must resume at this event. */
 function bufferEvent(buffer: TopicBuffer, event: QueuedEvent): void {
   if (event.refusal !== undefined) return
   if (hasCapacity(buffer, 1)) {
@@ -173,7 +186,10 @@ function bufferEvent(buffer: TopicBuffer, event: QueuedEvent): void {
   } else buffer.rereadAfter = event.n - 1
 }
 
-/** Whether a line may have more; with `divisor`, that part of what it may have at most. */
+/**
+ * Returns true if a topic's buffer is below its limits divided by `divisor`. For example, a divisor of 2 tests whether
+ * the buffer is less than half full.
+ */
 const hasCapacity = ({ events, characters }: TopicBuffer, divisor: number): boolean =>
   events.length < bufferEventsMax / divisor && characters < bufferCharactersMax / divisor
 

@@ -1,6 +1,6 @@
 /**
- * The relay of an app (`queue/outbox/relay.ts`): from the events in home to the topics that the app
- * declares. An event of any other topic is set aside, until a start that declares its topic.
+ * Runs an app's relay (`queue/outbox/relay.ts`), which publishes the events in home to the topics that the app
+ * declares. An event for any other topic becomes a dead event, until the app is started with that topic declared.
  */
 import type { EventOptions } from '../../app/definition.ts'
 import type { QueuedEvent } from '../../home/contract.ts'
@@ -19,18 +19,24 @@ import { withTimeout } from '../../std/async/timeout.ts'
 import { LogEventPublisher } from '../command-log/event-publisher.ts'
 import { type EventCountListener, EventFeed, type EventHome } from './event-feed.ts'
 
-/** Longest wait for the topics before commands are applied, in milliseconds. */
+/** The longest time that startup waits for the topics to be declared before commands are applied, in milliseconds. */
 const declareMsMax = 2_000
-/** Longest wait of `close` for a home that is silent, in milliseconds. */
+/** The longest time that `close` waits for a home that does not respond, in milliseconds. */
 const closeMsMax = 500
 
 export interface EventRelayOptions {
   readonly app: string
-  /** Null for an app that emits nothing: an earlier version of it may have left events. */
+  /**
+   * The engine and the topics to publish to. Null if the app emits no events. The relay still runs then, because an
+   * earlier version of the app may have left events in home.
+   */
   readonly target: { readonly engine: QueueEngine | LogEngine; readonly topics: EventOptions['topics'] } | null
-  /** The log that commands come from. Its messages that were set aside go back to it when they are redriven. */
+  /** The log that the app reads commands from. When an invalid message from this log is redriven, it is published to the log again. */
   readonly source?: LogEngine | null
-  /** This is the start of an app that no other node runs: somebody sees it fail. */
+  /**
+   * True if a permanent engine error should fail the start. It is set when no other node runs the app, so that an
+   * operator sees the failure.
+   */
   readonly failFast: boolean
 }
 
@@ -38,11 +44,11 @@ export class EventRelay {
   readonly #app: string
   readonly #home: EventHome
   readonly #lifetime = new Lifetime(() => new HeadraceError('queue-closed'))
-  /** What declares each topic. */
+  /** The function that declares each topic, by topic name. */
   readonly #declare = new Map<string, () => Promise<QueueTopic>>()
-  /** The declarations of the start, until the relay asks for their topics. */
+  /** The topic declarations that were begun at startup. Each stays here until the relay opens its topic. */
   readonly #declaring = new Map<string, Promise<QueueTopic>>()
-  /** Those that were declared. */
+  /** The topics that have been declared successfully, by name. */
   readonly #topics = new Map<string, QueueTopic>()
   readonly #depthPoller = new DepthPoller()
   readonly #logPublisher: LogEventPublisher
@@ -50,9 +56,9 @@ export class EventRelay {
   readonly #relay: Relay<QueuedEvent>
 
   /**
-   * Declares the topics, and begins with what an earlier life has left. While the queue is
-   * away, events wait, and nothing else does. Throws with `failFast` alone: what the engine
-   * refuses for good.
+   * Declares the topics, and starts publishing the events that a previous owner has left in home. While the queue is
+   * unavailable, events wait, but commands do not. Throws only if `failFast` is set and the engine reports a permanent
+   * error.
    */
   static async open(queue: EventRelayOptions, home: EventHome, onCountChange: EventCountListener): Promise<EventRelay> {
     const relay = new EventRelay(queue, home, onCountChange)
@@ -113,7 +119,8 @@ export class EventRelay {
       this.#declaring.set(name, declaring)
       declaring.catch(() => this.#declaring.delete(name))
     }
-    // Their consumers may be in no process that is scraped, or nowhere.
+    // Report the depths of these topics in this process's metrics. Their consumers may run in processes that are not scraped, or
+    // may not run at all.
     this.#lifetime.onClose(
       listen('headrace:queue-look', ({ add }) => {
         for (const [name, topic] of this.#topics)
@@ -138,18 +145,18 @@ export class EventRelay {
     return this.#relay.blockedTopics
   }
 
-  /** Events were committed. */
+  /** Notifies the relay that new events have been committed. */
   wake(): void {
     this.#relay.wake()
   }
 
-  /** Lets an event that is set aside wait again. False when there is none at this position. */
+  /** Queues a dead event for publishing again. Returns false if there is no dead event at this position. */
   async redrive(position: number): Promise<boolean> {
     const [event] = await this.#home.events(1, position - 1)
     return event?.n === position && (await this.#feed.redrive([event]).finally(() => this.wake())) > 0
   }
 
-  /** Publishes nothing more. What is not forgotten is published by the next start, under the same ids. */
+  /** Stops publishing. Events that have not been deleted from home are published after the next start, with the same ids. */
   close(): Promise<void> {
     return this.#lifetime.close(async () => {
       await withTimeout(this.#relay.close(), closeMsMax)
@@ -166,7 +173,7 @@ export class EventRelay {
     return counts
   }
 
-  /** `close` does not wait for the calls to this topic, whose queue may be away. */
+  /** Opens a topic for the relay. `close` does not wait for calls to this topic, because its queue may be unavailable. */
   async #open(name: string): Promise<OpenTopic> {
     const declaring = this.#declaring.get(name) ?? this.#declare.get(name)?.() ?? Promise.reject(undeclaredTopicError(name))
     this.#declaring.delete(name)

@@ -1,15 +1,15 @@
 /**
- * Which commands are under way in the queue: given to it, or delivered by it,
- * and neither decided nor kept by home yet.
+ * Tracks the commands that are in flight through the command queue. A command is in flight from when it is published or
+ * delivered until home has stored the command or its outcome.
  *
- *   given ──> confirmed ──> delivered ──> ended
- *     ├─────> refused       nothing was sent
- *     ├─────> not confirmed the queue has it, and delivers it; or a later one of
- *     │                     its partition is confirmed, which is then seen empty:
- *     │                     it never came
- *     └─────> repeated      the queue had it before. It may have been delivered
- *                           then, and is not again: home knows, or it ends by
- *                           that delivery
+ *   published ──> confirmed ──> delivered ──> ended
+ *       ├───────> refused       Nothing was sent.
+ *       ├───────> unconfirmed   Either the queue has the command and delivers it, or the command never
+ *       │                       arrived. The latter is certain once a later message of the partition
+ *       │                       is confirmed and the partition is then seen to be empty.
+ *       └───────> duplicate     The queue already had the command, and does not deliver this copy.
+ *                               Either home already knows the command, or it ends when the
+ *                               first copy is delivered.
  */
 import type { Home } from '../../home/contract.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
@@ -17,7 +17,7 @@ import { hash53 } from '../../std/hash.ts'
 import { Coalescer } from '../../std/async/coalescer.ts'
 import type { Callers } from '../backlog/callers.ts'
 
-/** Ids in one question to home. */
+/** The maximum number of ids in one query to home. */
 const lookupIdsMax = 500
 
 export interface InFlightCommandsContext {
@@ -25,19 +25,25 @@ export interface InFlightCommandsContext {
   readonly callers: Callers
   readonly retryBaseMs: number
   readonly retryMaxMs: number
-  /** Aborts when home is not to be asked any more. */
+  /** Aborts when home must no longer be queried. */
   readonly stopped: AbortSignal
 }
 
 export class InFlightCommands {
   readonly #context: InFlightCommandsContext
-  /** Hashes of their ids, each with the fingerprint of the input that came last under it: a few bytes each. */
+  /**
+   * Maps the hash of each in-flight id to the fingerprint of the latest input that was sent with that id. An entry
+   * needs only a few bytes.
+   */
   readonly #fingerprints = new Map<number, number>()
-  /** Of those, the ones that the queue did not confirm, and what it had confirmed of their partition by then. */
+  /**
+   * The in-flight commands that the queue did not confirm, by id hash. Each entry has the command's partition, and the
+   * number of messages that the queue had confirmed in that partition by then.
+   */
   readonly #unconfirmed = new Map<number, { readonly partition: number; readonly confirmed: number }>()
   /** How many messages the queue has confirmed, by partition. */
   readonly #confirmed: number[] = []
-  /** The keys of the commands that were given to the queue while their key was blocked, by hash; and their number by key. */
+  /** The key of each command that was published while its key was blocked, by id hash, and the number of such commands per key. */
   readonly #blockedKeys = new Map<number, string>()
   readonly #countByKey = new Map<string, number>()
   readonly #duplicateIds = new Set<string>()
@@ -51,13 +57,19 @@ export class InFlightCommands {
     return this.#fingerprints.has(hash53(id))
   }
 
-  /** Whether the queue is known to have this command. Until the queue has confirmed a command or failed to, its caller waits. */
+  /**
+   * Returns true if the queue is known to have stored this command. While the command's caller is still waiting, the
+   * confirmation may be pending, so the result is false.
+   */
   isStored(id: string, digest: string): boolean {
     const hash = hash53(id)
     return this.#fingerprints.get(hash) === fingerprintOf(digest) && !this.#unconfirmed.has(hash) && !this.#context.callers.has(id)
   }
 
-  /** A command is given to the queue, or was delivered. False when it was under way already. */
+  /**
+   * Records that a command is being published to the queue, or has been delivered by it. Returns false if the command
+   * was already in flight.
+   */
   begin(id: string, digest: string): boolean {
     const hash = hash53(id)
     const { size } = this.#fingerprints
@@ -66,12 +78,12 @@ export class InFlightCommands {
     return this.#fingerprints.size > size
   }
 
-  /** Home has its outcome, or keeps it; or it never was in the queue. */
+  /** Stops tracking a command. Called when home has stored the command or its outcome, or when the command never reached the queue. */
   end(id: string): void {
     this.#remove(hash53(id))
   }
 
-  /** A command that is under way will be parked behind this key, unless the key is free by then. */
+  /** Records that an in-flight command will be parked under this key, unless the key is unblocked before the command is delivered. */
   expectParked(id: string, key: string): void {
     const hash = hash53(id)
     if (this.#blockedKeys.has(hash)) return
@@ -79,7 +91,7 @@ export class InFlightCommands {
     this.#countByKey.set(key, this.expectedParkedCount(key) + 1)
   }
 
-  /** How many commands are under way that `expectParked` was called for with this key. */
+  /** Returns the number of in-flight commands for which `expectParked` was called with this key. */
   expectedParkedCount(key: string): number {
     return this.#countByKey.get(key) ?? 0
   }
@@ -94,12 +106,18 @@ export class InFlightCommands {
     else this.#countByKey.set(key, left)
   }
 
-  /** The queue has a message of this partition, and with it all that was sent to it before. */
+  /**
+   * Records that the queue has confirmed a message of this partition. No message that was sent to the partition earlier
+   * can still be in transit.
+   */
   markConfirmed(partition: number): void {
     this.#confirmed[partition] = this.#confirmedOf(partition) + 1
   }
 
-  /** The queue did not say that it has a command of this partition. It may be on its way for as long as the queue takes nothing. */
+  /**
+   * Records that the queue did not confirm a command. The command may still be in transit until the queue confirms a
+   * later message of the same partition.
+   */
   markUnconfirmed(id: string, partition: number): void {
     this.#unconfirmed.set(hash53(id), { partition, confirmed: this.#confirmedOf(partition) })
   }
@@ -108,7 +126,10 @@ export class InFlightCommands {
     return this.#confirmed[partition] ?? 0
   }
 
-  /** Call it before the queue is asked how much waits, and what it returns with the answer. */
+  /**
+   * Stops tracking unconfirmed commands whose partition turns out to be empty. Call it before polling the queue depth,
+   * and call the returned function with the result of the poll.
+   */
   beginDepthPoll(): (depthOf: (partition: number) => number | undefined) => void {
     const arrived = [...this.#unconfirmed].filter(([, { partition, confirmed }]) => this.#confirmedOf(partition) > confirmed)
     return (depthOf) => {
@@ -116,21 +137,28 @@ export class InFlightCommands {
     }
   }
 
-  /** The queue had a command before that it was given again. Whoever waits for it is told its outcome, if there is one. */
+  /**
+   * Records that the queue reported a published command as a duplicate. If the command already has an outcome, the
+   * outcome is sent to the callers that wait for it.
+   */
   markDuplicate(id: string): void {
     this.#duplicateIds.add(id)
     this.#lookups.trigger()
   }
 
-  /** Until home has answered for all: it may be away for longer than it tries by itself. */
+  /**
+   * Looks up the duplicate ids in home, and retries until all lookups have succeeded. Home may be unavailable for
+   * longer than its own retries last.
+   */
   async #lookUpDuplicates(): Promise<void> {
     const { home, callers, retryBaseMs, retryMaxMs, stopped } = this.#context
     for (let failures = 0; this.#duplicateIds.size > 0 && !stopped.aborted; ) {
       const ids = [...this.#duplicateIds].slice(0, lookupIdsMax)
-      // Now: one that is repeated once more meanwhile needs a newer answer.
+      // Remove the ids before the lookup. An id that is reported as a duplicate again during the lookup needs another lookup.
       for (const id of ids) this.#duplicateIds.delete(id)
       try {
-        // In the order in which a command goes. What is in neither place yet ends by its delivery.
+        // Check the waiting commands before the outcomes, which is the order in which a command moves. A command that is in
+        // neither place stays in flight until it has been delivered and stored.
         const waiting = await home.waitingAmong(ids)
         const outcomes = await home.outcomes(ids)
         for (const id of ids) {
@@ -147,5 +175,5 @@ export class InFlightCommands {
   }
 }
 
-/** An integer that is small enough to need no allocation. */
+/** Reduces an input digest to an integer that is small enough to need no heap allocation. */
 const fingerprintOf = (digest: string): number => hash53(digest) & 0x3fffffff

@@ -1,11 +1,11 @@
 /**
- * What becomes of a message that the queue in front delivers:
+ * Handles each message that the command queue delivers:
  *
- *   a command             goes among what waits
- *   from no partition     is moved to the partition of its key first
- *   its check fails       waits for that to pass, for a while
- *   a refused repeat      is done, if home has the same command or its outcome
- *   no command at all     goes to the dead letters of the queue
+ *   a valid command        is added to the backlog
+ *   has no partition       is first moved to the partition of its key
+ *   validation fails       is retried for a limited time, because the failure may be transient
+ *   a refused duplicate    is acknowledged if home has the same command or its outcome
+ *   not a command          is moved to the dead letters of the queue
  */
 import type { Definition } from '../../app/definition.ts'
 import type { CommandMessage } from '../../link/contract.ts'
@@ -29,11 +29,17 @@ import type { Delivery } from './partition.ts'
 import type { InFlightCommands } from './in-flight-commands.ts'
 import { messageHashOf, type QueueWatch } from './poison-messages.ts'
 
-/** Longest wait of a message for room in the partition of its key, in milliseconds; then it is published anew. */
+/** How long a message may wait for capacity in the partition of its key, in milliseconds. After this time it is published again. */
 const forwardMsMax = 3_600_000
-/** Messages on their way to the partition of their key; past it each is waited for. */
+/**
+ * The number of messages that may be forwarded to the partition of their key concurrently. Beyond this limit, the
+ * intake waits for each message.
+ */
 const forwardingMax = 2_000
-/** Bytes of invalid messages whose ids are being looked up; past it each lookup is waited for. */
+/**
+ * The limit on the total size of invalid messages whose ids are being looked up, in bytes. Beyond this limit, the
+ * intake waits for each lookup.
+ */
 const lookupBytesMax = 4 * 1024 ** 2
 
 export interface IntakeDependencies {
@@ -43,7 +49,7 @@ export interface IntakeDependencies {
   readonly inFlight: InFlightCommands
   readonly lookups: IdLookups
   readonly watch: QueueWatch | undefined
-  /** Over when nothing more is taken. */
+  /** Closed when the owner stops taking messages from the queue. */
   readonly lifetime: Pick<Lifetime, 'isClosed'>
 }
 
@@ -57,7 +63,10 @@ export class Intake {
   readonly #lifetime: IntakeDependencies['lifetime']
   readonly #validate: MessageValidator
   readonly #validationFailures = new ValidationFailures()
-  /** Moves messages without a key to the partition of their key. One that is full is waited for, in order. */
+  /**
+   * Moves messages that were published without a key to the partition of their key. If that partition is full, the
+   * messages wait in order.
+   */
   readonly #forwarder: TopicProducer
   #forwarding = 0
   #lookupBytes = 0
@@ -78,12 +87,12 @@ export class Intake {
     )
   }
 
-  /** Waits for the messages that are on their way to another partition. */
+  /** Waits for the messages that are being forwarded to another partition. */
   close(): Promise<void> {
     return this.#forwarder.close()
   }
 
-  /** As `admit` of a partition. */
+  /** Validates a message, and adds it to the backlog, forwards it or refuses it. Implements `CommandPartitionContext.admit`. */
   admit(message: QueueMessage, delivery: Delivery): Promise<unknown> | null {
     let command: CommandMessage | null = null
     let checked: ValidatedCommand | Promise<ValidatedCommand>
@@ -102,27 +111,28 @@ export class Intake {
     return this.#deliver(message, parsed, checked, delivery)
   }
 
-  /** As `probe` of a partition. */
+  /** Validates a message without admitting it, and records a success. Implements `CommandPartitionContext.probe`. */
   async probe(message: QueueMessage): Promise<void> {
     try {
       const command = parseCommand(message, this.#definition.options)
       await this.#validate(message, command)
       this.#validationFailures.recordSuccess(command.command, message.id)
     } catch {
-      // That says nothing of the others.
+      // A failed probe proves nothing about the other messages, so it is not recorded.
     }
   }
 
   #deliver(message: QueueMessage, command: CommandMessage, checked: ValidatedCommand, delivery: Delivery): Promise<void> | null {
     this.#validationFailures.recordSuccess(command.command, message.id)
     if (this.#lifetime.isClosed) {
-      // Nobody may be there any more who applies it.
+      // The owner is stopping and may never apply the command, so leave the message in the queue.
       delivery.leave()
       return null
     }
     const { id, key } = checked
     this.#inFlight.begin(id, checked.digest)
-    // One that somebody has sent to the wrong partition is applied from there: to wait for room in another one would keep it from getting any.
+    // A message that was published to the wrong partition is applied from that partition. Waiting for capacity in the correct
+    // partition would keep its own partition from draining.
     if (message.partition < 0) {
       const forwarded = this.#forward(message, checked, partitionOfKey(key, this.#topic), delivery)
       return this.#forwarding < forwardingMax ? null : forwarded
@@ -131,11 +141,10 @@ export class Intake {
     return null
   }
 
-  /** Puts a command among what waits. */
   #addToBacklog(message: QueueMessage, command: CommandMessage, checked: ValidatedCommand | AcceptedCommand, delivery: Delivery): void {
     const { id } = checked
     this.#backlog.admission.inQueue = Math.max(0, this.#backlog.admission.inQueue - 1)
-    // Somebody here who waits for the id is told what is wrong with it.
+    // If a caller on this node is waiting for the id, a refusal is reported to that caller, and no dead letter is needed.
     const awaited = this.#backlog.callers.has(id)
     const ended = (): void => {
       this.#inFlight.end(id)
@@ -148,7 +157,7 @@ export class Intake {
       settled: ended,
       kept: ended,
       refused: (error) => {
-        // The node stops or has failed: the message stays in the queue, and comes again.
+        // The node is stopping or has failed. The message stays in the queue and is redelivered.
         if (error.retryable) return delivery.leave()
         if (awaited) return ended()
         this.#inFlight.end(id)
@@ -158,10 +167,12 @@ export class Intake {
   }
 
   /**
-   * A message whose check fails. Rejects while it waits for that to pass. Then a
-   * command that Headrace has accepted goes on to home, which has a place for it
-   * whatever is wrong: it fails there, or waits for a node that knows it. What
-   * others have sent becomes a dead letter of the queue, unless it is a repeat.
+   * Handles a message whose validation has failed. Rejects as long as the failure may be transient, so that the message
+   * is retried.
+   *
+   * After that, a command that Headrace has already accepted is passed to home, which can store it whatever the problem
+   * is. The command then fails there, or waits for a node that defines it. A message from another program becomes a
+   * dead letter of the queue, unless it duplicates a known command.
    */
   async #refuse(message: QueueMessage, command: CommandMessage | null, error: unknown, delivery: Delivery): Promise<void> {
     const refusal = headraceErrorOf(error, 'message-invalid')
@@ -177,7 +188,7 @@ export class Intake {
     const accepted = acceptedCommandOf(message, command)
     if (this.#lifetime.isClosed) return delivery.leave()
     if (accepted === null) {
-      // The messages behind it go on meanwhile, so that many invalid ones share a lookup.
+      // Later messages proceed during the lookup, so that many invalid messages share one lookup.
       const deadLettering = this.#deadLetterUnlessResend(message, command, refusal, delivery)
       return this.#lookupBytes < lookupBytesMax ? detach(deadLettering) : deadLettering
     }
@@ -185,7 +196,7 @@ export class Intake {
     this.#addToBacklog(message, command, { ...accepted, command: definition }, delivery)
   }
 
-  /** Never rejects. */
+  /** Acknowledges the message if home already has its command, and otherwise moves it to the dead letters. Never rejects. */
   async #deadLetterUnlessResend(message: QueueMessage, command: CommandMessage, refusal: HeadraceError, delivery: Delivery): Promise<void> {
     this.#lookupBytes += message.body.length
     const isResend = await this.#lookups.isInHome(command)
@@ -204,7 +215,10 @@ export class Intake {
     publish('headrace:notice', () => ({ app: this.#definition.name, level: 'warn', message: text, details: { id, code } }))
   }
 
-  /** Its sender did not know the key: it belongs into another partition, and is done here once it is there. */
+  /**
+   * Moves a message whose sender did not know the key to the partition of that key. The original message is
+   * acknowledged once the copy is stored.
+   */
   async #forward(message: QueueMessage, checked: ValidatedCommand, partition: number, delivery: Delivery): Promise<void> {
     const { retryBaseMs, retryMaxMs } = this.#definition.options
     const { id, headers, body, publishedAt } = message

@@ -1,4 +1,7 @@
-/** Checks the messages of the queue in front by the schemas of the app, where a hang is seen. */
+/**
+ * Validates the messages of the command queue against the app's schemas, in a way that lets the supervisor detect a
+ * validation that hangs.
+ */
 import type { Definition } from '../../app/definition.ts'
 import type { CommandMessage } from '../../link/contract.ts'
 import type { QueueMessage } from '../../queue/contract.ts'
@@ -8,7 +11,7 @@ import { type ValidatedCommand, validateCommand } from '../admission/validate.ts
 import { scopedId } from '../outcome.ts'
 import { messageHashOf, type QueueWatch } from './poison-messages.ts'
 
-/** Errors that a message meets again however often it is tried: it can never be a command. */
+/** Errors that recur on every attempt. A message with such an error can never be a valid command. */
 export const permanentErrorCodes: readonly ErrorCode[] = [
   'message-invalid',
   'message-too-large',
@@ -25,17 +28,20 @@ export const permanentErrorCodes: readonly ErrorCode[] = [
   'handler-died',
 ]
 
-/** As `validateCommand` of owner/admission/validate.ts; throws 'handler-died', too. */
+/**
+ * Like `validateCommand` in owner/admission/validate.ts, but also throws 'handler-died' if validating the message
+ * crashed an earlier process.
+ */
 export type MessageValidator = (message: Pick<QueueMessage, 'id'>, command: CommandMessage) => ValidatedCommand | Promise<ValidatedCommand>
 
-/** `wasValidated` tells by the id of a command whether this process has checked it before. */
+/** `wasValidated` returns true if this process has already validated the command with the given id. */
 export function createMessageValidator(
   { commands, options }: Definition,
   watch: QueueWatch | undefined,
   wasValidated: (id: string) => boolean,
 ): MessageValidator {
   return (message, command) => {
-    // The two signs of a check would cost each command that comes over HTTP, and has come through its schema already.
+    // A monitored validation costs two heartbeats. Skip them for a command that arrived over HTTP and has already passed its schema.
     if (watch === undefined || wasValidated(scopedId(command.command, command.tenant, command.id)))
       return validateCommand(commands, options, command)
     const name = messageHashOf(message.id)

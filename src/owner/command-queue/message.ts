@@ -1,21 +1,21 @@
 /**
- * A command as a message of the queue in front of the path.
+ * Defines how a command is represented as a message in the command queue.
  *
  * | message | command |
  * |---|---|
  * | topic | `<app>.commands` |
  * | header `type` | name of the command |
  * | header `tenant` | tenant; 'default' when absent |
- * | header `caller` | who sent it, as JSON; nobody when absent |
- * | header `id` | id of the caller; the id of the message when absent |
- * | header `traceparent` | the trace that it belongs to; none when absent |
+ * | header `caller` | identity of the caller, as JSON; no caller when absent |
+ * | header `id` | id that the caller chose; the message id when absent |
+ * | header `traceparent` | trace that the command belongs to; no trace when absent |
  * | body | input, as JSON |
- * | key | key of the command; another one is corrected on arrival |
+ * | key | key of the command; a wrong key is corrected on arrival |
  *
- * So anybody who can write to the broker can send a command, and is trusted to
- * say for whom. Headrace's own
- * messages have an id made of the caller's id and the input, since engines drop
- * a message whose id waits already: the same command, never another one.
+ * Any program that can write to the broker can therefore send commands, and is trusted to name their tenant and caller.
+ *
+ * Engines drop a message whose id is already in the queue. Headrace derives the ids of its own messages from both the
+ * caller's id and the input, so only an identical command is ever dropped.
  */
 import type { Limits } from '../../app/options.ts'
 import type { CommandMessage } from '../../link/contract.ts'
@@ -31,7 +31,7 @@ import { errorMessage } from '../../std/errors/thrown.ts'
 import type { AcceptedCommand, ValidatedCommand } from '../admission/validate.ts'
 import { scopedId } from '../outcome.ts'
 
-/** The group that applies commands. */
+/** The consumer group that applies commands. */
 export const commandGroup = 'apply'
 
 export function messageOf({ key, id, digest }: ValidatedCommand, message: CommandMessage, topic: Partitioning): NewMessage {
@@ -53,7 +53,10 @@ export function messageOf({ key, id, digest }: ValidatedCommand, message: Comman
   }
 }
 
-/** The command of a message that Headrace has made, when it had accepted the command; null for those of others, whose key nobody has checked. */
+/**
+ * Returns the accepted command if Headrace itself published this message after accepting the command. Returns null for
+ * a message from another program, because its key has not been validated.
+ */
 export function acceptedCommandOf(
   message: QueueMessage,
   { command, tenant, id, input }: CommandMessage,
@@ -66,7 +69,10 @@ export function acceptedCommandOf(
 
 const messageIdOf = (id: string, digest: string): string => digestOf(`${id}\n${digest}`)
 
-/** What a message says, before the schema has seen it. Throws 'message-invalid', 'body-not-json' and 'body-too-deep' for what cannot be a command. */
+/**
+ * Parses a message into a command, without validating it against the schema. Throws 'message-invalid', 'body-not-json'
+ * or 'body-too-deep' if the message cannot be a command.
+ */
 export function parseCommand(message: QueueMessage, { jsonDepthMax }: Pick<Limits, 'jsonDepthMax'>): CommandMessage {
   const { body, malformed } = message
   if (malformed !== null) throw new HeadraceError('message-invalid', malformed)
@@ -78,7 +84,10 @@ export function parseCommand(message: QueueMessage, { jsonDepthMax }: Pick<Limit
   })
 }
 
-/** The command that the headers of a message name. Throws 'message-invalid', and then what `input` throws. */
+/**
+ * Builds a command from the headers of a message. Throws 'message-invalid' if the headers are invalid. `input` is
+ * called after that check, and may also throw.
+ */
 export function commandFromHeaders({ id: messageId, headers }: Pick<QueueMessage, 'id' | 'headers'>, input: () => string): CommandMessage {
   const { type, tenant = 'default', id = messageId, caller = '' } = headers
   if (type === undefined) throw new HeadraceError('message-invalid', "The header 'type' must be the name of a command.")
@@ -98,7 +107,7 @@ export function commandFromHeaders({ id: messageId, headers }: Pick<QueueMessage
   }
 }
 
-/** The scoped id of the command that the headers of a message name. */
+/** Returns the scoped id (command name, tenant and id) that the headers of a message specify. */
 export function scopedIdOfMessage(message: Pick<QueueMessage, 'id' | 'headers'>): string {
   const { type = '', tenant = 'default', id = message.id } = message.headers
   return scopedId(type, tenant, id)

@@ -1,4 +1,4 @@
-/** The queues and logs of a running app: where commands come from, and where events go. */
+/** Opens and closes the queues and logs of a running app, from which it reads commands and to which it publishes events. */
 import type { Definition } from '../../app/definition.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { CommandLog } from '../command-log/command-log.ts'
@@ -9,18 +9,21 @@ export interface Queues {
   readonly commands: CommandQueue | null
   readonly log: CommandLog | null
   readonly relay: EventRelay
-  /** Takes no more commands. */
+  /** Stops taking new commands. */
   stop(): void
   close(): Promise<void>
 }
 
-/** Ends the connections to the queues of an app, which cannot be opened again after that. */
+/** Closes the connections to an app's queues and logs. They cannot be reopened afterwards. */
 export async function closeEngines({ queue, log = null, events, eventLog = null }: Definition): Promise<void> {
   const engines = new Set([queue, log, events?.queue ?? eventLog].filter((engine) => engine !== null))
   await Promise.all([...engines].map((engine) => engine.close()))
 }
 
-/** Opens both, or neither. Throws what the queue in front refuses with, and with `isFirst` what that of events refuses for good. */
+/**
+ * Opens both the source of commands and the event relay, or neither. Throws if the command queue cannot be opened. If
+ * `isFirst` is true, also throws a permanent error of the event queue.
+ */
 export async function openQueues(dependencies: CommandQueueDependencies, isFirst: boolean): Promise<Queues> {
   const { definition, backlog, home } = dependencies
   const { name, queue, log: source = null } = definition
@@ -29,7 +32,7 @@ export async function openQueues(dependencies: CommandQueueDependencies, isFirst
   let relay: EventRelay | null = null
   const close = async (): Promise<void> => {
     await Promise.all([commands?.close(), log?.close(), relay?.close()])
-    // A node that leaves home to another one may own it again.
+    // Keep the engines open if home is shared, because a node that hands over ownership may become the owner again.
     if (!home.shared) await closeEngines(definition)
   }
   try {

@@ -1,16 +1,16 @@
 /**
- * Whether this node still owns home. An owner that does not hear home, or that
- * stood still, may have been followed by another one without knowing it. The
- * databases refuse what it writes then; the queue in front cannot. So
+ * Checks that this node still owns home. An owner that gets no response from home, or that was paused, may have been
+ * replaced without knowing it. The databases refuse the writes of a replaced owner, but the command queue cannot. Two
+ * rules follow:
  *
- * - what other nodes send is published only once home has said that there is no
- *   other owner: they send it there as well, and may have been refused by now;
- * - the partitions are given back when home is silent for about as long as others
- *   wait before they take the place of an owner. Else the next one gets nothing.
+ * - A command from another node is published only after home has confirmed that there is no other owner. That node also
+ *   sends the command to the new owner, which may already have refused it.
+ * - The partitions are released when home has been unresponsive for about as long as a standby waits before it takes
+ *   over. Otherwise the next owner would receive no messages.
  *
- * Home may answer though no sign of life gets there, as when the server takes no
- * more sessions. Then the partitions stay, as long as this owner commits, or home
- * names it in a session that may write.
+ * Home may be responsive although the heartbeats do not reach it, for example when the server accepts no more sessions.
+ * The owner then keeps its partitions as long as it commits batches, or a writable session shows that home still names
+ * it as the owner.
  */
 import type { Home } from '../../home/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
@@ -20,10 +20,10 @@ import { Coalescer } from '../../std/async/coalescer.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import type { CommandPartition } from './partition.ts'
 
-/** Between two looks, in milliseconds, and how many may be without an answer before home counts as silent. */
+/** The interval between polls, in milliseconds, and the number of polls without a response after which home counts as unresponsive. */
 const pollMs = 250
 const missedMax = 8
-/** Longest wait for what home is asked beside the signs of life, in milliseconds. */
+/** The timeout of the ownership query that is sent to home in addition to the heartbeats, in milliseconds. */
 const readMsMax = 1_000
 
 export class OwnershipCheck {
@@ -31,13 +31,13 @@ export class OwnershipCheck {
   readonly #checkOwnership: () => Promise<void>
   readonly #lifetime: Lifetime
   readonly #partitions: () => readonly Pick<CommandPartition, 'releaseLease'>[]
-  /** Looks that were due since home has answered last. No clock: this process may have stood still. */
+  /** The number of poll intervals since home last responded. Elapsed time is not used, because this process may have been paused. */
   #missedPolls = 0
-  /** Of home, when the last look was due. */
+  /** Home's commit counter (`home.batch`) at the previous poll interval. */
   #lastBatch: number | undefined
   readonly #confirmations = new Coalescer(() => this.#confirm())
 
-  /** `checkOwnership` is that of `OwnerDependencies`; `lifetime` is over when this owner ends. */
+  /** `checkOwnership` comes from `OwnerDependencies`. `lifetime` is closed when this owner stops. */
   constructor(
     home: Pick<Home, 'isOwned' | 'batch'>,
     checkOwnership: () => Promise<void>,
@@ -58,11 +58,11 @@ export class OwnershipCheck {
   }
 
   #tick(): void {
-    // A commit is an answer too: the batches may have the only session.
+    // A commit also counts as a response from home, because the batches may be using the only available session.
     if (this.#home.batch !== this.#lastBatch) this.#missedPolls = 0
     this.#lastBatch = this.#home.batch
     this.#missedPolls += 1
-    // Each time: a lease may have been on its way.
+    // Release the leases on every tick, because a lease request may have been in flight during the previous tick.
     if (this.isHomeUnresponsive) for (const partition of this.#partitions()) partition.releaseLease()
   }
 
@@ -72,7 +72,7 @@ export class OwnershipCheck {
     if (isOwned === undefined || (await withTimeout(isOwned, readMsMax)) === true) this.#missedPolls = 0
   }
 
-  /** Whether home has just said that there is no other owner. */
+  /** Returns true if home confirms that there is no other owner. */
   async #tryCheck(): Promise<boolean> {
     try {
       await this.#checkOwnership()
@@ -83,7 +83,10 @@ export class OwnershipCheck {
     }
   }
 
-  /** Resolves, in the order of the calls, when there is no other owner. Rejects with 'queue-closed' when this one has ended. */
+  /**
+   * Resolves once home has confirmed that there is no other owner. Calls resolve in the order in which they were made.
+   * Rejects with 'queue-closed' if this owner has stopped.
+   */
   waitUntilConfirmed(): Promise<void> {
     return this.#confirmations.run()
   }

@@ -1,21 +1,19 @@
 /**
- * One partition of the queue on a server: its lease, what is delivered, and what
- * is acknowledged.
+ * Consumes one partition of the command queue: holds its lease, takes its messages and acknowledges them.
  *
- *   lease   one holder at a time; asked for again while another one has it.
- *   take    as much as memory has room for, in order, into what waits.
- *   end     a command is done when the commit that holds its outcome, or parks
- *           it, is on disk. What is done is acknowledged up to the first that is not.
+ *   lease   A lease has one holder at a time. While another process holds it, the request is retried.
+ *   take    Messages are added to the backlog in order, as far as memory has capacity.
+ *   end     A command is done when the commit that stores its outcome, or parks it, is on disk.
+ *           Messages are acknowledged up to the first message that is not done.
  *
- * What must hold:
- * - Nothing is acknowledged before its commit, and nothing is ever requeued: a
- *   retry waits in home, in its place.
- * - The order of delivery is the order of positions.
- * - A message that comes again is recognised by the id of its command, as long
- *   as its outcome is kept. So outcomes are kept until nothing before them can
- *   come again: see `settledSince`.
+ * Invariants:
+ * - No message is acknowledged before its commit, and no message is ever requeued. A command that must be retried waits
+ *   in home and keeps its position.
+ * - Positions are assigned in the order of delivery.
+ * - A redelivered message is recognised by its command id, as long as the outcome is stored. An outcome is therefore
+ *   retained until no earlier message can be redelivered. See `settledSince`.
  *
- * No harm is done by two holders: home and the databases refuse the older owner.
+ * Two concurrent lease holders do no harm, because home and the databases refuse the older owner.
  */
 import { publish } from '../../std/diagnostics.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
@@ -39,63 +37,72 @@ export interface CommandPartitionContext {
   readonly ttlMs: number
   readonly retryBaseMs: number
   readonly retryMaxMs: number
-  /** How many commands memory has room for now. */
+  /** Returns how many more commands currently fit in memory. */
   readonly freeCapacity: () => number
-  /** False while another node may own home: then it gets the partition. */
+  /** Returns false while another node may own home, so that the other node can lease the partition. */
   readonly mayLease: () => boolean
   /**
-   * Puts a message among what waits, or ends it as no command; a promise only
-   * when that takes time. Rejects when neither can be said now: then it is tried
-   * again, in front of what comes behind it of its key.
+   * Adds a message to the backlog, or refuses it because it is not a valid command. Returns a promise only if the work
+   * is asynchronous. Rejects if the message cannot be validated at the moment. The message is then retried before any
+   * later message with the same key.
    */
   readonly admit: (message: QueueMessage, delivery: Delivery) => Promise<unknown> | null
-  /** Looks whether a message could be admitted. Never rejects. */
+  /** Tests whether a message could be admitted, without admitting it. Never rejects. */
   readonly probe: (message: QueueMessage) => Promise<void>
   readonly onLeasedElsewhere: (partition: number) => void
-  /** What the engine answered last. */
+  /** Returns the most recent partition depth that the queue engine reported. */
   readonly lastDepth: () => DepthSample
 }
 
-/** How much waited in a partition. */
+/** A measurement of how many messages were waiting in a partition. */
 export interface DepthSample {
-  /** When the engine was asked, on the monotonic clock. */
+  /** The time when the depth was requested from the engine, on the monotonic clock. */
   readonly requestedAt: number
-  /** Messages that were not acknowledged. */
+  /** The number of unacknowledged messages. */
   readonly depth: number
 }
 
-/** The message of a command that was delivered. */
+/** A handle for reporting the result of one delivered message. */
 export interface Delivery {
-  /** Aborts when nothing more can be done with the message here: it comes again. */
+  /** Aborts when this consumer can no longer process the message. The message will be redelivered. */
   readonly signal: AbortSignal
-  /** So much is done behind the message, and cannot be acknowledged, that the partition will soon take nothing more. */
+  /**
+   * Returns true if so many later messages are done, but cannot be acknowledged before this message, that the partition
+   * will soon stop taking messages.
+   */
   readonly blocksPartition: () => boolean
-  /** The commit that ends the command, or that parks it in home, is on disk; or `refusal` says why it is no command, and the message becomes a dead letter. */
+  /**
+   * Marks the message as done. Without `refusal`, the commit that finishes or parks the command must be on disk. With
+   * `refusal`, which says why the message is not a valid command, the message becomes a dead letter.
+   */
   end(refusal?: HeadraceError): void
-  /** The message stays in the queue, for the next start. */
+  /** Leaves the message unacknowledged in the queue, to be redelivered after the next start. */
   leave(): void
 }
 
-/** How long one take waits for messages, in milliseconds; then it is asked again. */
+/** How long one `take` call waits for messages before it is repeated, in milliseconds. */
 const takeWaitMs = 5_000
-/** The same, while it is not known whether messages of an earlier lease come again. */
+/** Replaces `takeWaitMs` while messages of an earlier lease may still be redelivered. */
 const settlingWaitMs = 100
-/** Messages and bytes of one take. */
+/** The maximum number of messages and bytes in one `take` call. */
 const takeMessagesMax = 512
 const takeBytesMax = 1024 ** 2
-/** Bytes of messages that are held back, past which a partition takes nothing more. */
+/** The partition stops taking messages while the messages that wait for a validation retry exceed this size, in bytes. */
 const deferredBytesMax = 4 * 1024 ** 2
-/** Messages between the first that is not done and the newest. */
+/** The maximum number of messages from the oldest unfinished message to the newest delivered message. */
 const unfinishedMax = 10_000
-/** Of those, messages that are done behind one that waits for its check; past it that one waits no longer. */
+/**
+ * The maximum number of finished messages that may wait behind a message whose validation is being retried. Beyond this
+ * limit, the validation is no longer retried.
+ */
 const doneOutOfOrderMax = unfinishedMax / 2
-/** Longest wait of `close` for commands that were taken to be acknowledged, in milliseconds. The loop has ended before. */
+/** How long `close` waits for delivered commands to be acknowledged, in milliseconds. The batch loop has already stopped by then. */
 const drainMsMax = 1_000
-/** Between two looks for room, while memory is full, in milliseconds. */
+/** The interval between checks for free capacity while memory is full, in milliseconds. */
 const capacityPollMs = 5
-/** How long `close` waits between two looks, in milliseconds. */
+/** The interval at which `close` checks whether all deliveries have finished, in milliseconds. */
 const drainPollMs = 5
-/** Between two looks for a lease that somebody else has, in milliseconds. */
+/** The interval between attempts to acquire a lease that another process holds, in milliseconds. */
 const leaseRetryMs = 500
 
 interface LeaseSession {
@@ -103,26 +110,29 @@ interface LeaseSession {
   readonly progress: AckProgress
   readonly lifetime: Lifetime
   readonly deferred: DeferredMessages<QueueMessage>
-  /** When it began, on the monotonic clock. */
+  /** The time when the lease was acquired, on the monotonic clock. */
   readonly startedAt: number
-  /** Messages that were admitted, and have not ended. */
+  /** The number of admitted messages that have not finished yet. */
   openDeliveries: number
   delivered: number
-  /** How many waited when it began, or a moment later; null while the engine has not said. */
+  /**
+   * The number of messages in the partition when the lease was acquired, or shortly afterwards. Null until the engine
+   * has reported a depth.
+   */
   initialDepth: number | null
-  /** Since when nothing was delivered; null after a message. */
+  /** The time since which `take` has returned no messages. Null if the last `take` returned a message. */
   emptySince: number | null
   acknowledged: number
   readonly acknowledgements: Coalescer
-  /** When the oldest command that is done and not acknowledged was done; null when there is none. */
+  /** The time when the oldest finished but unacknowledged command finished. Null if there is no such command. */
   doneSince: number | null
 }
 
 export class CommandPartition {
   readonly #context: CommandPartitionContext
-  /** Over when nothing more is taken. */
+  /** Closed when the partition stops taking messages. */
   readonly #lifetime = new Lifetime()
-  /** Over when what was taken is waited for no longer. */
+  /** Closed when `close` stops waiting for the delivered messages to finish. */
   readonly #draining = new Lifetime()
   readonly #running: Promise<void>
   #session: LeaseSession | null = null
@@ -133,37 +143,43 @@ export class CommandPartition {
     this.#running = this.#run()
   }
 
-  /** Messages that were taken and are not done. */
+  /** The number of delivered messages that cannot be acknowledged yet. */
   get unfinished(): number {
     return this.#session?.progress.span ?? 0
   }
 
-  /** Whether this partition may have a command under this id that was accepted before its lease, or that is held back. */
+  /**
+   * Returns true if the partition may contain a command with this id that was accepted before the current lease, or
+   * whose validation is being retried.
+   */
   mayContain(id: string): boolean {
     return this.#session === null || !this.#settled || this.#session.deferred.has(id)
   }
 
   /**
-   * Since when, on the monotonic clock, everything that was done before is
-   * acknowledged; null while messages of an earlier lease may still come again.
+   * Returns a time on the monotonic clock such that all commands that finished before that time are acknowledged.
+   * Returns null while messages of an earlier lease may still be redelivered.
    */
   settledSince(now: number): number | null {
-    // A message that is held back may repeat a command whose outcome is old.
+    // A message that waits for a validation retry may duplicate a command whose outcome is old.
     if (this.#session === null || !this.#settled || this.#session.deferred.bytes > 0) return null
     return this.#session.doneSince ?? now
   }
 
-  /** Gives the lease back, with what is not done. It is asked for again as soon as `mayLease` says so. */
+  /**
+   * Releases the lease, which returns the unfinished messages to the queue. The lease is requested again as soon as
+   * `mayLease` returns true.
+   */
   releaseLease(): void {
     this.#session?.lifetime.end()
   }
 
-  /** Takes nothing more. */
+  /** Stops taking new messages. */
   stop(): void {
     this.#lifetime.end()
   }
 
-  /** Acknowledges what is done, and gives the lease back. */
+  /** Acknowledges the finished messages and releases the lease. */
   async close(): Promise<void> {
     this.stop()
     await withTimeout(this.#running, drainMsMax)
@@ -224,9 +240,9 @@ export class CommandPartition {
     lifetime.onClose(this.#lifetime.onClose(() => taking.end()))
     try {
       if (!lease.lost.aborted) await this.#take(session, taking.signal)
-      // Graceful: those who wait get their outcomes before the owner has stopped.
+      // Drain the deliveries, so that waiting callers get their outcomes before the owner has stopped.
       await this.#waitUntilDrained(session)
-      // A lost one, too: it may still keep everybody out, this process included.
+      // Release even a lost lease, because it may still lock out every consumer, including this process.
       await lease.release().catch(() => undefined)
     } finally {
       renewal.stop()
@@ -244,7 +260,8 @@ export class CommandPartition {
       const free =
         session.deferred.bytes > deferredBytesMax ? 0 : Math.min(freeCapacity(), takeMessagesMax, unfinishedMax - session.progress.span)
       if (free <= 0) {
-        // A full home may leave no room for hours. The wait lets an engine count the messages that it was sending.
+        // A full home may leave no capacity for hours, so the settled state must be updated here too. The delay gives the engine
+        // time to count the messages that it was sending.
         if (performance.now() - takenAt >= settlingWaitMs) this.#updateSettled(session, 0)
         await pause(capacityPollMs, ended)
         continue
@@ -257,7 +274,7 @@ export class CommandPartition {
         takenAt = performance.now()
         this.#updateSettled(session, messages.length)
         for (const message of messages) {
-          // What is left comes again.
+          // The remaining messages will be redelivered.
           if (ended.aborted) return
           session.progress.begin(message.position)
           if (session.deferred.appendIfKeyDeferred(message)) continue
@@ -273,10 +290,11 @@ export class CommandPartition {
   }
 
   /**
-   * Whether everything that was accepted before this lease has been delivered,
-   * and with it what an earlier one had taken and not acknowledged: nothing
-   * comes, and the engine has said since that nothing else waits; or as many
-   * messages came as waited then, and those that may have been on their way.
+   * Marks the partition as settled once all messages that were accepted before this lease have been delivered. These
+   * include the messages that an earlier lease took but did not acknowledge. Either condition is sufficient:
+   * - `take` returns no messages, and the engine has since reported that no other messages are waiting.
+   * - More messages were delivered than were waiting at the start of the lease, plus the number that may have been in
+   *   flight.
    */
   #updateSettled(session: LeaseSession, taken: number): void {
     if (this.#settled) return
@@ -289,7 +307,7 @@ export class CommandPartition {
     this.#settled = quiet || (session.initialDepth !== null && session.delivered > session.initialDepth + unfinishedMax)
   }
 
-  /** As `admit` of the context. */
+  /** Creates the `Delivery` for a message, and passes both to `CommandPartitionContext.admit`. */
   #admit(session: LeaseSession, message: QueueMessage): Promise<unknown> | null {
     let ended = false
     session.openDeliveries += 1
@@ -315,7 +333,7 @@ export class CommandPartition {
     })
   }
 
-  /** Tries until the letter is durable, or the lease over. */
+  /** Moves a message to the dead letters. Retries until the dead letter is durable or the lease has ended. */
   async #deadLetter(session: LeaseSession, message: QueueMessage, refusal: HeadraceError): Promise<void> {
     const { retryBaseMs, retryMaxMs } = this.#context
     for (let failures = 0; !session.lifetime.isClosed; ) {
@@ -336,7 +354,7 @@ export class CommandPartition {
     if (session.progress.finish(position)) session.acknowledgements.trigger()
   }
 
-  /** Tries until the queue has heard it, or the lease is over. */
+  /** Acknowledges the finished messages. Retries until the queue has received the acknowledgement or the lease has ended. */
   async #acknowledge(session: LeaseSession): Promise<void> {
     const { retryBaseMs, retryMaxMs } = this.#context
     for (let failures = 0; session.acknowledged < session.progress.ackPosition && !session.lifetime.isClosed; ) {
@@ -356,7 +374,7 @@ export class CommandPartition {
     }
   }
 
-  /** Until everything that was admitted has ended or stays in the queue, or the lease is over. */
+  /** Waits until every admitted message has finished or has been left in the queue, or until the lease has ended. */
   async #waitUntilDrained(session: LeaseSession): Promise<void> {
     const isOver = (): boolean => session.lifetime.isClosed || this.#draining.isClosed
     while ((session.openDeliveries > 0 || session.acknowledgements.isBusy) && !isOver()) await pause(drainPollMs, session.lifetime.signal)

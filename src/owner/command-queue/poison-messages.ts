@@ -1,22 +1,25 @@
 /**
- * Messages of the queue in front, as whoever watches the process knows them. A message
- * that ends its process comes again for ever, unless the next owner knows it by its name.
+ * Identifies messages of the command queue to the supervisor of the owner process. A message that crashes the process
+ * would be redelivered forever unless the next owner can recognise it.
  */
 import { hash53 } from '../../std/hash.ts'
 
-/** In the form of `Caller.sent`. */
+/** Identifies a message. Has the same format as `Caller.sent`. */
 export type MessageHash = readonly [number, number]
 
 export interface QueueWatch {
-  /** Calls `check`, in which schemas and keys of the app run, and may never return. It has the time of its command. */
+  /**
+   * Calls `check` under supervision, with the timeout of the given command. `check` runs the app's schemas and key
+   * function, which may hang.
+   */
   checking<T>(messageHash: MessageHash, command: string, check: () => T): T
-  /** Whether its check has ended an earlier process. */
+  /** Returns true if validating this message crashed an earlier owner process. */
   crashedValidation(messageHash: MessageHash): boolean
-  /** Whether it was in the batch with which the last process ended. True once. */
+  /** Returns true if the message was in the batch during which the previous process died. Returns true only once per message. */
   isSuspect(messageHash: MessageHash): boolean
 }
 
-/** By its id: positions change from one lease to the next. */
+/** Hashes the id of a message. Its position cannot identify it, because positions change from one lease to the next. */
 export function messageHashOf(id: string): MessageHash {
   const hash = hash53(id)
   return [Math.floor(hash / 2 ** 32), hash >>> 0]

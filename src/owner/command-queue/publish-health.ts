@@ -1,6 +1,7 @@
 /**
- * Whether the queue in front takes commands. A queue that is full or read-only still answers
- * reads, so only a write ends such a trouble: a command, or a trial, which is made only then.
+ * Tracks whether the command queue accepts writes. A full or read-only queue still serves reads, so only a successful
+ * write clears such a problem. That write is either a command or a probe write, which is sent only while the problem
+ * lasts.
  */
 import type { StorageFault } from '../../link/health-contract.ts'
 import type { AppendTarget } from '../../queue/producer/append-lane.ts'
@@ -14,7 +15,7 @@ import { storageFaultOf } from '../health/health-metrics.ts'
 import { commandGroup } from './message.ts'
 
 export class PublishHealth {
-  /** The topic, for whoever publishes commands. */
+  /** The topic to publish commands to. It records the result of every write. */
   readonly target: AppendTarget
   readonly #topic: QueueTopic
   readonly #probe: HealthProbe
@@ -27,7 +28,7 @@ export class PublishHealth {
     this.target = { name: topic.name, partitions: topic.partitions, append: (messages) => this.#append(messages) }
   }
 
-  /** Null while the queue takes commands, and during a stall. */
+  /** The reason why the queue accepts no writes. Null while the queue accepts commands, and during a brief stall. */
   get problem(): { readonly reason: string; readonly kind: StorageFault } | null {
     const failure = this.#failure
     if (failure === null || (failure.kind !== 'full' && this.#probe.reason === null)) return null

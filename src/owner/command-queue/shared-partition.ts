@@ -1,7 +1,7 @@
 /**
- * Commands that others sent without a key. They are in the shared partition of
- * the topic, and go into the partition of their key, in the order in which they
- * came: which key that is, only their check tells.
+ * Consumes the commands that other programs published without a key. These commands arrive in the topic's shared
+ * partition, and are moved to the partition of their key in order of arrival. The key of a command is known only after
+ * validation.
  */
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { type QueueLease, type QueueMessage, type QueueTopic, sharedPartition } from '../../queue/contract.ts'
@@ -21,7 +21,10 @@ export interface SharedPartitionContext extends Pick<CommandPartitionContext, 't
 }
 
 const takeOptions = { messagesMax: 512, bytesMax: 1024 ** 2, waitMs: 5_000 }
-/** How long a check that fails holds up what came behind, in milliseconds. Past it, its messages go back to the queue, to be tried again later. */
+/**
+ * How long a failing validation may block later messages, in milliseconds. After this time, the affected messages are
+ * returned to the queue and retried later.
+ */
 const holdMsMax = 5_000
 
 export class SharedPartition {
@@ -29,7 +32,7 @@ export class SharedPartition {
   readonly #limits: ConsumerLimits
   readonly #lifetime = new Lifetime()
   readonly #running: Promise<void>
-  /** Since when the checks of a command fail, and when one did last, by its name. */
+  /** For each command name, the times of the first and the most recent failure in the current series of validation failures. */
   readonly #failing = new Map<string | undefined, { readonly since: number; readonly last: number }>()
 
   constructor(context: SharedPartitionContext) {
@@ -39,7 +42,7 @@ export class SharedPartition {
     this.#running = this.#run()
   }
 
-  /** Takes nothing more. */
+  /** Stops taking new messages. */
   stop(): void {
     this.#lifetime.end()
   }
@@ -56,7 +59,7 @@ export class SharedPartition {
         const lease = await topic.lease({ group: commandGroup, partition: sharedPartition, ttlMs })
         if (lease !== null) await this.#takeFrom(lease, () => (failures = 0))
       } catch {
-        // That the queue is away is told by those who take from the other partitions.
+        // The consumers of the other partitions already report that the queue is unavailable.
       }
       await pause(backoffMs(failures, retryBaseMs, retryMaxMs), this.#lifetime.signal)
     }
@@ -64,7 +67,7 @@ export class SharedPartition {
 
   async #takeFrom(lease: QueueLease, onMessages: () => void): Promise<void> {
     const leaseLifetime = new Lifetime()
-    /** Keeps the messages that are on their way to their partitions. */
+    /** Tracks the messages that are being forwarded to their partitions. */
     const taking = new Lifetime()
     const onLost = (): void => leaseLifetime.end()
     leaseLifetime.onClose(() => taking.end())
@@ -106,11 +109,11 @@ export class SharedPartition {
       await lease.release().catch(() => undefined)
     }
   }
-  /** False when the message cannot be admitted for now, and others shall not wait for it any longer. */
+  /** Returns false if the message cannot be admitted at the moment and should no longer block later messages. */
   async #tryAdmit(message: QueueMessage, delivery: Delivery, sameCommand: QueueMessage | undefined): Promise<boolean> {
     const { admit, probe, retryBaseMs, retryMaxMs } = this.#context
     const type = message.headers['type']
-    // What was put back would have come again by now: that outage is over.
+    // A message that was returned to the queue would have been redelivered by now, so the earlier outage has ended.
     if (performance.now() - (this.#failing.get(type)?.last ?? 0) > holdMsMax + 2 * retryMaxMs) this.#failing.delete(type)
     for (let failures = 0; !delivery.signal.aborted; failures++) {
       try {
@@ -133,7 +136,7 @@ export class SharedPartition {
 function deliveryOf(lease: QueueLease, calls: LeaseCalls, message: QueueMessage, signal: AbortSignal, ended: () => void): Delivery {
   return {
     signal,
-    // Here each is acknowledged by itself.
+    // The shared partition acknowledges each message individually, so no message blocks the acknowledgement of others.
     blocksPartition: () => false,
     end(refusal) {
       if (refusal === undefined) {

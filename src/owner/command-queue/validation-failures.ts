@@ -1,28 +1,27 @@
 /**
- * Whose fault it is that a command of the queue cannot be checked.
+ * Decides whether a queued command fails validation because of an outage or because of its own content.
  *
- * Schemas and key() are code of the app, and may ask a database. While that is
- * away, no command of this name can be checked, and all of them wait, for a
- * limited time. A message whose check fails although it goes through for others
- * has itself to blame: that counts as a try of the command that failed, and it has
- * as many as any other.
+ * Schemas and key() are the app's code, and may query a database. While that database is unavailable, no command with
+ * the same name can be validated, and all of these commands wait for a limited time. If a message fails validation
+ * while other messages pass, the message is at fault. That failure counts as a failed attempt of the command, and the
+ * usual retry limit applies.
  */
-/** How long all checks of a command may fail, in milliseconds; past it no message waits for them. */
+/** How long all validations of a command name may fail, in milliseconds. After this time, failing messages are no longer retried. */
 const failingMsMax = 60_000
 
 interface CommandValidations {
-  /** How many went through since one failed. */
+  /** The number of successful validations since the first failure. */
   passed: number
-  /** Since when none has gone through, on the monotonic clock; null when the last one did. */
+  /** The time since which every validation has failed, on the monotonic clock. Null if the last validation succeeded. */
   failingSince: number | null
-  /** When one failed last. */
+  /** The time of the most recent failure. */
   failedAt: number
 }
 
 export class ValidationFailures {
-  /** By the name of the command; of those of which one has failed. */
+  /** Keyed by command name. Contains only names that have had a validation failure. */
   readonly #byCommand = new Map<string, CommandValidations>()
-  /** By the id of the message. */
+  /** The messages that are failing validation, keyed by message id. */
   readonly #byMessage = new Map<string, { readonly attempts: number; readonly passed: number }>()
 
   get hasFailures(): boolean {
@@ -38,12 +37,15 @@ export class ValidationFailures {
     validations.failingSince = null
   }
 
-  /** How often a message has failed where others passed, this time included; without end when nothing passes for too long. */
+  /**
+   * Records a failure. Returns how often the message has failed while other messages passed, including this failure.
+   * Returns infinity if every validation has failed for longer than `failingMsMax`.
+   */
   recordFailure(command: string, messageId: string, now: number): number {
     const validations = this.#byCommand.get(command) ?? { passed: 0, failingSince: null, failedAt: now }
     this.#byCommand.set(command, validations)
     const previous = this.#byMessage.get(messageId)
-    // Nothing was checked for long: this is another outage.
+    // No validation has failed for a long time, so this failure starts a new outage.
     if (previous === undefined && now - validations.failedAt > failingMsMax) validations.failingSince = null
     validations.failedAt = now
     validations.failingSince ??= now
@@ -54,7 +56,7 @@ export class ValidationFailures {
     return attempts
   }
 
-  /** The message is given up. */
+  /** Stops tracking a message that will not be retried. */
   remove(messageId: string): void {
     this.#byMessage.delete(messageId)
   }

@@ -5,15 +5,15 @@
 import type { Batch } from '../../home/contract.ts'
 import type { Command } from '../command.ts'
 
-/** Why a command that declares `tables` needed round trips of its own. */
+/** The reason why a command that declares `tables` needed separate database round trips. */
 export interface Fallback {
   readonly reason:
     | 'databases' // The command also declares `databases`, so it runs alone.
     | 'own-write' // The command reads what only the database knows after the command's own write, so it runs alone.
     | 'side-effects' // A write may change any row, for example through a trigger, so all rows are read again.
-    | 'cascade' // A foreign key carries a write on to other rows, so all rows are read again.
+    | 'cascade' // A foreign key cascades a write to other rows, so all rows are read again.
     | 'two-keys' // One table is declared with different keys, so all rows are read again after a write to it.
-    | 'key-comparison' // Only the database can tell which row a key or a condition matches.
+    | 'key-comparison' // Only the database can determine which row a key or a condition matches.
     | 'unknown-value' // The command reads a value that the database computed in an earlier command's write.
     | 'dependent-read' // The rows that the command reads depend on an earlier command's write.
     | 'violation' // The database refused a write, so the commands were applied again in smaller groups.
@@ -29,16 +29,16 @@ export interface CommandCost {
   ms: number
   /** The part of `ms` in which batched table handlers waited for something other than their tables. */
   outsideMs: number
-  /** Waits for a database on a server. A wait that several commands share is divided among them. */
+  /** The number of round trips to a database server. A round trip that several commands share is divided among them. */
   roundTrips: number
-  /** One entry for each reason, with the table and the detail of its first occurrence. */
+  /** One entry for each fallback reason, with the table and the detail of its first occurrence. */
   readonly fallbacks: (Fallback & { count: number })[]
 }
 
 export interface RecentCosts {
-  /** The time that was observed, in milliseconds: 50 to 60 seconds, and less after the owner's start. */
+  /** The length of the observed period, in milliseconds. It is 50 to 60 seconds, or less if the owner has just started. */
   readonly overMs: number
-  /** The command that took the most time comes first. */
+  /** The cost of each command name, sorted by time spent, highest first. */
   readonly commands: readonly CommandCost[]
 }
 
@@ -51,12 +51,12 @@ export class CostAccounting {
   #chargedUntil = 0
   #chargedTrips = 0
 
-  /** `report` gets the costs of each attempt. */
+  /** `report` is called with the costs of each batch attempt. */
   constructor(report: (costs: readonly CommandCost[]) => void) {
     this.#report = report
   }
 
-  /** Starts the clock, before the first handler of an attempt. */
+  /** Starts measuring a batch attempt. Call it before the first handler runs. */
   start(batch: Pick<Batch, 'roundTrips'>, segments: readonly (readonly NamedCommand[])[]): void {
     this.#batch = batch
     this.#chargedUntil = performance.now()
@@ -86,7 +86,7 @@ export class CostAccounting {
     addFallback(costOf(this.#costs, entry.command), fallback, 1)
   }
 
-  /** Reports the attempt, whether or not it has failed. */
+  /** Reports the costs of the batch attempt, whether or not the attempt has failed. */
   end(): void {
     const costs = [...this.#costs.values()]
     this.#costs.clear()

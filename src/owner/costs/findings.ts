@@ -1,16 +1,16 @@
-/** Puts the costs of commands into words: findings for `headrace doctor --url`, and notices for the log. */
+/** Describes the costs of commands in text, as findings for `headrace doctor --url` and as notices for the log. */
 import type { AnyCommand } from '../../app/command.ts'
 import { type Finding, finding } from '../../link/finding-contract.ts'
 import { formatElapsed, pluralize } from '../../std/text/format.ts'
 import type { CommandCost, Fallback, RecentCosts } from './accounting.ts'
 
-/** How many commands the findings name. The details of the finding `commands` list all of them. */
+/** The maximum number of commands that the findings name. The details of the `commands` finding list all commands. */
 const namedMax = 3
-/** A command gets advice once it has taken this many milliseconds recently, which is a twentieth of a minute. */
+/** The doctor gives advice on a command once the command has taken this many milliseconds recently, which is 5% of a minute. */
 const adviceMsMin = 3_000
-/** The advice is a warning if all handlers together have taken this share of the owner's time. */
+/** The advice is reported as a warning if all handlers together have taken at least this share of the owner's time. */
 const busyShareMin = 0.5
-/** A fallback explains a command's cost if it has happened in this share of the attempts. */
+/** A fallback is reported as a cause of a command's cost if it has occurred in at least this share of the attempts. */
 const fallbackShareMin = 0.1
 
 export interface Advice {
@@ -21,7 +21,7 @@ export interface Advice {
 const guide = 'docs/start/commands.md#tables'
 const moveOutRemedy = 'Call outside services before you submit the command, or emit an event and call them from its consumer.'
 
-/** Returns nothing while no command has run. */
+/** Returns the findings about the most expensive commands, or an empty list if no command has run recently. */
 export function costFindings(recent: RecentCosts, definitions: ReadonlyMap<string, AnyCommand>): Finding[] {
   const { overMs, commands } = recent
   const costliest = commands.slice(0, namedMax)

@@ -1,4 +1,7 @@
-/** Keeps the costs of the last minute for the doctor, and passes each attempt's costs on to the metrics and the log. */
+/**
+ * Stores the command costs of the last minute for `headrace doctor`, and reports the costs of each batch attempt to the
+ * metrics and the log.
+ */
 import { publish } from '../../std/diagnostics.ts'
 import { explainFallback } from './findings.ts'
 import { addCost, type CommandCost, type Fallback, type RecentCosts } from './accounting.ts'
@@ -7,16 +10,16 @@ import { addCost, type CommandCost, type Fallback, type RecentCosts } from './ac
 const periodsMax = 6
 const periodMs = 10_000
 
-/** These reasons come from a table's schema or declaration, so they do not show in the handler's code. */
+/** These fallback reasons are logged because they come from a table's schema or declaration, and are not visible in the handler's code. */
 const loggedReasons: ReadonlySet<Fallback['reason']> = new Set(['side-effects', 'cascade', 'two-keys'])
 
 export class CostHistory {
   readonly #app: string
   readonly #now: () => number
   readonly #startedAt: number
-  /** The costs by the number of their period and by command name. */
+  /** The costs, keyed by period number and then by command name. */
   readonly #periods = new Map<number, Map<string, CommandCost>>()
-  /** Only the app's own commands have costs, so this set is bounded by their number. */
+  /** The pairs of reason and command name that were already logged. Only the app's own commands have costs, so this set is bounded. */
   readonly #logged = new Set<string>()
 
   /** `now` is a monotonic clock, in milliseconds. */

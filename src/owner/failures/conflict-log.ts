@@ -1,13 +1,16 @@
-/** Tells of conflicts with other transactions: each one to the metrics, and to the log once a minute at most, with tables and commands. */
+/**
+ * Reports conflicts with other transactions. Every conflict is counted in the metrics. The log gets a summary with the
+ * tables and commands at most once a minute.
+ */
 import { isSnapshotConflict } from '../../databases/failure-contract.ts'
 import { publish } from '../../std/diagnostics.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
 
-/** Between two lines, in milliseconds; and the conflicts within that time that are worth one. */
+/** The minimum interval between two log lines, in milliseconds, and the minimum number of conflicts that justifies a line. */
 const logEveryMs = 60_000
 const conflictsMin = 5
-/** Tables, and commands, that one line names. */
+/** The maximum number of tables, and of commands, that one log line names. */
 const namesMax = 10
 
 const emptySummary = (since: number) => ({
@@ -28,7 +31,7 @@ export class ConflictLog {
     this.#app = app
   }
 
-  /** `table`: that of the statement. The server knows better, where it says which one it waited for. */
+  /** `table` is the table of the failed statement. If the server reports which table was locked, that table is used instead. */
   record(conflict: HeadraceError, table: string | null, commands: readonly Command[]): void {
     const app = this.#app
     const now = performance.now()

@@ -1,15 +1,16 @@
 /**
- * Commands whose data a database refuses: a broken constraint, or a value that does not
- * fit its column. No pause cures that, so they are not tried again later.
+ * Handles commands whose data a database refuses, because it violates a constraint or does not fit its column. Waiting
+ * does not fix such an error, so these commands are not scheduled for a later retry.
  *
- * - A command is judged only by a statement that ran for it alone.
- * - It is judged only when all that came before it have run: segments may put it ahead of the one that makes its parent row.
- * - On a server it gets a second look first: another program may have written between
- *   its read and its write, and then its handler has an answer of its own.
- * - `load`, `save` and table commands run without a savepoint as long as nothing is refused. After a
- *   refusal their command is *guarded* for some batches: it runs under a savepoint, and
- *   what is refused is run again in parts, within the one transaction (owner/batch/handlers.ts).
- *   A command is also guarded after its `load`, `decide` or `save` has thrown.
+ * - A violation is attributed to a command only if the statement ran for that command alone.
+ * - A violation is final only after all earlier commands have run, because grouping into segments may move a command
+ *   ahead of the command that creates its parent row.
+ * - On a database server, the command is first run once more. Another program may have written between the command's
+ *   read and its write, and the handler may then decide differently.
+ * - `load`, `save` and table commands run without a savepoint until a write is refused. After a refusal, commands with
+ *   that name are *guarded* for several batches: they run under a savepoint, and a refused group is rerun in smaller
+ *   parts within the same transaction (owner/batch/handlers.ts). A command is also guarded after its `load`, `decide`
+ *   or `save` has thrown.
  */
 import { type AnyCommand, reject } from '../../app/command.ts'
 import { databasesIn } from '../../app/table.ts'
@@ -19,22 +20,28 @@ import type { Command } from '../command.ts'
 import { toDeadLetter, type RetryDecision } from './retry-policy.ts'
 import { outcomeOf } from '../outcome.ts'
 
-/** How long a command stays guarded. So many savepoints cost about as much as the batch that is repeated without one. */
+/**
+ * The number of batches for which a command keeps running under a savepoint after a failure. This many savepoints cost
+ * about as much as repeating one batch.
+ */
 const guardedBatches = 16
-/** More commands are halved, whatever the error tells: if all were refused, each would be cut off alone, and the rest run again. */
+/**
+ * Larger groups are split in half, even if the error names the refused value. Otherwise, if every command were refused,
+ * each split would remove only one command and rerun all the rest.
+ */
 const searchedCommandsMax = 64
 /** How often a table command runs again for a different refused value. On MySQL, another program may take each id that `nextId` returns. */
 const idRacesMax = 16
 
 export class ConstraintViolations {
-  /** Batches that are left, by the name of the command. */
+  /** For each command name, the number of remaining batches in which the command runs under a savepoint. */
   readonly #guarded = new Map<string, number>()
-  /** The values that were refused in this batch, where the error tells them. */
+  /** The values that the database refused in this batch, if the errors name them. */
   readonly #refusedValues = new Set<string>()
-  /** How often each command was refused in this batch while it ran alone. */
+  /** The number of times each command was refused in this batch while it ran alone. */
   readonly #refusals = new Map<Command, number>()
 
-  /** Once for a batch, however often it is tried. */
+  /** Call this once per batch, not once per attempt. */
   beginBatch(): void {
     if (this.#refusedValues.size > 0) this.#refusedValues.clear()
     if (this.#refusals.size > 0) this.#refusals.clear()
@@ -49,12 +56,15 @@ export class ConstraintViolations {
     return this.hasFailed(command) && !readsSnapshot(command)
   }
 
-  /** Whether a command with this name was refused or has thrown in one of the last batches. */
+  /** Returns true if a command with this name violated a constraint or threw in a recent batch. */
   hasFailed({ entry }: Command): boolean {
     return this.#guarded.has(entry.command)
   }
 
-  /** One of these commands was refused, or has thrown (null). False when all were guarded already. */
+  /**
+   * Makes commands with these names run under a savepoint in the next batches. `violation` is null if a handler threw.
+   * Returns false if all of the names were already guarded.
+   */
   guard(commands: readonly Command[], violation: Violation | null): boolean {
     const before = this.#guarded.size
     for (const { entry } of commands) this.#guarded.set(entry.command, guardedBatches)
@@ -63,12 +73,12 @@ export class ConstraintViolations {
     return this.#guarded.size > before
   }
 
-  /** Of a command that ran alone. Null: it has to run once more. */
+  /** Decides the result of a command that violated a constraint while it ran alone. Returns null if the command must run once more. */
   decideRetry(command: Command, violation: Violation): RetryDecision | null {
     const value = valueKey(violation)
     const refusals = this.#refusals.get(command) ?? 0
     const racesMax = value !== null && command.definition?.options.tables !== undefined ? idRacesMax : 1
-    // A value that was refused before was there when this command read.
+    // A value that was refused earlier in this batch already existed when this command did its reads, so the violation is not a race.
     const isFinal = !violation.mayBeRace || refusals >= racesMax || (value !== null && this.#refusedValues.has(value))
     this.#refusals.set(command, refusals + 1)
     this.guard([command], violation)
@@ -81,12 +91,18 @@ export class ConstraintViolations {
   }
 }
 
-/** Whether only a new transaction shows this command what others have written meanwhile. */
+/**
+ * Returns true if the command uses an isolation level above 'read committed', so that it sees concurrent writes only in
+ * a new transaction.
+ */
 export function readsSnapshot({ definition }: Command): boolean {
   return databasesIn(definition?.options).some(({ options }) => (options['isolation'] ?? 'read committed') !== 'read committed')
 }
 
-/** Cuts commands that were refused together, in their order: around the first whose input has the refused value, or else in half. */
+/**
+ * Splits a group of commands that the database refused, preserving their order. Isolates the first command whose input
+ * contains the refused value, or otherwise splits the group in half.
+ */
 export function splitAtViolation(commands: readonly Command[], { value }: Violation): (readonly Command[])[] {
   const at = value === null || commands.length > searchedCommandsMax ? -1 : indexOfValue(value, commands)
   if (at >= 0) return [commands.slice(0, at), commands.slice(at, at + 1), commands.slice(at + 1)].filter(({ length }) => length > 0)
@@ -98,7 +114,10 @@ export function halvesOf(commands: readonly Command[]): (readonly Command[])[] {
   return [commands.slice(0, half), commands.slice(half)]
 }
 
-/** A guess, or -1. Of a key of several columns, an input may have some only: the one that is found last tells most. */
+/**
+ * Guesses the index of the command whose input contains the refused value, or returns -1. An input may contain only
+ * some columns of a composite key, so the column value that first appears latest in the list is the best evidence.
+ */
 function indexOfValue(value: string, commands: readonly Command[]): number {
   const indexes = value.split(', ').map((column) => {
     const texts = [JSON.stringify(column), `:${column},`, `:${column}}`]
@@ -109,7 +128,10 @@ function indexOfValue(value: string, commands: readonly Command[]): number {
 
 const valueKey = ({ names, value }: Violation): string | null => (value === null ? null : `${names[0]} ${value}`)
 
-/** A name that is written out counts before one with a star. */
+/**
+ * Returns the rejection code that the command declares for a constraint. An exact constraint name takes precedence over
+ * a pattern with `*`.
+ */
 function codeOf(definition: AnyCommand | null, names: readonly string[]): string | undefined {
   const constraints = definition?.options.constraints ?? {}
   const exact = names.find((name) => Object.hasOwn(constraints, name))

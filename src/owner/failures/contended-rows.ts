@@ -1,14 +1,17 @@
 /**
- * The rows that a failed statement was about, so that another try can lock them
- * before any others (lock-contention.ts). A verb names its rows. Of the app's own
- * SQL only the plainest forms do. A wrong guess locks other rows, and changes none.
+ * Determines which rows a failed statement needed, so that the next attempt can lock those rows first
+ * (lock-contention.ts). A call of a database method names its rows. For the app's own SQL, only the simplest statements
+ * are recognised. A wrong guess locks other rows, but changes no data.
  */
 import { createHash } from 'node:crypto'
 import type { Database, Row, InternalSelectOptions, SqlValue } from '../../databases/contract.ts'
 import { type HandlerCall, failedCalls } from '../../databases/failure-contract.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 
-/** By their keys, or by a select that finds them. `keepsKeys`: the statement needs no more than the lock of an update. */
+/**
+ * Identifies rows by their keys, or by a SELECT statement. `keepsKeys` is true if the statement needs only the lock of
+ * an update that changes no key.
+ */
 export type RowSelector = { readonly keepsKeys: boolean } & (
   | { readonly key: readonly string[]; readonly keys: readonly (readonly SqlValue[])[] }
   | { readonly parts: readonly string[]; readonly values: readonly SqlValue[] }
@@ -16,7 +19,7 @@ export type RowSelector = { readonly keepsKeys: boolean } & (
 
 export interface ContendedRows {
   readonly database: string
-  /** Null where the statement does not tell. */
+  /** Null if the table cannot be determined from the statement. */
   readonly table: string | null
   readonly rows: RowSelector | null
 }
@@ -30,7 +33,7 @@ export function contendedRowsOf(error: HeadraceError): ContendedRows {
 function rowsOfCall({ method, args }: HandlerCall): Omit<ContendedRows, 'database'> {
   if (method === 'sql') return rowsOfStatement(args[0] as readonly string[], args.slice(1) as SqlValue[])
   const [table, by, list] = args as [string, string | readonly string[], readonly unknown[]]
-  // It has waited for a parent, or for a row that is not committed yet.
+  // An insert waits for a parent row or for an uncommitted row, and its arguments identify neither.
   if (method === 'insertMany') return { table, rows: null }
   const key = typeof by === 'string' ? [by] : by
   const takesKeys = method === 'selectIn' || method === 'deleteIn'
@@ -40,7 +43,7 @@ function rowsOfCall({ method, args }: HandlerCall): Omit<ContendedRows, 'databas
   return { table, rows: { key, keys: list.map(keyOf) as SqlValue[][], keepsKeys: !takesKeys } }
 }
 
-/** Stands for a value. No statement has it: the servers refuse that. */
+/** Marks the place of a parameter in SQL text. No real statement contains this character, because the servers refuse it. */
 const placeholder = '\0'
 const identifierPattern = '[\\w."`]+'
 const updatePattern = new RegExp(
@@ -53,7 +56,7 @@ const firstTablePattern = new RegExp(String.raw`\b(?:update|into|(?<!\(\s*\w+\s+
 function rowsOfStatement(parts: readonly string[], values: readonly SqlValue[]): Omit<ContendedRows, 'database'> {
   const text = parts.join(placeholder).trim()
   const table = firstTablePattern.exec(text)?.[1]?.replace(/["`]/g, '') ?? null
-  // A function in a select may write, so only the condition is kept.
+  // Reuse only the WHERE condition, because a function in the select list may write.
   const [head, target] = updatePattern.exec(text) ?? deletePattern.exec(text) ?? matchLockingSelect(text) ?? []
   if (head === undefined || text.match(/\b(?:select|where|from)\b/gi)?.length !== expectedKeywordCount(text)) return { table, rows: null }
   const condition = text.slice(head.length).replace(/\s(?:returning\s.*|for\s+(?:no\s+key\s+)?update\s*)$/is, '')
@@ -71,20 +74,23 @@ const selectPattern = new RegExp(
 const matchLockingSelect = (text: string): RegExpExecArray | null =>
   /\sfor\s+(?:no\s+key\s+)?update$/i.test(text) ? selectPattern.exec(text) : null
 
-/** How often SELECT, FROM and WHERE stand in a statement of this kind that has no join and no subquery. */
+/** Returns how often SELECT, FROM and WHERE occur in total in a statement of this kind that has no join and no subquery. */
 const expectedKeywordCount = (text: string): number => (/^update/i.test(text) ? 1 : /^delete/i.test(text) ? 2 : 3)
 
-/** Rows of one statement that a look reads, at most. */
+/** The maximum number of rows that are read to compute the digest for one statement. */
 const digestRowsMax = 100
 
-/** One call for some rows of a table. */
+/** A set of rows in one table that a single database call can lock or read. */
 export interface RowAccess {
   lock(): Promise<unknown>
-  /** Reads without waiting. Gives a name for each row, or for all of a statement, with a digest of what it holds. */
+  /**
+   * Reads the rows without waiting for locks. Returns a name and a digest of the contents for each row, or one such
+   * pair for all rows of a SQL statement.
+   */
   readDigests(): Promise<(readonly [name: string, digest: string])[]>
 }
 
-/** For all of these rows of one table: few calls, in the same order each time. */
+/** Combines the selected rows of one table into few database calls, always in the same order. */
 export function createRowAccesses(
   database: Database,
   engine: string | undefined,
@@ -92,7 +98,7 @@ export function createRowAccesses(
   selectors: Iterable<RowSelector>,
 ): RowAccess[] {
   const all = [...selectors]
-  // A stronger lock would also wait for all who have inserted a child row.
+  // Use FOR NO KEY UPDATE if possible. A stronger lock would also wait for every transaction that has inserted a child row.
   const keepsKeys = engine === 'postgres' && all.every((rows) => rows.keepsKeys)
   const byKey = new Map<string, { readonly key: readonly string[]; readonly keys: (readonly SqlValue[])[] }>()
   const accesses = new Map<string, RowAccess>()

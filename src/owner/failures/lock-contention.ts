@@ -1,21 +1,22 @@
 /**
- * How batches get their turn at rows that other programs lock, too, in any order.
+ * Lets batches acquire rows that other programs also lock, in any order.
  *
- * A batch that waits while it holds rows may be part of a deadlock: then everybody
- * stands, and the database may end the other transaction. A batch that never waits
- * never gets a row for which others stand in line. So it waits while it holds nothing:
+ * A batch that waits for a lock while it holds other locks may cause a deadlock. All transactions involved then stall,
+ * and the database may abort the other program's transaction. But a batch that never waits never gets a row for which
+ * other transactions are queued. A batch therefore waits while it holds no locks:
  *
- *   give way    a statement does not get its rows. They are noted for the keys of its
- *               commands, and for a while batches hardly wait for any row.
- *   take a turn the next try of those keys begins by waiting in line for those rows, of
- *               one table. Where they are not known, or were not enough, the handler
- *               itself waits, for one command or segment; for a deferred key, the commit.
- *   rest        a turn holds up all other keys, whether it comes or not: while there are
- *               any, none is taken for three times as long. If it does not come, the row may
- *               be held for long: ever longer, only rows that are seen to change get turns.
+ *   back off    A statement fails to lock its rows. The rows are recorded for the keys of its
+ *               commands, and for a while all batches use a very short lock timeout.
+ *   lock wait   The next attempt for those keys first waits for the recorded rows of one table.
+ *               If the rows are unknown or were not sufficient, the handler itself waits, for one
+ *               command or segment. For a deferred constraint, the commit waits.
+ *   cooldown    A lock wait delays all other keys, whether or not it succeeds. If other keys are
+ *               active, no lock wait is allowed for three times its duration. If the wait fails,
+ *               the row may stay locked for long. For a growing period, batches then wait only
+ *               for rows that are observed to change.
  *
- * Commands that give way all the same are split or set aside (owner/batch/apply.ts), and lose no try.
- * An app that meets nobody pays for none of this.
+ * If commands still have to back off, their batch is split or they are postponed (owner/batch/apply.ts). This does not
+ * count as a failed attempt. An app without lock conflicts has no overhead from this mechanism.
  */
 import { databasesIn } from '../../app/table.ts'
 import { isLockedAtCommit } from '../../databases/failure-contract.ts'
@@ -27,51 +28,61 @@ import { conflictIn, isClosed, isStorageError } from './retry-policy.ts'
 import type { Stalls } from '../health/stall-tracker.ts'
 import { type RowAccess, createRowAccesses, type RowSelector, type ContendedRows, contendedRowsOf } from './contended-rows.ts'
 
-/** How long a batch that may hold rows waits for another one, and for how long after a conflict, in milliseconds. */
+/** The short lock timeout of a batch that may already hold locks, and how long that timeout applies after a conflict, in milliseconds. */
 const shortWaitMs = 10
 const backOffPeriodMs = 1_000
-/** The wait for a turn, in milliseconds. After `missesMin` misses a handler, or a commit, waits as long as a handler may take. */
+/**
+ * The timeout of a deliberate wait for locked rows, in milliseconds. After `missesMin` failed waits, a handler or
+ * commit waits up to the handler's timeout, limited to `changingRowsWaitMs.several`.
+ */
 const lockWaitMs = 125
 const missesMin = 2
 /**
- * The same for rows that have changed while a command waits for them: their line moves. Of several it may hold
- * some, and PostgreSQL ends a transaction that has waited a second in a deadlock.
+ * The lock timeouts for rows that have changed while a command was waiting for them, which shows that their lock queue
+ * is moving. The timeout for several rows is shorter, because the batch may already hold some of them, and PostgreSQL
+ * aborts a deadlocked transaction after one second.
  */
 const changingRowsWaitMs = { one: 2_000, several: 800 }
-/** The rest after a turn, in times of its wait. For rows that are not seen to change it doubles with each miss in a row, up to the second. */
+/**
+ * The cooldown after a lock wait, as a multiple of the time waited. For rows that are not observed to change, the
+ * factor doubles with each consecutive failed wait, up to `cooldownFactorMax`.
+ */
 const cooldownFactor = 3
 const cooldownFactorMax = 64
-/** The part of a turn that brings no rest, in milliseconds: to split the batch and set its keys aside would take as long. */
+/**
+ * The part of a lock wait that causes no cooldown, in milliseconds. Splitting the batch and postponing its keys would
+ * take just as long.
+ */
 const cooldownExemptMs = { perKey: 2 * shortWaitMs, max: 250 }
-/** A key is alone, and needs no rest, when no other had a command for so many milliseconds. */
+/** If only one key has had commands for this many milliseconds, its lock waits delay no other key and need no cooldown. */
 const singleKeyMs = 5_000
-/** Tries with a turn, until a batch is split: one for each of two tables. */
+/** The maximum number of attempts with a lock wait before a batch is split. This allows one attempt for each of two tables. */
 const lockAttemptsMax = 2
-/** After so many milliseconds without a conflict all is forgotten. */
+/** The contention state is reset after this many milliseconds without a conflict. */
 const resetAfterMs = 60_000
-/** Keys whose rows are noted, and rows whose digests are, at most. */
+/** The maximum number of keys with a recorded lock request, and of stored row digests. */
 const keysMax = 10_000
 
-/** What the next try of a key waits for. */
+/** The locks that the next attempt for a key waits for. */
 interface LockRequest {
   readonly first: (ContendedRows & { readonly table: string; readonly rows: RowSelector }) | null
-  /** The name of the command whose handler waits; null when none does. */
+  /** The name of the command whose handler waits for the lock. Null if no handler waits. */
   readonly inHandlerOf: string | null
   readonly atCommit: boolean
 }
 
-/** The try under way: there is one at a time. */
+/** The state of the current batch attempt. Only one attempt runs at a time. */
 interface Attempt {
   readonly requests: Map<string, LockRequest>
-  /** Those that get no turn during a rest. They count again when their keys give way. */
+  /** The lock requests that are skipped because of a cooldown. They are restored if their keys back off again. */
   readonly deferredRequests: Map<string, LockRequest>
-  /** A handler is still to wait for its turn. */
+  /** True if a handler has yet to do its lock wait in this attempt. */
   isHandlerDue: boolean
-  /** Its transaction is set to the long wait, also after a turn that did not come. */
+  /** True while the transaction has the long lock timeout, which stays set even after a failed wait. */
   hasLongTimeout: boolean
   waitingSince: number | null
   hasWaited: boolean
-  /** It has locked rows before its handlers. */
+  /** True if the attempt locked rows before it ran its handlers. */
   hasPrelocked: boolean
   backedOff: boolean
 }
@@ -95,15 +106,21 @@ export class LockContention {
   readonly #stalls: Stalls
   readonly #handlerTimeoutMs: number
   readonly #lockRequests = new Map<string, LockRequest>()
-  /** The last conflict, and when it was, on the monotonic clock; null when it is forgotten. */
+  /** The last conflict and its time on the monotonic clock. Null if there was no conflict since the last reset. */
   #lastConflict: { readonly conflict: HeadraceError; readonly at: number } | null = null
-  /** Digests of rows, as they were before their last turn, and when that was, on the clock of `acceptedAt`. */
+  /**
+   * The digest of each row before the last lock wait for that row, and the time of that read. The time uses the wall
+   * clock, like `acceptedAt`.
+   */
   readonly #rowDigests = new Map<string, { readonly digest: string; readonly at: number }>()
-  /** The key of the last command, and when one last had another key than the one before it. */
+  /** The key of the most recent command, and the last time that two consecutive commands had different keys. */
   readonly #keys = { last: '', changedAt: Number.NEGATIVE_INFINITY }
-  /** Turns that did not come: in a row, and since all was forgotten. */
+  /** The number of failed lock waits: consecutive failures, and the total since the last reset. */
   #misses = { inRow: 0, all: 0 }
-  /** Until when no turn is taken for rows that are not seen to change, and until when for none. */
+  /**
+   * The end times of the two cooldowns. `unchangedRows` prevents lock waits for rows that are not observed to change,
+   * and `all` prevents all lock waits.
+   */
   readonly #cooldownUntil = { unchangedRows: 0, all: 0 }
   #attempt = newAttempt(new Map())
   #skipsCooldown = false
@@ -114,22 +131,22 @@ export class LockContention {
     this.#handlerTimeoutMs = handlerTimeoutMs
   }
 
-  /** Whether a try must call `beforeHandlers`, `afterHandlers` and `afterCommit`. */
+  /** True if an attempt must call `beforeHandlers`, `afterHandlers` and `afterCommit`. */
   get isActive(): boolean {
     return this.#lastConflict !== null
   }
 
-  /** Whether `beforeHandler` must be called ahead of a handler. */
+  /** True if `beforeHandler` must be called before each handler. */
   get watchesHandlers(): boolean {
     return this.#attempt.isHandlerDue || this.#attempt.hasLongTimeout
   }
 
-  /** Whether the handler under way waits for a turn: then its time is not its own. */
+  /** True if the running handler is waiting for a row lock. That time does not count against the handler. */
   get isWaiting(): boolean {
     return this.#attempt.waitingSince !== null
   }
 
-  /** Whether the try under way had no turn, and the next one may have. */
+  /** True if the current attempt had no lock wait, and the next attempt is allowed one. */
   get mayWaitForLocks(): boolean {
     return this.#attempt.requests.size === 0 && !this.#isCoolingDown
   }
@@ -139,12 +156,16 @@ export class LockContention {
     return now < this.#cooldownUntil.all && now - this.#keys.changedAt < singleKeyMs
   }
 
-  /** Before the handlers of a try. */
+  /**
+   * Call this before the handlers of an attempt. Waits for previously contended rows if allowed, and sets the short
+   * lock timeout if needed.
+   */
   async beforeHandlers(batch: Batch, commands: readonly Command[]): Promise<void> {
     const quietMs = performance.now() - (this.#lastConflict?.at ?? 0)
     this.#recordKeys(commands)
     const requests = this.#takeLockRequests(commands)
-    // A try that had its rows and missed others is repeated at once: its turn would be lost.
+    // An attempt that locked its recorded rows but failed on other rows is repeated without a cooldown. Otherwise its successful
+    // wait would be wasted.
     const skipsCooldown = this.#skipsCooldown
     this.#skipsCooldown = false
     this.#attempt = this.#isCoolingDown && !skipsCooldown ? newAttempt(new Map(), requests) : newAttempt(requests)
@@ -154,7 +175,7 @@ export class LockContention {
     await this.#useShortWait(batch)
   }
 
-  /** Before the handlers of one segment, or the `run` of one command, outside of its savepoint. */
+  /** Call this before the handlers of one segment, or before the `run` of one command, outside its savepoint. */
   async beforeHandler(batch: Batch, commands: readonly Command[]): Promise<void> {
     if (this.#attempt.hasLongTimeout) return this.#useShortWait(batch)
     if (!commands.some(({ entry }) => this.#attempt.requests.get(entry.key)?.inHandlerOf === entry.command)) return
@@ -162,14 +183,13 @@ export class LockContention {
     await this.#waitInPlace(batch, commands[0]?.definition?.options.timeoutMs)
   }
 
-  /** After the last handler. */
+  /** Call this after the last handler of an attempt. */
   async afterHandlers(batch: Batch): Promise<void> {
     this.#attempt.isHandlerDue = false
     if (this.#attempt.hasLongTimeout) await this.#useShortWait(batch)
     if (!this.#attempt.backedOff && [...this.#attempt.requests.values()].some(({ atCommit }) => atCommit)) await this.#waitInPlace(batch)
   }
 
-  /** After the commit. */
   afterCommit(): void {
     this.#endWait()
     if (!this.#attempt.hasWaited || this.#attempt.backedOff) return
@@ -177,7 +197,7 @@ export class LockContention {
     this.#cooldownUntil.unchangedRows = 0
   }
 
-  /** Takes note, if the error is a conflict with another transaction, and says whether it is one. */
+  /** Records the error and returns true if it is a conflict with another transaction. Otherwise returns false. */
   recordIfConflict(error: unknown, commands: readonly Command[]): boolean {
     const conflict = conflictIn(error)
     if (conflict === null) return false
@@ -196,7 +216,8 @@ export class LockContention {
     const atCommit = isLockedAtCommit(conflict)
     for (const { entry } of commands) {
       const previous = this.#attempt.requests.get(entry.key)
-      // It has had its rows. What it misses now is behind a trigger or a foreign key, or a second row with a line of its own.
+      // The attempt had locked the recorded rows. The new conflict therefore comes from a trigger, a foreign key, or a second
+      // contended row.
       const wasNotEnough =
         this.#attempt.hasPrelocked &&
         previous?.first != null &&
@@ -211,7 +232,10 @@ export class LockContention {
     return true
   }
 
-  /** Whether a try that has given way so many times is repeated as it is. If not, it is too wide, or must wait. */
+  /**
+   * Returns true if a batch that has backed off this many times should be retried unchanged. Otherwise the batch must
+   * be split or postponed.
+   */
   shouldRetry(conflicts: number): boolean {
     if (conflicts > lockAttemptsMax) return false
     this.#skipsCooldown = this.#attempt.hasPrelocked
@@ -219,7 +243,7 @@ export class LockContention {
     return this.#attempt.hasWaited || this.mayWaitForLocks || performance.now() >= this.#cooldownUntil.unchangedRows
   }
 
-  /** Before a batch is split: each half finds out which rows it needs itself. */
+  /** Call this before a batch is split, so that each half discovers for itself which rows it needs. */
   dropLockRequests(commands: readonly Command[]): void {
     for (const { entry } of commands) this.#lockRequests.delete(entry.key)
   }
@@ -243,7 +267,10 @@ export class LockContention {
     return taken
   }
 
-  /** Waits for the rows of the table that most keys want. Those of a second table it would wait for with rows in hand. */
+  /**
+   * Locks the recorded rows of the table that the most keys need. Only one table is locked, because the batch would
+   * have to wait for a second table while holding locks.
+   */
   async #prelockRows(batch: Batch, commands: readonly Command[]): Promise<void> {
     const candidates = commands.flatMap((command) => {
       const first = this.#attempt.requests.get(command.entry.key)?.first
@@ -272,7 +299,8 @@ export class LockContention {
       this.#attempt.hasPrelocked = true
     } catch (error) {
       if (this.recordIfConflict(error, chosenCommands) || isStorageError(error) || isClosed(error)) throw error
-      // The statement is not the app's, so no command answers for it. Their handlers wait next time.
+      // Headrace issued this statement, so no command is blamed for its failure. In the next attempt, the handlers wait for the
+      // locks instead.
       throw new HeadraceError('row-locked', `The rows of '${one.table}' could not be locked in advance.`, {
         details: { database: one.database, lockedTable: one.table },
         cause: error,
@@ -280,7 +308,10 @@ export class LockContention {
     }
   }
 
-  /** Null: no turn is taken. A look from before `since` tells nothing: batches may have changed the rows themselves. */
+  /**
+   * Returns the lock timeout for these rows, or null if the attempt should not wait for them. Digests from before
+   * `since` are ignored, because earlier batches may have changed the rows.
+   */
   async #waitMsFor(all: readonly RowAccess[], since: number): Promise<number | null> {
     const at = Date.now()
     const rows = (await Promise.all(all.map((access) => access.readDigests()))).flat()
@@ -314,13 +345,13 @@ export class LockContention {
     await batch.waitForRows?.(shortWaitMs)
   }
 
-  /** Ends the wait under way, if any, with the rest that it brings. Gives its milliseconds. */
+  /** Ends the current lock wait, if any, and starts the resulting cooldown. Returns the time waited, in milliseconds. */
   #endWait(): number {
     const { waitingSince, requests } = this.#attempt
     if (waitingSince === null) return 0
     this.#attempt.waitingSince = null
     const now = performance.now()
-    // The process may have stood still meanwhile.
+    // Limit the measured time, because the process may have been paused during the wait.
     const waitedMs = Math.min(now - waitingSince, changingRowsWaitMs.one)
     const owedMs = Math.max(0, waitedMs - Math.min(requests.size * cooldownExemptMs.perKey, cooldownExemptMs.max))
     this.#cooldownUntil.all = (this.#isCoolingDown ? this.#cooldownUntil.all : now) + owedMs * cooldownFactor

@@ -1,17 +1,16 @@
 /**
- * What becomes of commands whose batch meets a failure of the storage that passes by
- * itself. As a rule the batch is repeated whole, with pauses: commands that nobody was
- * told of are refused when the tries are used up, and those that home keeps go on
- * being tried. While the owner stops the failure is thrown: what comes later must
- * not be applied.
+ * Handles a batch that fails with a transient storage error. Normally the whole batch is retried with backoff. When the
+ * retries are exhausted, commands that are not yet durable are refused, and commands that are stored in home continue
+ * to be retried. While the owner is stopping, the error is thrown instead, because later commands must not be applied.
  *
- * Nothing else is applied meanwhile. That is wrong where others could be:
+ * No other command is applied during the retries. There are two exceptions, in which other commands could succeed:
  *
- *   one database beside   as soon as other commands wait, those that use it make way:
- *   home is away          they are refused, or set aside when home or a queue keeps them.
- *   the batch fails       it is split. A lone command that ends its session, makes its transaction read-only,
- *   again and again, and  or uses up the locks, memory or temporary files of the server, is judged.
- *   other writes do not   One that meets anything else is set aside, and not blamed.
+ *   A database other than     As soon as other commands are waiting, the commands that use this database
+ *   home is unavailable.      are refused, or postponed if they are stored in home or in a queue.
+ *
+ *   The batch fails           The batch is split. A single command is blamed if it terminates its session,
+ *   repeatedly while other    makes its transaction read-only, or exhausts the server's locks, memory or
+ *   writes succeed.           temporary files. With any other error, it is postponed and not blamed.
  */
 import type { Definition } from '../../app/definition.ts'
 import type { Limits } from '../../app/options.ts'
@@ -28,14 +27,17 @@ import { reportRetry } from '../diagnostics.ts'
 import type { Stalls } from '../health/stall-tracker.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 
-/** Failures in a row, with a write that went through after each, until a batch is split; and until a lone command is blamed. */
+/**
+ * The number of consecutive failures after which a batch is split, and after which a single command is blamed. A
+ * failure counts only if a probe write succeeds after it.
+ */
 const splitFailuresMin = 3
 const blameFailuresMin = 6
-/** Between two looks for other commands during a pause, in milliseconds. */
+/** The interval between checks for other waiting commands during a backoff, in milliseconds. */
 const pollMs = 20
-/** Between two questions to a home that is away, in milliseconds. */
+/** The interval between probes while home is unavailable, in milliseconds. */
 export const homeProbeMs = 250
-/** Failures that may depend on what the commands do. */
+/** The errors that the commands' own statements may cause. */
 const statementErrorCodes: readonly ErrorCode[] = ['engine-unavailable', 'disk-full', 'sql-conflict', 'transaction-aborted']
 
 export interface OutageContext {
@@ -45,34 +47,37 @@ export interface OutageContext {
   readonly backlog: Pick<Backlog, 'refuse' | 'commandLists' | 'hasMore'>
   readonly writeHealth: Pick<WriteHealth, 'recordFailure'>
   readonly stalls: Stalls
-  /** Whether commands come through a queue. */
+  /** True if commands arrive through a command queue. */
   readonly hasQueue: boolean
-  /** Databases that are away and have had their tries: when their commands made way last, on the monotonic clock. */
+  /**
+   * For each unavailable database whose retries are exhausted, the last time that its commands were refused or
+   * postponed, on the monotonic clock.
+   */
   readonly retriesExhaustedAt: Map<string, number>
-  /** Aborts when the owner stops: then nothing is waited for. */
+  /** Aborts when the owner stops, which cancels all waits. */
   readonly stopped: AbortSignal
 }
 
 export interface FailedAttempt {
-  /** Those that were to be applied. */
+  /** The commands that the attempt was to apply. */
   readonly ready: readonly Command[]
-  /** With those that were to be parked or buried. */
+  /** The commands in `ready`, plus the commands that were to be parked or stored as dead letters. */
   readonly all: readonly Command[]
-  /** Whether it came as far as to a handler. */
+  /** True if the attempt got as far as calling a handler. */
   readonly wasCalled: boolean
 }
 
-/** What is different at the next try. */
+/** The changes to make before the next attempt of the batch. */
 export interface NextAttempt {
   readonly refused: ReadonlySet<Command>
   readonly toPostpone: readonly Command[]
-  /** The cause is one of the commands. */
+  /** True if one of the commands causes the failure, and must be isolated. */
   readonly mustIsolate: boolean
 }
 
 const unchanged: NextAttempt = { refused: new Set(), toPostpone: [], mustIsolate: false }
 
-/** What callers hear whose commands are given up for a failure of the storage. */
+/** Returns the error that callers receive when their commands are refused because of a storage failure. */
 export function refusalAfter(failure: HeadraceError, { retryMaxMs }: Pick<Limits, 'retryMaxMs'>): HeadraceError {
   return new HeadraceError(failure.code, failure.message, { retryAfterMs: retryMaxMs, cause: failure })
 }
@@ -81,25 +86,25 @@ export class Outage {
   readonly #context: OutageContext
   readonly #startedAt = performance.now()
   #failures = 0
-  /** Failures in a row after which another write went through. */
+  /** The number of consecutive failures after which a probe write succeeded. */
   #isolatedFailures = 0
-  /** The batch was split for such failures: its halves need not show them as often. */
+  /** True if the batch was already split because it failed while other writes succeeded. Its halves are then split after fewer failures. */
   #isSplit = false
-  /** Home did not answer the last question, which may have been in the pause before. */
+  /** True if home did not respond to the last probe, which may have been sent during the previous backoff. */
   #isHomeUnavailable = false
 
   constructor(context: OutageContext) {
     this.#context = context
   }
 
-  /** For the first half of a batch that is split. This one goes on with the second half. */
+  /** Creates the `Outage` for the first half of a split batch. This object continues with the second half. */
   forFirstHalf(): Outage {
     const part = new Outage(this.#context)
     part.#isSplit = this.#isSplit
     return part
   }
 
-  /** Resolves when it is time for the next try. Throws the error when the owner stops, and what ends the owner. */
+  /** Resolves when the next attempt may start. Throws `error` if the owner is stopping. Also throws errors that are fatal to the owner. */
   async handleFailure(error: HeadraceError, attempt: FailedAttempt): Promise<NextAttempt> {
     const { definition, writeHealth, stopped } = this.#context
     writeHealth.recordFailure(error)
@@ -113,7 +118,10 @@ export class Outage {
     return this.#retryOrRefuse(error, attempt.all, (ms) => this.#pauseUntilAvailable(ms))
   }
 
-  /** A pause that ends early when home was away, and answers again: pauses grow to seconds, and callers would wait them out. */
+  /**
+   * Waits for `ms`, but returns early if home was unavailable and responds again. The backoff grows to several seconds,
+   * and callers would otherwise wait that long for no reason.
+   */
   async #pauseUntilAvailable(ms: number): Promise<void> {
     const { home, stopped } = this.#context
     const until = performance.now() + ms
@@ -128,7 +136,10 @@ export class Outage {
     await pause(leftMs(), stopped)
   }
 
-  /** The server beside home whose disk is full, when some of these commands do not use it; else null. */
+  /**
+   * Returns the name of the database server other than home whose disk is full, if only some of these commands use that
+   * server. Otherwise returns null.
+   */
   #fullDatabaseOfSome(error: HeadraceError, ready: readonly Command[]): string | null {
     if (error.code !== 'disk-full' || isTemporaryFileError(error)) return null
     const server = this.#context.home.servers?.find(({ name }) => name === error.details?.['database'])?.name
@@ -140,7 +151,7 @@ export class Outage {
   async #retryOrRefuse(error: HeadraceError, commands: readonly Command[], wait: (ms: number) => Promise<void>): Promise<NextAttempt> {
     const { batchRetriesMax, retryBaseMs, retryMaxMs } = this.#context.limits
     this.#failures += 1
-    // A full disk does not pass in the time that a caller waits.
+    // A full disk is not retried, because it will not be freed within the time that a caller waits.
     if (error.code !== 'disk-full' && this.#failures <= batchRetriesMax) {
       await wait(backoffMs(this.#failures - 1, retryBaseMs, retryMaxMs))
       return unchanged
@@ -150,7 +161,7 @@ export class Outage {
     return { ...unchanged, refused }
   }
 
-  /** Refuses those that may still be refused. */
+  /** Refuses and returns the commands that are not yet durable. Durable commands can no longer be refused. */
   #refuse(error: HeadraceError, commands: readonly Command[]): Set<Command> {
     const { backlog, limits } = this.#context
     const refused = commands.filter(({ isDurable }) => !isDurable)
@@ -162,7 +173,7 @@ export class Outage {
     const { retriesExhaustedAt, limits, stopped } = this.#context
     const users = ready.filter(({ definition }) => usesDatabase(definition, database))
     const others = users.length < ready.length ? 'yes' : this.#areOthersWaiting(database)
-    // The tries count for the outage, not for each batch of a backlog. What is set aside comes again within retryMaxMs.
+    // The retry limit applies to the whole outage, not to each batch of a backlog. Postponed commands are retried within retryMaxMs.
     const isSameOutage = this.#startedAt - (retriesExhaustedAt.get(database) ?? Number.NEGATIVE_INFINITY) <= 2 * limits.retryMaxMs
     const isExhausted = isSameOutage || this.#failures >= limits.batchRetriesMax
     if (others === 'yes' || (others === 'perhaps' && isExhausted)) {
@@ -175,7 +186,10 @@ export class Outage {
     })
   }
 
-  /** Whether a command that does not use this database waits in memory, or may wait where nobody sees it. */
+  /**
+   * Returns 'yes' if a command that does not use this database is waiting in memory, and 'perhaps' if such a command
+   * may be waiting in home or in the queue.
+   */
   #areOthersWaiting(database: string): 'yes' | 'perhaps' | 'no' {
     const { definition, backlog, hasQueue } = this.#context
     const others = new Set([...definition.commands.values()].filter((each) => !usesDatabase(each, database)))
@@ -186,12 +200,15 @@ export class Outage {
     return backlog.hasMore || hasQueue ? 'perhaps' : 'no'
   }
 
-  /** Whether the commands may have caused a failure, since another write goes through: in home, or in the database that seems `unavailable`. */
+  /**
+   * Returns true if the commands may have caused the failure, because a probe write succeeds. The probe goes to the
+   * `unavailable` database, or to home if that is null.
+   */
   async #failsAlone(error: HeadraceError, { ready, wasCalled }: FailedAttempt, unavailable: string | null): Promise<boolean> {
     const { home } = this.#context
     if (unavailable !== null && !isReadOnlyTransactionError(error)) return false
     if (!wasCalled || !statementErrorCodes.includes(error.code)) return false
-    // The others end by themselves: they are refused.
+    // Commands that are not durable need no isolation, because they are refused when the retries are exhausted.
     if (!mayBeCausedByCommand(error) && !ready.every(({ isDurable }) => isDurable)) return false
     try {
       await (unavailable === null ? home.probe() : home.servers?.find(({ name }) => name === unavailable)?.probeOnce(true))
@@ -205,7 +222,8 @@ export class Outage {
   async #isolateCause(error: HeadraceError, ready: readonly Command[]): Promise<NextAttempt> {
     const { limits, stopped } = this.#context
     const isBlamed = ready.length === 1 && mayBeCausedByCommand(error)
-    // To fill a disk takes long, and harms whoever else writes to it.
+    // Act on the first failure if temporary files filled the disk. Filling a disk takes long, and harms every other program that
+    // writes to it.
     const failuresMin = isTemporaryFileError(error) ? 1 : isBlamed ? blameFailuresMin : this.#isSplit ? 1 : splitFailuresMin
     this.#isolatedFailures += 1
     if (this.#isolatedFailures < failuresMin) {

@@ -1,4 +1,7 @@
-/** What becomes of a command that failed alone: it waits and is tried again, or it is a dead letter, and its key is skipped or blocked. */
+/**
+ * Decides what happens to a command that failed when it ran alone. The command is either retried after a delay or
+ * becomes a dead letter. After a dead letter, its key either continues with the next command or is blocked.
+ */
 import type { Limits } from '../../app/options.ts'
 import {
   isOutOfConnections,
@@ -19,14 +22,14 @@ import { failedOutcome } from '../outcome.ts'
 import type { Command } from '../command.ts'
 
 export const retriesDefault = 3
-/** How long after it was accepted a command may wait for a node whose app knows it, in milliseconds. */
+/** How long after its acceptance a command may wait for a node whose app defines that command, in milliseconds. */
 const unknownMsMax = 3_600_000
-/** How often the process of a command may be killed from outside while the command runs alone, before the command counts as the cause. */
+/** How often the owner process may be killed externally while a command runs alone, before that command is considered the cause. */
 export const killsMax = 10
-/** Longest error message that a dead letter keeps, in characters. */
+/** The maximum length of the error message that a dead letter stores, in characters. */
 const messageMax = 2_000
 
-/** Errors that the same input meets again however often it is tried. */
+/** Errors that recur on every attempt with the same input. */
 const permanentCodes: readonly ErrorCode[] = [
   'handler-died',
   'input-invalid',
@@ -48,7 +51,7 @@ const permanentCodes: readonly ErrorCode[] = [
   'message-too-large',
 ]
 
-/** Errors of the storage that pass by themselves: the batch is repeated whole. */
+/** Transient storage errors, after which the whole batch is retried. */
 const transientCodes: readonly ErrorCode[] = [
   'sql-busy',
   'disk-full',
@@ -59,10 +62,13 @@ const transientCodes: readonly ErrorCode[] = [
   'transaction-aborted',
 ]
 
-/** Errors after which this owner must not go on. */
+/** Errors after which this owner must stop. */
 const fatalCodes: readonly ErrorCode[] = ['storage-failed', 'fenced', 'epoch-outdated', 'data-corrupt']
 
-/** These ask only about errors of home and of the databases, never about what a handler threw: that may be any error. */
+/**
+ * Returns true for a transient storage error. Use this predicate and the following ones only on errors from home and
+ * the databases. A handler may throw any error, so its errors must not be classified.
+ */
 export function isOutage(error: unknown): error is HeadraceError {
   return HeadraceError.is(error) && (transientCodes.includes(error.code) || isConnectionRejected(error))
 }
@@ -71,17 +77,23 @@ export function isFatal(error: unknown): error is HeadraceError {
   return HeadraceError.is(error) && fatalCodes.includes(error.code)
 }
 
-/** Home was closed under a batch that did not end in time. */
+/** Returns true if home was closed during a batch that did not finish in time. */
 export function isClosed(error: unknown): boolean {
   return HeadraceError.is(error) && error.code === 'stopping'
 }
 
-/** Another program holds a row. It is asked about errors of home and of the databases alone, like those above. */
+/**
+ * Returns true if another program has locked a row. Use it only on errors from home and the databases, never on errors
+ * that a handler threw.
+ */
 export function isRowLocked(error: unknown): boolean {
   return HeadraceError.is(error) && error.code === 'row-locked'
 }
 
-/** The error or its cause, when that says that another transaction was in the way; else null. Not for what a handler threw. */
+/**
+ * Returns the error or its cause if it reports a conflict with another transaction, and otherwise null. Do not use it
+ * on errors that a handler threw.
+ */
 export function conflictIn(error: unknown): HeadraceError | null {
   if (!HeadraceError.is(error)) return null
   if (isRowLocked(error) || isLockedAtCommit(error) || isDeadlock(error) || isSnapshotConflict(error)) return error
@@ -89,9 +101,9 @@ export function conflictIn(error: unknown): HeadraceError | null {
 }
 
 /**
- * Whether a command can bring this failure about on a server that is well: it has
- * ended its session, made its transaction read-only, or needs more locks, memory or temporary files than there are.
- * A server that is slow or read-only, or whose tables cannot grow, is like that for everybody.
+ * Returns true if a command can cause this failure on a healthy server. A command can terminate its session, make its
+ * transaction read-only, or exhaust locks, memory or temporary files. In contrast, a server that is slow, read-only or
+ * unable to grow its tables affects all commands.
  */
 export function mayBeCausedByCommand(error: HeadraceError): boolean {
   if (error.code !== 'engine-unavailable') return isTemporaryFileError(error)
@@ -102,11 +114,14 @@ export function mayBeCausedByCommand(error: HeadraceError): boolean {
   return cause.code === 'transaction-unknown' || mayBeCausedByCommand(cause)
 }
 
-/** The database beside home that takes no batch for now, so that only those who use it need wait; else null. */
+/**
+ * Returns the name of the database other than home that currently accepts no batches, so that only the commands that
+ * use it need to wait. Returns null if the error names no such database.
+ */
 export function unavailableDatabase(error: HeadraceError, home: Pick<Home, 'shared'>): string | null {
   const unavailable = error.details?.['away']
   if (typeof unavailable === 'string') return unavailable
-  // A home that is shared is the only database of its app.
+  // If several nodes share home, home is the app's only database.
   if (home.shared) return null
   return isConnectionRejected(error) ? String(error.details?.['database']) : readOnlyDatabase(error)
 }
@@ -117,23 +132,23 @@ export function isStorageError(error: unknown): boolean {
 
 export interface RetryDecision {
   readonly command: Command
-  /** The command as home keeps it while it waits for its next try. */
+  /** The command as home stores it until its next attempt. */
   readonly entry: Entry
-  /** Whether its key waits, with everything behind it. */
+  /** True if the command's key is blocked, so that all later commands with that key wait. */
   readonly blocks: boolean
-  /** When the key is tried again; null when the command has its outcome. */
+  /** The time of the key's next attempt. Null if the command has its final outcome. */
   readonly retryAt: number | null
-  /** Null while it is tried again. */
+  /** The final outcome of the command. Null if the command will be retried. */
   readonly outcome: StoredOutcome | null
   readonly deadLetter: DeadLetter | null
-  /** Why it is tried again; undefined when it has not failed, or is a dead letter. */
+  /** The error that causes the retry. Undefined if the command has not failed, or has become a dead letter. */
   readonly failure?: Pick<DeadLetter, 'code' | 'message'>
 }
 
 export function decideRetry(command: Command, error: unknown, limits: Pick<Limits, 'retryBaseMs' | 'retryMaxMs'>): RetryDecision {
   const { definition } = command
   const isPermanent = HeadraceError.is(error) && permanentCodes.includes(error.code)
-  // Home has counted the tries that ended with their process.
+  // Home has already counted the attempts during which the process died.
   const attempts = command.entry.attempts + (isPermanent && error.code === 'handler-died' ? 0 : 1)
   const entry = { ...command.entry, attempts }
   if (!isPermanent && attempts <= (definition?.options.retries ?? retriesDefault) && entry.kills < killsMax) {
@@ -147,7 +162,7 @@ function failureOf(error: unknown): { readonly code: ErrorCode; readonly message
   return { code: HeadraceError.is(error) ? error.code : 'handler-failed', message: errorMessage(error, messageMax) }
 }
 
-/** `entry` has its last try counted. */
+/** Turns a failed command into a dead letter. `entry.attempts` must already include the last attempt. */
 export function toDeadLetter(command: Command, entry: Entry, error: unknown): RetryDecision {
   const { code, message } = failureOf(error)
   const blocks = command.definition?.options.onDeadLetter === 'block'
@@ -157,18 +172,18 @@ export function toDeadLetter(command: Command, entry: Entry, error: unknown): Re
 }
 
 /**
- * Whether a node with a newer version of the app may still apply this command. It
- * has accepted it, and left: versions are changed node by node, and may be changed back.
+ * Returns true if this node does not define the command, but a node with a newer version of the app may still apply it.
+ * Such a node accepted the command and then left, which can happen because versions are deployed node by node and may
+ * be rolled back.
  */
 export function isForOtherNodes({ definition, entry }: Command, home: Pick<Home, 'shared'>): boolean {
   return definition === null && home.shared && Date.now() - entry.acceptedAt < unknownMsMax
 }
 
 /**
- * A command that needs what it will get without being changed: a row that another
- * program holds, a node that knows it. Its key waits for a tenth of the time that
- * the command has waited so far. That is no failure of the command, however often
- * it happens.
+ * Postpones a command that can succeed later without any change, for example when another program releases a row or a
+ * node that defines the command takes over. The key waits for a tenth of the time that the command has waited so far.
+ * Postponing never counts as a failure of the command.
  */
 export function postpone(command: Command, { retryBaseMs, retryMaxMs }: Pick<Limits, 'retryBaseMs' | 'retryMaxMs'>): RetryDecision {
   const waitedMs = Date.now() - command.entry.acceptedAt
@@ -176,7 +191,7 @@ export function postpone(command: Command, { retryBaseMs, retryMaxMs }: Pick<Lim
   return { command, entry: { ...command.entry }, blocks: true, retryAt, outcome: null, deadLetter: null }
 }
 
-/** Why a suspect is not tried again, or null: its process died with it too often. */
+/** Returns the error for a suspect that must not be retried, because the process died too often while it ran. Otherwise returns null. */
 export function crashLimitError({ entry, definition }: Command): HeadraceError | null {
   const { suspect, attempts, kills } = entry
   if (!suspect || (attempts <= (definition?.options.retries ?? retriesDefault) && kills < killsMax)) return null

@@ -1,6 +1,6 @@
 /**
- * What a doctor asks the databases on servers. Each look has a connection of its own, since the
- * pools of the app may be used up; with a pool of the user it takes one of those.
+ * Probes the database servers for `headrace doctor`. Each probe opens a separate connection, because the app's pools
+ * may be exhausted. If the user supplied a pool, the probe takes a connection from that pool.
  */
 import type { DatabaseHandle } from '../../databases/contract.ts'
 import { isOutOfConnections } from '../../databases/failure-contract.ts'
@@ -12,11 +12,14 @@ import { Lifetime } from '../../std/async/lifetime.ts'
 import { singleFlight } from '../../std/async/single-flight.ts'
 import { timedOut } from '../../std/async/timeout.ts'
 
-/** Longest time of a look, in milliseconds: less than a diagnosis waits for it. */
+/** The timeout of a probe, in milliseconds. It is shorter than the timeout of the whole diagnosis. */
 export const probeMsMax = 3_000
-/** A transaction that is younger, in milliseconds, is named only when it is known to hold the row: it may be the batch itself. */
+/**
+ * A transaction younger than this many milliseconds is reported only if it is known to hold the row lock, because it
+ * may be the batch's own transaction.
+ */
 const suspectMsMin = 1_000
-/** Holders that one finding names. */
+/** The maximum number of lock holders that one finding names. */
 const holdersMax = 3
 
 const isOnServer = (handle: DatabaseHandle): handle is ParticipantHandle =>
@@ -36,7 +39,7 @@ async function probeDatabase<T>(handle: ParticipantHandle, request: (participant
   }
 }
 
-/** Makes the operation that tells whether this node reaches each database. */
+/** Creates the operation that reports whether this node can reach each database server. */
 export function databasesOperation(databases: readonly DatabaseHandle[]): () => Promise<Finding[]> {
   return singleFlight(() => Promise.all(databases.filter(isOnServer).map(checkReachable)))
 }
@@ -69,7 +72,7 @@ export interface LockHolderReport {
   readonly holders: readonly LockHolder[]
 }
 
-/** Who holds a row, in words. Never rejects. */
+/** Finds the sessions that hold a lock, and describes them in text. Never rejects. */
 export async function findLockHolders(handle: DatabaseHandle | undefined, lock: LockedResource): Promise<LockHolderReport> {
   const keepShort = 'Keep transactions on these rows short.'
   const unknownHolder = (reason: string, remedy: string): LockHolderReport => ({

@@ -1,15 +1,15 @@
 /**
- * Tells when a limit refuses every new command, so that the node is not ready.
+ * Detects when a limit causes every new command to be refused, so that the node reports itself as not ready.
  *
- * A limit that only an operator or the end of a retention frees counts at once. A backlog
- * drains by itself, and is at its limit again and again during an overload. It counts only
- * when no command has got in for as long as a trouble must last (`std/async/health-probe.ts`).
+ * A storage limit counts immediately, because only an operator or the end of a retention period frees capacity. A
+ * backlog drains automatically, and reaches its limit repeatedly during an overload. A backlog limit therefore counts
+ * only if no command has been admitted for the threshold of a sustained failure (`std/async/health-probe.ts`).
  */
 import type { Limits } from '../../app/options.ts'
 import { SustainedFailure } from '../../std/async/health-probe.ts'
 import type { AdmissionControl } from '../admission/admission-control.ts'
 
-/** A backlog that has no room for an input of this size is full, in bytes. It rarely reaches waitingBytesMax exactly. */
+/** The backlog counts as full if it has no capacity for an input of this many bytes, because it rarely reaches waitingBytesMax exactly. */
 const smallInputBytes = 512
 
 export class ExhaustedLimits {
@@ -25,20 +25,20 @@ export class ExhaustedLimits {
     this.#commands = commands
   }
 
-  /** Why every new command is refused; null when some are not. */
+  /** The reason why every new command is refused. Null if some commands are still accepted. */
   get reason(): string | null {
     const limit = this.#exhaustedStorageLimit ?? (this.#backlogFailure.reason === null ? null : this.#exhaustedBacklogLimit)
     return limit === null ? null : `New commands are refused, because ${limit} is reached. Run headrace doctor --url for the remedy.`
   }
 
-  /** To be called regularly, and whenever a batch has made room. */
+  /** Checks the backlog limits. Call this regularly, and whenever a batch has freed capacity. */
   poll(): void {
     const limit = this.#exhaustedBacklogLimit
     if (limit === null) this.#backlogFailure.reset()
     else this.#backlogFailure.record(limit)
   }
 
-  /** A command has passed the limits. */
+  /** Records that a command was admitted, which shows that the backlog is not permanently full. */
   recordAdmission(): void {
     this.#backlogFailure.reset()
   }

@@ -1,8 +1,8 @@
 /**
- * What is wrong in an owner, for `headrace doctor --url` and for the log alike.
+ * Detects the problems of an owner, both for `headrace doctor --url` and for the log.
  *
- * Whether there is a trouble is known from memory, so it is known while home is silent.
- * Only its explanation may ask a database, within a bound.
+ * Detection uses only state in memory, so it works while home is unresponsive. Only the explanation of a problem may
+ * query a database, and that query has a timeout.
  */
 import type { AnyCommand } from '../../app/command.ts'
 import type { DatabaseHandle } from '../../databases/contract.ts'
@@ -23,11 +23,14 @@ import type { TenantCounts, RecentTenantCounts } from '../admission/tenant-count
 import type { DetectedProblem } from './problem-log.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 
-/** A shorter wait, in milliseconds, is no trouble. */
+/** A wait shorter than this many milliseconds is not reported as a problem. */
 const problemMsMin = 1_000
-/** Fewer refusals within some seconds are no flood. */
+/** The minimum number of refusals within a few seconds that is reported as an overload. */
 const floodRefusalsMin = 10
-/** Tables whose holders are looked up, each on a connection of its own; and the keys and tenants that a finding names. */
+/**
+ * The maximum number of tables whose lock holders are looked up, each on a separate connection, and the maximum number
+ * of keys or tenants that a finding names.
+ */
 const tablesMax = 3
 const namedMax = 3
 
@@ -60,7 +63,7 @@ export class HealthChecks {
     this.#sources = sources
   }
 
-  /** With a line for what is well, too. */
+  /** Returns the findings for `headrace doctor`, including findings for the checks that pass. */
   async findings(): Promise<Finding[]> {
     const { home, tenants, relay, commands, costHistory } = this.#sources
     const deadLetters = readDeadLetters(home)
@@ -74,7 +77,7 @@ export class HealthChecks {
     return [...found, ...eventFindings(relay.held, 'answer' in read ? read.answer.events : null), ...deadLetterFindings(read)]
   }
 
-  /** Dead letters and events that wait are not among them: they have their own lines in the log. */
+  /** Returns the current problems. Dead letters and unpublished events are not included, because they are logged separately. */
   detect(deadLetters: () => Promise<ProbeResult<DeadLetterSummary>> = () => readDeadLetters(this.#sources.home)): DetectedProblem[] {
     const { home, backlog, stalls, tenants, writeHealth } = this.#sources
     const problems: DetectedProblem[] = []
@@ -125,12 +128,12 @@ export class HealthChecks {
       const slow = `The current work has taken ${formatElapsed(ms)} so far, in several steps. ${batch} last waited for ${waitsFor[phase]}.`
       return finding('home', 'warn', slow, 'Check again to see which step is slow. The slow step blocks all other commands.', details)
     }
-    // The steps begin anew with each try.
+    // After a failure, report the total time, because the phases restart with each attempt.
     const waits = `${batch} waited ${formatElapsed(failure === null ? phaseMs : ms)} so far for ${waitsFor[phase]}.`
     const found =
       failure === null ? waits : `${waits} The last attempt failed: ${asSentence(failure.message.slice(0, quotedCharactersMax))}`
     const isOnlyFiles = databases.every(({ engine }) => engine === 'sqlite')
-    // Home waits by timer for nothing but the lock of a file.
+    // A SQLite home waits asynchronously only for a file lock, so a wait in these phases means that the file is locked.
     if (
       failure === null
         ? isOnlyFiles && (phase === 'begin' || phase === 'keep')
@@ -167,7 +170,10 @@ export class HealthChecks {
     return finding('clean-up', 'warn', message, next, { database, table, ms: Math.round(ms), holders })
   }
 
-  /** The first key has waited longest. The others may wait for other rows, and other sessions. */
+  /**
+   * Describes a group of keys that wait for locked rows in one table. Only the lock of the first key, which has waited
+   * longest, is looked up. The other keys may be waiting for other rows and sessions.
+   */
   async #lockedRowFinding(group: readonly [LockBlockedKey, ...LockBlockedKey[]]): Promise<Finding> {
     const [{ key, database, table, row = null, command, ms }] = group
     const handle = this.#sources.databases.find(({ name }) => name === database)
@@ -200,7 +206,7 @@ function diskFullFinding(error: string): Finding {
   )
 }
 
-/** `events`: how many wait, of all topics; null where home did not tell. */
+/** `events` is the number of unpublished events across all topics, or null if it could not be read from home. */
 function eventFindings(held: readonly BlockedTopic[], events: number | null): Finding[] {
   const isFull = ({ error }: BlockedTopic): boolean => error.code === 'queue-full'
   const lasting = held.filter(({ ms }) => ms >= problemMsMin)

@@ -1,4 +1,4 @@
-/** What the owner tells of its health (`link/health-contract.ts`). */
+/** Computes the health metrics that the owner reports (`link/health-contract.ts`). */
 import { isOutOfConnections, isTemporaryFileError } from '../../databases/failure-contract.ts'
 import type { OwnerHealthMetrics, StorageFault } from '../../link/health-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -6,10 +6,14 @@ import type { Stalls } from './stall-tracker.ts'
 import type { TenantCounts } from '../admission/tenant-counts.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 
-/** Tables, and tenants, that are named. */
+/** The maximum number of tables, and of tenants, that the metrics name. */
 const namesMax = 5
 
-/** What only home has came after what is in memory. `inQueueSince` is of the oldest command in a queue in front. */
+/**
+ * Returns the age of the oldest waiting command that is not parked. Commands that are only in home are ignored, because
+ * they are newer than the commands in memory. `inQueueSince` is the time since which the oldest command in the command
+ * queue has been waiting.
+ */
 export function oldestUnparkedMs(backlog: Backlog, inQueueSince: number | null, now: number): number {
   let since = inQueueSince ?? now
   for (const commands of backlog.commandLists)
@@ -27,7 +31,7 @@ export function ownerHealthMetrics(stalls: Stalls, tenants: TenantCounts, unpark
     const name = `${database} ${table}`
     if (tables.size < namesMax && !tables.has(name)) tables.set(name, { database, table, ms })
   }
-  // After a failure the step stays while the next try is waited for.
+  // After a failure, the phase keeps its value during the backoff, although no commit is in progress.
   const isCommitting = work !== null && work.failure === null && (work.phase === 'commit' || work.phase === 'keep')
   return {
     batchMs: work?.ms ?? 0,
@@ -44,7 +48,10 @@ export function ownerHealthMetrics(stalls: Stalls, tenants: TenantCounts, unpark
   }
 }
 
-/** The trouble that a failure of the storage shows, by itself or by its cause; null for one that a command or a transaction has alone. */
+/**
+ * Returns the kind of storage fault that an error or its cause indicates. Returns null if the error affects only one
+ * command or transaction.
+ */
 export function storageFaultOf(error: unknown): StorageFault | null {
   if (!HeadraceError.is(error)) return null
   if (isOutOfConnections(error)) return 'crowded'

@@ -1,4 +1,4 @@
-/** What a doctor is told of blocked keys and dead letters: which error is behind them. */
+/** Builds the findings of `headrace doctor` about blocked keys and dead letters, grouped by the error that caused them. */
 import type { DeadLetter, Home } from '../../home/contract.ts'
 import { type ProbeResult, runProbe, type Finding, finding, quotedCharactersMax, asSentence } from '../../link/finding-contract.ts'
 import { errorPattern } from '../../std/errors/error-pattern.ts'
@@ -8,19 +8,25 @@ import { shellWord } from '../../std/text/shell-quoting.ts'
 import type { BlockedKeyInfo, BlockCause } from '../backlog/blocked-keys.ts'
 import { probeMsMax } from './database-probes.ts'
 
-/** Dead letters that are read, the oldest first, and at once: each comes with its input. */
+/**
+ * The limits on reading dead letters, in total and per page. The oldest are read first. The limits are needed because
+ * each dead letter includes its input.
+ */
 const deadLettersReadMax = 500
 const pageMax = 50
 const pageBytesMax = 1024 ** 2
 const pagesMax = 20
-/** Keys with a known error that are told apart by it: each costs a pattern, in the thread that applies commands. */
+/**
+ * The maximum number of blocked keys that are grouped by their error. Each key requires computing an error pattern on
+ * the thread that applies commands.
+ */
 const explainedMax = 2_000
-/** Characters of a pattern by which errors are told apart. */
+/** The number of characters of an error pattern that are compared when errors are grouped. */
 const patternMax = 200
-/** Errors that are told, and keys that are named with each. */
+/** The maximum number of errors that are reported, and of keys that are named for each error. */
 const errorsMax = 5
 const keysMax = 3
-/** A command that is still tried after so many milliseconds needs a person. */
+/** A command that is still being retried after this many milliseconds needs an operator's attention. */
 const transientMsMax = 5_000
 
 type DeadLetterInfo = BlockCause & Pick<DeadLetter, 'key' | 'blocks'>
@@ -28,9 +34,9 @@ type DeadLetterInfo = BlockCause & Pick<DeadLetter, 'key' | 'blocks'>
 export interface DeadLetterSummary {
   readonly dead: number
   readonly deadEvents: number
-  /** Events that wait to be published. */
+  /** The number of events that are waiting to be published. */
   readonly events: number
-  /** Not all, where there are many. */
+  /** The oldest dead letters. The list is incomplete if there are many. */
   readonly oldest: readonly DeadLetterInfo[]
 }
 
@@ -45,7 +51,7 @@ export function readDeadLetters(home: Pick<Home, 'counts' | 'deadLetters'>): Pro
       for (const { id, key, blocks, command, position, acceptedAt, code, message } of page)
         oldest.push({ id, key, blocks, command, position, acceptedAt, code, message: message.slice(0, quotedCharactersMax) })
       if (page.length === 0 || performance.now() > until) break
-      // A file is read in this thread: batches get their turn.
+      // A SQLite file is read on this thread, so yield to the event loop to let batches run.
       await new Promise(setImmediate)
     }
     return { dead, deadEvents, events, oldest }
@@ -77,7 +83,10 @@ export function deadLetterFindings(deadLetters: ProbeResult<DeadLetterSummary>):
   ]
 }
 
-/** Those that a dead letter blocks come first, and among equals the error with the most keys. */
+/**
+ * Returns one finding for each group of keys that the same error blocks. Keys blocked by a dead letter come first.
+ * Within each kind, the error with the most keys comes first.
+ */
 export function keyFindings(blocked: Iterable<BlockedKeyInfo>, deadLetters: ProbeResult<DeadLetterSummary>): Finding[] {
   const blocking = new Map(
     ('answer' in deadLetters ? deadLetters.answer.oldest : []).filter(({ blocks }) => blocks).map((each) => [each.key, each]),
@@ -86,7 +95,8 @@ export function keyFindings(blocked: Iterable<BlockedKeyInfo>, deadLetters: Prob
   const explained = { held: 0, others: 0 }
   let unread = 0
   for (const each of blocked) {
-    // Memory knows no dead letter from before this owner, and home knows which ones were dropped since.
+    // Prefer the dead letter from home. Memory has no dead letters from before this owner started, and only home shows which dead
+    // letters have since been dropped.
     const deadLetter = each.retryAt === null ? blocking.get(each.key) : undefined
     if (deadLetter !== undefined) keys.push({ ...each, cause: deadLetter })
     else if (each.cause === null || explained[each.retryAt === null ? 'held' : 'others']++ < explainedMax) keys.push(each)
@@ -140,32 +150,39 @@ function blockedKeysFinding(group: readonly [BlockedKeyInfo, ...BlockedKeyInfo[]
   )
 }
 
-/** `count`: how many there are, with those that are not named. */
+/** `count` is the total number of keys, including the keys that are not listed in `keys`. */
 export function formatKeys(keys: readonly string[], count: number): string {
   const names = keys.map((key) => JSON.stringify(key)).join(', ')
   return `The ${count === 1 ? 'key' : 'keys'} ${names}${count > keys.length ? ` and ${count - keys.length} more` : ''}`
 }
 
-/** Without the last word of a message that was cut, so that it is a part of the pattern that `dlq` finds. */
+/**
+ * Returns the pattern by which an error is grouped. The last word of a truncated message is omitted, so that the result
+ * is a substring of the pattern that `headrace dlq` matches.
+ */
 function patternOf(key: string, { id, message }: BlockCause): string {
   const wholeWords = message.length < quotedCharactersMax ? message : message.slice(0, message.lastIndexOf(' ') + 1)
   return errorPattern({ id, key, message: wholeWords }).slice(0, patternMax)
 }
 
-/** The first, with the pattern for its message where the messages differ. */
+/**
+ * Returns the first dead letter of a group as the group's cause. If the messages in the group differ, the message is
+ * replaced by its pattern.
+ */
 function commonCause([first, ...others]: readonly [DeadLetterInfo, ...DeadLetterInfo[]]): BlockCause {
   return others.every(({ message }) => message === first.message) ? first : { ...first, message: patternOf(first.key, first) }
 }
 
 function redriveAllCommand(key: string, cause: BlockCause): string {
-  // A terminal shows control characters as escapes, which would match nothing.
+  // Cut the pattern at the first control character. The terminal would show that character as an escape sequence, which would
+  // match no dead letter.
   const error = /^\P{C}*/u.exec(patternOf(key, cause))?.[0].trim() || cause.code
   return `headrace dlq redrive --all --command ${shellWord(cause.command)} --error ${shellWord(error)}`
 }
 
 const describeCause = ({ code, message }: BlockCause): string => `${code}: ${asSentence(message)}`
 
-/** The largest group comes first; each keeps the order of its members. */
+/** Groups items by name, largest group first. Each group preserves the order of its items. */
 export function groupsOf<T>(all: readonly T[], nameOf: (each: T) => string): [T, ...T[]][] {
   return [...groupBy(all, nameOf).values()].sort((a, b) => b.length - a.length)
 }

@@ -1,15 +1,15 @@
 /**
- * For how long a trial that succeeds does not count, after a real write has failed. A trial is
- * smaller than a command and goes to other tables, so it may fit where no command does. Only a
- * command can show that, and a node that is not ready gets none: so it says yes at last, but
- * later each time that the trial was wrong.
+ * Ignores successful probes for a while after a real write has failed. A probe is smaller than a command and writes to
+ * other tables, so it can succeed on a disk that is still too full for any command. Only a command can prove the
+ * recovery, but an unready node receives no commands, so a probe must count eventually. The delay grows after each
+ * false recovery.
  */
 
-/** In milliseconds; the last one stands for all further times. */
+/** The delay after each successive false recovery, in milliseconds. The last value applies to all further failures. */
 const delaysMs = [1_000, 4_000, 16_000, 30_000]
 
 export class ProbeBackoff {
-  /** Times that a trial has ended the trouble since the last real write. */
+  /** The number of times that a probe was accepted as a recovery since the last successful real write. */
   #acceptedProbes = 0
   #until = 0
 
@@ -17,13 +17,13 @@ export class ProbeBackoff {
     this.#until = performance.now() + (delaysMs[this.#acceptedProbes] ?? 0)
   }
 
-  /** A real write went through. */
+  /** Records that a real write has succeeded, which resets the delay. */
   recordWrite(): void {
     this.#acceptedProbes = 0
     this.#until = 0
   }
 
-  /** A trial went through. Whether that ends the trouble. */
+  /** Call this after a probe has succeeded. Returns true if the probe counts as a recovery. */
   acceptsProbe(): boolean {
     if (performance.now() < this.#until) return false
     this.#acceptedProbes = Math.min(this.#acceptedProbes + 1, delaysMs.length - 1)

@@ -1,7 +1,7 @@
 /**
- * Logs a problem once when it has lasted, and once when it has been gone for as long. Problems are
- * identified by the name of their check, and there are few checks. The log therefore gets at most two
- * lines per check in ten polls, however often a problem comes and goes.
+ * Logs a problem once when it has persisted for several polls, and once more when it has been absent for the same time.
+ * Problems are identified by the name of their check, and there are few checks. The log therefore gets at most two
+ * lines per check in ten polls, however often a problem appears and disappears.
  */
 import type { Finding } from '../../link/finding-contract.ts'
 import { SustainedFailure } from '../../std/async/health-probe.ts'
@@ -10,13 +10,13 @@ import { formatElapsed } from '../../std/text/format.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 
 const pollEveryMs = 1_000
-/** Reached at the fifth poll in a row, even if the timer fires slightly early. */
+/** This threshold is reached at the fifth consecutive poll, even if the timer fires slightly early. */
 const sustainedMs = 3.5 * pollEveryMs
 
-/** A trouble that is known from memory. Only `explain` may ask a database, and it never rejects. */
+/** A problem that was detected from state in memory. Only `explain` may query a database, and it never rejects. */
 export interface DetectedProblem {
   readonly check: string
-  /** Checks that see nothing while this trouble lasts: theirs is not over for that. */
+  /** The checks that cannot detect anything while this problem lasts. Their problems are not considered resolved during that time. */
   readonly hides?: readonly string[]
   explain(): Promise<readonly Finding[]> | readonly Finding[]
 }
@@ -33,7 +33,7 @@ export class ProblemLog {
   readonly #lifetime: Lifetime
   readonly #tracked = new Map<string, TrackedProblem>()
 
-  /** Looks until `lifetime` is over. */
+  /** Polls for problems until `lifetime` is closed. */
   static watch(app: string, lifetime: Lifetime, detect: () => readonly DetectedProblem[]): void {
     const log = new ProblemLog(app, lifetime)
     lifetime.every(pollEveryMs, 'idle', () => (hasSubscribers('headrace:notice') ? log.update(detect()) : undefined))
@@ -79,7 +79,7 @@ export class ProblemLog {
     this.#publishNotice(message.trimEnd(), { ...first.details, check, trouble: 'began' })
   }
 
-  /** The end has the level of the beginning, so that no log shows only one of them. */
+  /** The start and the end of a problem are logged at the same level, so that no log shows only one of them. */
   #publishNotice(message: string, details: Readonly<Record<string, unknown>>): void {
     publish('headrace:notice', () => ({ app: this.#app, level: 'warn', message, details }))
   }

@@ -1,30 +1,32 @@
 /**
- * What commands wait for, and since when: the work that the loop has in hand, and
- * the keys whose rows another transaction holds. It is read from memory, so it
- * answers while home does not.
+ * Tracks what commands are waiting for, and for how long: the current work of the batch loop, and the keys whose rows
+ * another transaction has locked. The state is held in memory, so it is available while home is unresponsive.
  */
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
 
-/** Held keys that are remembered. Those that were held first stay. */
+/** The maximum number of tracked keys that wait for a row lock. At the limit, the keys that were blocked first are retained. */
 const keysMax = 1_000
-/** A key is forgotten when its next try is late by so many milliseconds: its commands were refused, or dropped. */
+/** A key is removed when its next attempt is overdue by this many milliseconds, because its commands must have been refused or dropped. */
 const lateMsMax = 10_000
-/** Commits are slow when each of the last ones took the first time, and all together the second; they are told for the third. In milliseconds. */
+/**
+ * Commits count as slow if consecutive commits each took at least `each`, and at least `together` in total. Slow
+ * commits are reported for a period of `reported`. All values are in milliseconds.
+ */
 const slowMs = { each: 500, together: 3_000, reported: 10_000 }
 
-/** 'keep' and 'read' move waiting commands to and from home. 'begin', 'handlers' and 'commit' are the steps of a batch. */
+/** 'keep' writes waiting commands to home, and 'read' reads them back. 'begin', 'handlers' and 'commit' are the phases of a batch. */
 export type BatchPhase = 'keep' | 'read' | 'begin' | 'handlers' | 'commit'
 
 export interface CurrentWork {
   readonly phase: BatchPhase
-  /** Since that step began, in milliseconds. */
+  /** The time since the current phase began, in milliseconds. */
   readonly phaseMs: number
-  /** Since the work began, or committed a part of its commands; all tries count. */
+  /** The time since the work began, or since it last committed some of its commands, in milliseconds. Includes all attempts. */
   readonly ms: number
   readonly commands: number
-  /** Why the last try failed, where the storage was the cause. The work is tried again. */
+  /** The storage error of the last attempt, after which the work is retried. Null if there was no such error. */
   readonly failure: { readonly code: ErrorCode; readonly message: string } | null
 }
 
@@ -33,16 +35,16 @@ export interface LockBlockedKey {
   readonly command: string
   readonly database: string
   readonly table: string | null
-  /** The row in that table, where the server names it. */
+  /** The locked row in `table`, if the server reports it. */
   readonly row?: string | undefined
-  /** Since a command of the key first gave way, with no outcome for the key since, in milliseconds. */
+  /** The time since a command of this key first backed off because of a lock, in milliseconds. Any outcome for the key resets it. */
   readonly ms: number
 }
 
 export interface StallSnapshot {
-  /** Null while the loop is idle. */
+  /** The current work of the batch loop. Null while the loop is idle. */
   readonly work: CurrentWork | null
-  /** The one that has waited longest comes first. */
+  /** The keys that are waiting for a row lock, longest wait first. */
   readonly lockBlocked: readonly LockBlockedKey[]
 }
 
@@ -54,13 +56,13 @@ export class Stalls {
   readonly #lockBlocked = new Map<string, Omit<LockBlockedKey, 'ms'> & { readonly since: number; readonly lastConflictAt: number }>()
   #slow: { readonly count: number; readonly ms: number; readonly at: number } | null = null
 
-  /** `retryMaxMs` is the longest pause between two tries of a key; `now` is a monotonic clock, in milliseconds. */
+  /** `retryMaxMs` is the longest delay between two attempts for a key. `now` is a monotonic clock, in milliseconds. */
   constructor(retryMaxMs: number, now: () => number = () => performance.now()) {
     this.#expiryMs = retryMaxMs + lateMsMax
     this.#now = now
   }
 
-  /** The loop takes work in hand, until `workEnded`. */
+  /** Records that the batch loop has started a unit of work, which lasts until `workEnded` is called. */
   workStarted(phase: BatchPhase, commands: number): void {
     const at = this.#now()
     this.#work = { phase, phaseAt: at, at, commands, failure: null }
@@ -72,7 +74,10 @@ export class Stalls {
     this.#work.phaseAt = this.#now()
   }
 
-  /** The failure of the storage that work has met lately, also if that work has ended since: its commands may have been refused. */
+  /**
+   * The most recent storage error, or null if there was none recently. The error is returned even if the failed work
+   * has ended, because that work may have ended by refusing its commands.
+   */
   get lastFailure(): HeadraceError | null {
     const failed = this.#lastFailure
     return failed !== null && (this.#work?.failure != null || this.#now() - failed.at < lateMsMax) ? failed.error : null
@@ -84,12 +89,15 @@ export class Stalls {
     if (this.#work !== null) this.#work.failure = { code, message }
   }
 
-  /** These commands have given way to another transaction. `table` is that of the statement, where the server names none. */
+  /**
+   * Records that these commands backed off because of another transaction's lock. `table` is the table of the failed
+   * statement, and is used if the server names no table.
+   */
   recordLockConflict(conflict: HeadraceError, table: string | null, commands: readonly Command[]): void {
     const lastConflictAt = this.#now()
     if (this.#lockBlocked.size >= keysMax) this.#expireKeys(lastConflictAt)
     const { database, lockedTable = table, lockedRow } = conflict.details ?? {}
-    // Only the statement tells the schema.
+    // Prefer the table name from the statement, because only that name includes the schema.
     const tableName = table?.endsWith(`.${lockedTable}`) ? table : lockedTable
     const location = { database: String(database), table: tableName === null ? null : String(tableName) }
     for (const { entry } of commands) {
@@ -111,12 +119,12 @@ export class Stalls {
     for (const command of outcomes.keys()) if (!repeated.has(command)) this.#lockBlocked.delete(command.entry.key)
   }
 
-  /** The commit of a file holds the thread, so nobody sees it while it lasts. */
+  /** Records the duration of a finished commit. A SQLite commit blocks the thread, so it cannot be observed while it is in progress. */
   recordCommitTime(ms: number): void {
     this.#slow = ms < slowMs.each ? null : { count: (this.#slow?.count ?? 0) + 1, ms: (this.#slow?.ms ?? 0) + ms, at: this.#now() }
   }
 
-  /** The last commits, and their time together; null unless they were slow. */
+  /** The number and the total duration of the most recent slow commits. Null if the recent commits were not slow. */
   get slowCommits(): { readonly count: number; readonly ms: number } | null {
     const slow = this.#slow
     return slow !== null && slow.ms >= slowMs.together && this.#now() - slow.at <= slowMs.reported ? slow : null

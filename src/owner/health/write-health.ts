@@ -1,18 +1,19 @@
 /**
- * Whether a write would go through at this owner, and why not. Each trouble is seen
- * to end without any command: a node that is not ready gets none.
+ * Tracks whether this owner can write, and if not, why. Recovery from each problem is detected without a command,
+ * because an unready node receives no commands.
  *
- *   a disk is full      It does not pass in the time that a caller waits: callers are
- *                       refused at once, until a write goes through. A small write may
- *                       fit where no batch does, so a server must also show that it has room.
- *   home refuses        After a batch has met that, a write of its own is tried. So no
- *                       command that fails by its own fault makes a node unready.
- *   a server is away    Home probes each database beside it (`home/servers/server-monitor.ts`).
+ *   A disk is full.            The disk will not be freed while a caller waits, so callers are refused
+ *                              immediately until a write succeeds. A small write may fit where a batch
+ *                              does not, so a server must also report free space.
+ *   Home refuses writes.       After a batch has failed this way, a separate probe write is attempted. A
+ *                              command that fails by its own fault therefore never makes a node unready.
+ *   A server is unavailable.   Home probes each of the other databases (`home/servers/server-monitor.ts`).
  *
- * A server beside home stops only the commands that use it. While another command could go
- * through, its trouble is told, but is no `reason`: a balancer would stop that command, too.
+ * A server other than home affects only the commands that use it. As long as any other command could succeed, the
+ * server's problem is reported but does not set `reason`. Otherwise a balancer would stop sending those other commands
+ * too.
  *
- * Whether a home on a server answers, the signs of life of the node tell (`cluster/readiness.ts`).
+ * The node's heartbeats, and not this file, detect whether a home on a server responds (`cluster/readiness.ts`).
  */
 import type { AnyCommand } from '../../app/command.ts'
 import { isOutOfConnections, isTemporaryFileError, isConnectionRejected } from '../../databases/failure-contract.ts'
@@ -37,9 +38,9 @@ export class WriteHealth {
   readonly #writeProbe: HealthProbe
   readonly #servers: readonly ServerHealth[]
   readonly #probeBackoff = new ProbeBackoff()
-  /** What callers are refused with for now; null when they are not. */
+  /** The error with which callers are currently refused. Null if callers are not refused. */
   #refusal: HeadraceError | null = null
-  /** What a disk was found full with, until the servers have shown room. */
+  /** The error that reported a full disk. It is cleared when the servers report free space. */
   #diskFullError: HeadraceError | null = null
   #needsProbeWrite = false
   #failure: HeadraceError | null = null
@@ -53,22 +54,22 @@ export class WriteHealth {
     for (const server of this.#servers) server.hasRecentWrite = () => performance.now() - this.#writtenAt <= writtenMsMax
   }
 
-  /** What a disk was found full with; null when it has room. */
+  /** The error that reported a full disk. Null if no disk is known to be full. */
   get diskFullError(): HeadraceError | null {
     return this.#refusal ?? this.#diskFullError
   }
 
-  /** What the last write failed with; null when it went through. */
+  /** The error of the last write. Null if the last write succeeded. */
   get failure(): HeadraceError | null {
     return this.#failure
   }
 
-  /** The servers beside home that have not answered for long, or take no writes. */
+  /** The servers other than home that have been unresponsive for a sustained period, or that accept no writes. */
   get unavailableServers(): { readonly name: string; readonly reason: string }[] {
     return this.#servers.flatMap(({ name, healthProbe: { reason } }) => (reason === null ? [] : [{ name, reason }]))
   }
 
-  /** Why no command would go through, in words; null when one would. */
+  /** A message that explains why no command can succeed. Null if at least one command can succeed. */
   get reason(): string | null {
     const { diskFullError, unavailableServers: unavailable } = this
     if (diskFullError !== null) {
@@ -81,14 +82,14 @@ export class WriteHealth {
     return first !== undefined && [...this.#commands.values()].every(isStopped) ? first.reason : this.#writeProbe.reason
   }
 
-  /** The kinds of all that has lasted, whether or not it stops every command. */
+  /** The kinds of all sustained storage faults, including faults that affect only some commands. */
   get faults(): StorageFault[] {
     const probes = [...this.#servers.map(({ healthProbe }) => healthProbe), this.#writeProbe]
     const kinds = probes.filter(({ reason }) => reason !== null).map(({ error }) => storageFaultOf(error) ?? 'away')
     return this.diskFullError === null ? kinds : ['full', ...kinds]
   }
 
-  /** What a caller of this command is refused with for now; null when it is not. */
+  /** Returns the error with which callers of this command are currently refused, or null if they are not refused. */
   refusalOf(command: string): HeadraceError | null {
     if (this.#refusal === null) return null
     const server = this.#serverOf(this.#refusal)
@@ -113,11 +114,12 @@ export class WriteHealth {
     this.#needsProbeWrite = false
     this.#writtenAt = performance.now()
     this.#writeProbe.markHealthy()
-    // While a disk is full, home may still keep commands, and other databases apply them.
+    // A successful write does not prove that a full disk has recovered. Home may still store commands, and other databases may
+    // still apply them.
     if (this.#diskFullError === null) this.#probeBackoff.recordWrite()
   }
 
-  /** Finds out whether a disk that was full has room again. Throws what ends the owner. */
+  /** Checks whether a full disk has free space again. Throws errors that are fatal to the owner. */
   async probe(): Promise<void> {
     try {
       if (this.#refusal !== null) {
@@ -130,7 +132,7 @@ export class WriteHealth {
     }
   }
 
-  /** The server beside home that an error, or its cause, is of; null for home, and for a file. */
+  /** Returns the name of the database server that an error or its cause came from. Returns null for home and for a SQLite file. */
   #serverOf(error: unknown): string | null {
     if (!HeadraceError.is(error)) return null
     return this.#servers.find(({ name }) => name === error.details?.['database'])?.name ?? this.#serverOf(error.cause)
@@ -148,14 +150,15 @@ export class WriteHealth {
     try {
       await this.#home.checkCapacity?.()
     } catch (error) {
-      // A server that refuses the question itself cannot tell: the next batch does.
+      // If the server refuses the free-space query itself, treat the probe as successful. The next batch will show whether the
+      // disk is still full.
       if (isOutage(error)) return
     }
     if (this.#diskFullError === full && this.#probeBackoff.acceptsProbe()) this.#diskFullError = null
   }
 }
 
-/** The error or its cause, when that says that the tables of a database cannot grow; else null. */
+/** Returns the error or its cause if it reports that the tables of a database cannot grow. Otherwise returns null. */
 function diskFullErrorOf(error: unknown): HeadraceError | null {
   if (!HeadraceError.is(error)) return null
   if (error.code !== 'disk-full') return diskFullErrorOf(error.cause)

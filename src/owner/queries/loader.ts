@@ -47,7 +47,10 @@ export function createQueryLoader({ queries }: Definition, readers: Readers): Qu
   }
 }
 
-/** Who asks a query whose answers are cached under a key that does not look at who asks: what one may see, all would get. */
+/**
+ * The identity that a query receives if its cache key ignores the caller. Reading the tenant or the caller throws,
+ * because a result meant for one caller would be served to all callers.
+ */
 class SharedResultIdentity implements Identity {
   readonly #query: string
 

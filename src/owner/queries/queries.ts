@@ -1,7 +1,7 @@
 /**
- * Answers queries: number and time bounded; with a key, through the cache. What
- * is not cached is read by a `QueryLoader`, never where commands are applied.
- * Answers are JSON texts from there to the caller.
+ * Serves queries, with limits on their concurrency and duration. A query that has a key is served through the cache. A
+ * `QueryLoader` reads uncached results, separately from the application of commands. Results stay JSON text all the way
+ * from the loader to the caller.
  */
 import type { Definition } from '../../app/definition.ts'
 import type { AnyQuery } from '../../app/query.ts'
@@ -27,10 +27,13 @@ export class Queries {
   #running = 0
   readonly #lifetime = new Lifetime()
 
-  /** How often answers were dropped: the version of what a drop lets stand. */
+  /** The number of invalidations so far. Each invalidation uses this counter as the lowest version that stays valid in the cache. */
   #invalidations = 0
 
-  /** `current` resolves when the cache has dropped what other nodes made old; null while there is nothing to wait for. */
+  /**
+   * `waitUntilFresh` returns a promise that resolves when the cache has dropped the results that other nodes
+   * invalidated. It returns null if there is nothing to wait for.
+   */
   constructor(
     { name, queries, options }: Pick<Definition, 'name' | 'queries' | 'options'>,
     loader: QueryLoader,
@@ -60,16 +63,20 @@ export class Queries {
     return abortable(this.#runCounted(query, message), signal)
   }
 
-  /** Drops cached answers that a commit has made old; a load that began before is neither kept nor joined. */
+  /**
+   * Drops the cached results that a commit has invalidated. A load that started earlier is not cached, and later
+   * queries do not share its result.
+   */
   async invalidate(keys: ReadonlySet<string>): Promise<void> {
-    // The last batch may end after the cache has.
+    // The last batch may finish after the cache has been closed.
     if (keys.size === 0 || this.#lifetime.isClosed) return
-    // Numbers of batches do not serve: a batch may drop its keys twice, and after a failover of home its number may come again.
+    // The batch number cannot serve as the version. A batch may invalidate its keys twice, and a batch number may be reused after
+    // a failover of home.
     const version = ++this.#invalidations
     await this.#cache.change([...keys].map((name) => ({ kind: 'key', name, version })))
   }
 
-  /** Drops every answer: nobody knows which are old. */
+  /** Drops all cached results. Use this when it is unknown which results are stale. */
   clear(): Promise<void> {
     return this.#cache.clear()
   }
@@ -78,7 +85,7 @@ export class Queries {
     return this.#lifetime.close(() => this.#cache.close())
   }
 
-  /** Counts as running until it ends, also when its caller has left before. */
+  /** Runs a query and counts it as running until it finishes, even if its caller has stopped waiting. */
   async #runCounted(query: AnyQuery, message: QueryMessage): Promise<string> {
     const startedAt = performance.now()
     this.#running += 1
@@ -96,8 +103,8 @@ export class Queries {
   async #resolve({ definition, name }: AnyQuery, message: QueryMessage): Promise<string> {
     const timeoutMs = definition.timeoutMs ?? this.#limits.queryTimeoutMs
     if (definition.key === undefined) return this.#loader.load(message, timeoutMs)
-    // Before the cache is looked at: an answer is there for whoever may ask.
-    // Nothing is awaited that is no promise: the process is watched for a schema that hangs only until this call returns.
+    // Validate the caller before reading the cache, because a cached result is served to every caller that passes validation.
+    // Await only real promises, because the supervisor detects a hanging schema only until this call returns.
     const validatedCaller = validateCaller(`query '${name}'`, definition.caller, message.caller, timeoutMs)
     const caller = (validatedCaller instanceof Promise ? await validatedCaller : validatedCaller) as never
     const checked: unknown = validateInput(`query '${name}'`, definition.input, JSON.parse(message.input), timeoutMs)

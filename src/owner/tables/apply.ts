@@ -1,6 +1,7 @@
 /**
- * Applies a segment of commands that declare `tables`: together if possible (segment.ts), and otherwise alone under a
- * savepoint (direct-access.ts). Where a segment cannot be applied as a whole, its parts go back onto the batch's list of segments.
+ * Applies a segment (a group of commands from one batch) whose commands declare `tables`. The commands run together if
+ * possible (segment.ts), and otherwise one at a time under a savepoint (direct-access.ts). If a segment cannot be
+ * applied as a whole, its parts are returned to the batch's list of segments.
  */
 import type { AnyCommand, Decision, Handles, RunHandler, Submitted } from '../../app/command.ts'
 import { violationOf } from '../../databases/failure-contract.ts'
@@ -51,12 +52,12 @@ const definitionOf = ({ definition }: Command): AnyCommand => definition as AnyC
 const handlerOf = (command: Command): ((context: object) => Promise<Decision> | Decision) =>
   (definitionOf(command).handlers as RunHandler<unknown, Handles, Decision>).run as never
 
-/** These segments run next, in this order. */
+/** Schedules these segments to run next, in the given order. */
 function requeue({ remainingSegments }: AttemptState, segments: readonly (readonly Command[])[]): void {
   for (const segment of segments.toReversed()) remainingSegments.push(segment)
 }
 
-/** The commands all have the same name. */
+/** Applies the commands one at a time, each under a savepoint. All of the commands must have the same name. */
 async function applyAlone(attempt: AttemptState, commands: readonly Command[], layout: BoundTables): Promise<void> {
   const [first] = commands as [Command]
   const handler = handlerOf(first)
@@ -65,11 +66,14 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
   await runInSavepoints(attempt, segmentOf(attempt, commands), {
     run: (context) => runDirectly(layout.bindingsOf(definitionOf(first)), (tables) => handler({ ...context, tables })),
   })
-  // A command that failed on an outdated description must not be blamed for it.
+  // Verify the table schemas, so that a command is not blamed for a failure that an outdated schema caused.
   if (attempt.batch.failure === null) await layout.verify()
 }
 
-/** Like `applyTogether`, under a savepoint. If the database refuses a write, the commands run again in parts, until the culprit is alone. */
+/**
+ * Like `applyTogether`, but under a savepoint. If the database refuses a write, the commands are rerun in smaller
+ * groups until the violating command is isolated.
+ */
 async function applyOrUndo(attempt: AttemptState, commands: readonly Command[], layout: BoundTables): Promise<void> {
   const { batch, results, waitingKeys, violations } = attempt
   const [failed, behind, left, keys] = [
@@ -105,7 +109,10 @@ function discardResult({ results }: AttemptState, command: Command): void {
   results.events.delete(command)
 }
 
-/** `mayDefer`: if no segment follows, the last writes go with the commit. */
+/**
+ * Applies the commands with shared reads and writes. If `mayDefer` is true and no segment follows, the last writes are
+ * sent together with the commit.
+ */
 async function applyTogether(attempt: AttemptState, commands: readonly Command[], layout: BoundTables, mayDefer: boolean): Promise<void> {
   const { batch, results, limits, heartbeats, schemas } = attempt
   const startedAt = performance.now()
@@ -125,7 +132,7 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
       const { command } = run
       const tables = tablesOf(layout.bindingsOf(definitionOf(command)), run)
       run.submitted = submittedOf(command, inputForHandler(attempt.inputs, command))
-      // On Node 20, a spread with further fields is slow.
+      // The fields are listed explicitly, because an object spread with additional fields is slow on Node 20.
       const { input, id, key, tenant, caller, position, acceptedAt } = run.submitted
       return handlerOf(command)({ input, id, key, tenant, caller, position, acceptedAt, tables, databases: noDatabases, signal })
     },
@@ -138,9 +145,9 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
     batch.together(() => Promise.all([segment.cache.flush(), layout.verify()]), true).catch(() => schemas.clear())
     return
   }
-  // A table that has changed is no failure of a handler, so the error of `verify` is thrown as it is.
+  // An altered table is not a failure of a handler, so the error from `verify` is rethrown unchanged.
   const finish = () => Promise.all([segment.cache.flush(), Promise.allSettled([layout.verify()])])
-  // The writes get as much time as they would with the commit.
+  // The writes get the same timeout that they would have if they were sent with the commit.
   const [, [verified]] = await roundTrip(finish, Math.max(timeoutMs, limits.statementTimeoutMs))
   if (verified.status === 'rejected') throw verified.reason
   results.times.saveMs += performance.now() - decidedAt
@@ -150,7 +157,8 @@ function settle(attempt: AttemptState, command: Command, run: SpeculativeRun): b
   try {
     const decision = validateDecision(command.entry.command, run.result() as Decision)
     recordDecision(attempt, command, run.submitted as Submitted<unknown>, decision)
-    // The result may hold a row with an unknown column, which shows only when the result is serialized.
+    // Check for a fallback again. The result may contain a row with a column value that only the database knows, which is
+    // detected only when the result is serialized.
     if (run.fallback === null) return decision.accepted
   } catch (error) {
     if (run.fallback === null) recordFailure(attempt, decideRetry(command, error, attempt.limits))

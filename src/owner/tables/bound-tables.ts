@@ -1,4 +1,7 @@
-/** The tables of one segment. All declarations of a table that have the same key share one `BoundTable`, and so one cache. */
+/**
+ * Binds the tables that the commands of one segment declare to their databases and schemas. All declarations of a table
+ * with the same key share one `BoundTable`, and therefore one row cache.
+ */
 import type { AnyCommand } from '../../app/command.ts'
 import type { Database, Row } from '../../databases/contract.ts'
 import { type ColumnSchema, type Predicted, type TableCatalog, type TableSchema, unknown } from '../../databases/table-contract.ts'
@@ -18,9 +21,9 @@ export interface BoundTable {
   readonly isWritable: boolean
   /** The columns that the database may set in any write. */
   readonly computed: readonly string[]
-  /** Set if every write may change any row of any table. */
+  /** The fallback reason if every write to this table may change any row of any table. Otherwise null. */
   anyWriteFallback: Fallback | null
-  /** Set if a delete, or a change of a related column, may change any row of any table. */
+  /** The fallback reason if a delete, or a change of a unique or foreign key column, may change any row of any table. Otherwise null. */
   relatedWriteFallback: Fallback | null
   /** The foreign keys among the segment's tables in which this table is the child, the parent or both. */
   readonly links: ForeignKeyLink[]
@@ -39,12 +42,12 @@ export interface Binding {
   readonly table: BoundTable
 }
 
-/** A row in memory. */
+/** A row in memory, with the column values that the database is predicted to store. */
 export type PredictedRow = Readonly<Record<string, Predicted>>
 
 export class BoundTables {
   readonly #tables: readonly BoundTable[]
-  /** For a command with a misdeclared table, the error that says so. */
+  /** The table bindings of each command, or the error if one of the command's tables is declared incorrectly. */
   readonly #bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>
 
   private constructor(tables: readonly BoundTable[], bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>) {
@@ -92,7 +95,7 @@ export class BoundTables {
     return bindings
   }
 
-  /** Rejects with 'sql-conflict' if a table is no longer as it was described. Call it after the segment's last statement. */
+  /** Rejects with 'sql-conflict' if a table has been altered since its schema was read. Call it after the segment's last statement. */
   verify(): Promise<unknown> {
     const byDatabase = [...groupBy(this.#tables, ({ database }) => database)]
     // A fixed order keeps the text of the statement the same, so that the server can reuse its plan.
@@ -112,7 +115,7 @@ function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTab
     const tables: BoundTable[] = []
     const hasCascadeChild = ofDatabase.some(({ schema }) => schema.cascades === 'child')
     for (const ofTable of groupBy(ofDatabase, ({ schema }) => schema.identity).values()) {
-      // A declaration without a key only inserts, so it can share the cache of any other declaration.
+      // A declaration without a key can only insert, so it can share the cache of any other declaration of the table.
       const anyKey = ofTable.find(({ declared }) => declared.keyColumns.length > 0)?.declared.keyColumns ?? []
       const byKey = groupBy(ofTable, ({ declared: { keyColumns } }) => (keyColumns.length > 0 ? keyColumns : anyKey).join())
       const isWritable = ofTable.some(({ declared }) => declared.options.readOnly !== true)
@@ -142,7 +145,10 @@ function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: r
   return { database, catalog, schema, key, isWritable, computed, anyWriteFallback, relatedWriteFallback: null, links: [] }
 }
 
-/** Tables are matched by name without schema. A link too many only keeps more writes in their order. */
+/**
+ * Links child tables to their parents by table name, ignoring the database schema. A false link is harmless, because it
+ * only prevents some writes from being reordered.
+ */
 function linkForeignKeys(tables: readonly BoundTable[]): void {
   for (const child of tables) {
     for (const { parent: name, columns, parentColumns } of child.schema.foreignKeys) {
@@ -155,19 +161,25 @@ function linkForeignKeys(tables: readonly BoundTable[]): void {
   }
 }
 
-/** Returns a text that is the same exactly for rows that are equal in these columns, or null if only the database can compare them. */
+/**
+ * Returns a string id that two rows share if and only if they are equal in these columns. Returns null if only the
+ * database can compare the values.
+ */
 export function idOf({ schema }: BoundTable, columns: readonly string[], row: PredictedRow): string | null {
   let id: string | null = null
   for (const name of columns) {
     const part = foldedValue(schema.columns.get(name), row[name])
     if (part === null) return null
-    // No folded value contains a zero character.
+    // The zero character is a safe separator, because no normalized column value contains it.
     id = id === null ? part : `${id}\0${part}`
   }
   return id
 }
 
-/** Returns a text that is the same exactly for rows that spell these columns in the same way. It differs from every `idOf`. */
+/**
+ * Returns a string that two rows share if and only if they have literally the same values in these columns. The string
+ * never equals a result of `idOf`.
+ */
 export function spellingOf(columns: readonly string[], row: Row): string {
   const parts = columns.map((name) => [name, typeof row[name], isDate(row[name]) ? row[name].toISOString() : String(row[name])])
   return `${'\0'.repeat(columns.length)}${JSON.stringify(parts)}`
@@ -175,7 +187,7 @@ export function spellingOf(columns: readonly string[], row: Row): string {
 
 function foldedValue(column: ColumnSchema | undefined, value: Predicted | undefined): string | null {
   if (column === undefined || value === undefined || value === null || value === unknown) return null
-  // A value that a check refuses gets no id either. Otherwise the cache would hold a row whose key is unknown.
+  // A value that a column check refuses also gets no id. Otherwise the cache would hold a row whose key is unknown.
   const stored = column.store(value)
   return stored === unknown || stored === null ? null : column.type.fold(stored)
 }

@@ -1,4 +1,7 @@
-/** Tables without batching: each call is one statement. Queries read this way, and so does a command that runs alone under a savepoint. */
+/**
+ * Accesses tables without batching, so each call is one statement. Queries use this access, and so does a command that
+ * runs alone under a savepoint.
+ */
 import type { Tables } from '../../app/table.ts'
 import type { ReadDatabase, Row, InternalSelectOptions, SqlValue } from '../../databases/contract.ts'
 import { TableAccess, type ReadCall } from './table-access.ts'
@@ -11,7 +14,7 @@ export interface ReadTable extends Pick<BoundTable, 'key' | 'isWritable'> {
   readonly schema: { readonly name: string }
 }
 
-/** Reads the rows that equal one of `wheres`. The conditions all name the same columns. */
+/** Reads the rows that match any condition in `wheres`. All conditions must name the same columns. */
 export function select({ database, schema, isWritable }: ReadTable, wheres: readonly Row[], limit?: number): Promise<Row[]> {
   const options: InternalSelectOptions = { lock: isWritable, keepsKeys: true, limit }
   return database.selectIn(schema.name, ...asArguments(Object.keys(wheres[0] ?? {}), wheres), options)
@@ -30,7 +33,7 @@ export function sortByKey<R extends PredictedRow>(rows: R[], key: readonly strin
   })
 }
 
-/** An id as the database returns it. */
+/** Converts an id to the type that the database returns: a number if it is a safe integer, and otherwise a bigint. */
 export const idValue = (id: bigint): SqlValue => (id <= Number.MAX_SAFE_INTEGER ? Number(id) : id)
 
 const directReader: TableReader<ReadTable> = {
@@ -45,7 +48,7 @@ const directReader: TableReader<ReadTable> = {
   },
 }
 
-/** The tables of a query. */
+/** Creates the read-only table handles for a query. */
 export function readHandles(tables: Tables, databaseOf: (name: string) => ReadDatabase): Record<string, unknown> {
   const handles = Object.entries(tables).map(([name, declared]) => {
     const table: ReadTable = { database: databaseOf(declared.database.name), schema: declared, key: declared.keyColumns, isWritable: false }
@@ -54,7 +57,7 @@ export function readHandles(tables: Tables, databaseOf: (name: string) => ReadDa
   return Object.fromEntries(handles)
 }
 
-/** Calls a handler whose writes are sent at once. The batch notes a write that fails, so the handler never sees that error. */
+/** Calls a handler and sends each of its writes immediately. The batch records a failed write, so the handler never sees that error. */
 export function runDirectly<T>(bindings: readonly Binding[], handler: (tables: object) => Promise<T> | T): Promise<T> {
   return new Promise((resolve, reject) => {
     const access = new DirectAccess(resolve as (result: unknown) => void, reject)
@@ -106,7 +109,10 @@ class DirectAccess extends TableAccess {
     else this.#resolve(result)
   }
 
-  /** As in a batch, a read that fails ends the run, so that a handler cannot turn the error into a decision. */
+  /**
+   * A failed read terminates the handler's run, as it does for batched handlers, so that the handler cannot catch the
+   * error and return a decision.
+   */
   #read(call: ReadCall, read: () => Promise<unknown>): Promise<unknown> {
     return new Promise((resolve) => {
       if (this.isOver) return

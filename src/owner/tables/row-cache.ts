@@ -1,8 +1,9 @@
 /**
- * The rows of one segment, as the commands so far have left them. The cache predicts the effect of each accepted write.
- * Where it cannot, it forgets rows. A *wave* then sends the pending writes and reads all wanted rows in one round trip.
+ * Caches the rows of one segment, including the changes of the commands accepted so far. The cache predicts the effect
+ * of each accepted write, and evicts rows if it cannot. A *wave* is one round trip that sends the pending writes and
+ * reads all requested rows.
  *
- * Rows are never changed in place, so a read is still current exactly if the cache returns the same object for it.
+ * Rows are never changed in place, so a read is still current if and only if the cache returns the same object for it.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { type TableSchema, unknown } from '../../databases/table-contract.ts'
@@ -16,21 +17,24 @@ import { type BoundTable, idOf, type PredictedRow, spellingOf } from './bound-ta
 import { entryOf, WriteLog } from './write-log.ts'
 import { forAbsentRow, rowAfter, shapeOf, type Write } from './writes.ts'
 
-/** The most rows that one segment reads. A batch that needs more is split. */
+/** The maximum number of rows that one segment may read. A batch that needs more rows is split. */
 const segmentRowsMax = 250_000
-/** The most `find` statements of a table in one wave. Each may return `findRowsMax` rows. */
+/** The maximum number of `find` statements per table in one round trip. Each statement may return `findRowsMax` rows. */
 const findsPerWaveMax = 25
 
-/** A read. `id` is the `idOf` of the condition. For 'id', it names the command and the call, so that a second run gets the same value. */
+/**
+ * A read request to the cache. For 'get' and 'find', `id` is the `idOf` of the condition. For 'id', it identifies the
+ * command and the `nextId` call, so that a rerun of the handler gets the same value.
+ */
 export interface Lookup extends ReadCall {
   readonly columns: readonly string[]
   readonly id: string | null
 }
 
-/** A row or null for 'get', rows for 'find', and a number for 'id'. */
+/** The result of a lookup: a row or null for 'get', a list of rows for 'find', and a number for 'id'. */
 export type LookupResult = PredictedRow | readonly PredictedRow[] | SqlValue
 
-/** The `id` of the lookup for a command's nth call of `nextId`. */
+/** Returns the lookup `id` for a command's nth call of `nextId`. */
 export const reservationOf = (position: number, nth: number): string => `${position} ${nth}`
 
 export function findLookup(table: BoundTable, where: Row): Lookup {
@@ -39,7 +43,10 @@ export function findLookup(table: BoundTable, where: Row): Lookup {
   return { kind: 'find', table, where, columns, id: isComparable ? idOf(table, columns, where) : null }
 }
 
-/** Returns the `idOf` of a row for a `find` by these columns. A row with null in one of them matches nothing, and gets `undefined`. */
+/**
+ * Returns the `idOf` under which a `find` by these columns matches the row. Returns `undefined` if one of the columns
+ * is null, because such a row matches no condition.
+ */
 export function matchIdOf(table: BoundTable, columns: readonly string[], row: PredictedRow | null | undefined): string | null | undefined {
   return row === null || row === undefined || columns.some((name) => row[name] === null) ? undefined : idOf(table, columns, row)
 }
@@ -52,30 +59,39 @@ export function mayMove({ shape }: Write, columns: readonly string[]): boolean {
 
 export const hasUnknown = (row: PredictedRow | null): boolean => row !== null && Object.values(row).includes(unknown)
 
-/** The complete results of `find` by one set of columns. */
+/** The cached results of `find` calls that filter by the same columns. Each result is complete. */
 interface Index {
   readonly columns: readonly string[]
   readonly groups: Map<string, { readonly ids: Set<string>; sorted: readonly PredictedRow[] | null }>
 }
 
-/** By table, the rows that were written more than once in its last segment. Other programs may have changed them since. */
+/**
+ * For each table, the rows that were written more than once in the last segment that used the table. Other programs may
+ * have changed these rows since.
+ */
 const hotRows = new WeakMap<TableSchema, ReadonlyMap<string, PredictedRow>>()
 
 class CachedTable {
-  /** The hot rows of the last segment. */
+  /** The rows that the previous segment wrote more than once. They serve as guesses until the real rows are read. */
   readonly guesses: ReadonlyMap<string, PredictedRow> | undefined
   readonly hot = new Map<string, PredictedRow>()
   readonly written = new Set<string>()
-  /** By id. Null stands for a row that is known to be absent. */
+  /** The cached rows, keyed by row id. Null means that the row is known not to exist. */
   readonly rows = new Map<string, PredictedRow | null>()
   readonly indexes = new Map<string, Index>()
-  /** Results that only the database could match, by the text of their lookup. Any write to the table drops them. */
+  /**
+   * The results of lookups whose conditions only the database can evaluate, keyed by the text of the lookup. Any write
+   * to the table clears them.
+   */
   readonly verbatim = new Map<string, LookupResult>()
-  /** Reserved ids by lookup, and the highest of them. */
+  /** The ids that were reserved for `nextId` calls, keyed by lookup id, and the highest reserved id. */
   readonly ids = new Map<string, SqlValue>()
   highestId = 0n
   requested: Lookup[] = []
-  /** The kinds of lookups that need a statement each, because a shared statement could not be divided among them. */
+  /**
+   * The kinds of lookups that need one statement each, because the rows of a shared statement could not be assigned to
+   * the individual lookups.
+   */
   readonly readAlone = new Set<string>()
 
   constructor(schema: TableSchema) {
@@ -92,10 +108,10 @@ class CachedTable {
 }
 
 export class RowCache {
-  /** Why the cache last had to forget something. */
+  /** The reason for the most recent eviction from the cache. */
   lastEvictionReason: Fallback | null = null
   writeCount = 0
-  /** True if a guess was handed out, and the wave that reads the real row is still due. */
+  /** True if `guess` has returned a row, and the real row has yet to be read from the database. */
   needsWave = false
   #hasLoaded = false
   readonly #tables = new Map<BoundTable, CachedTable>()
@@ -111,7 +127,7 @@ export class RowCache {
     return found !== undefined || cache.verbatim.size === 0 ? found : cache.verbatim.get(textOf(lookup))
   }
 
-  /** Adds the lookup to the next wave, unless it is cached. Returns whether it is cached. */
+  /** Adds the lookup to the next database round trip, unless its result is cached. Returns true if the result is cached. */
   request(lookup: Lookup): boolean {
     if (this.peek(lookup) !== undefined) return true
     this.#cacheOf(lookup.table).requested.push(lookup)
@@ -119,8 +135,9 @@ export class RowCache {
   }
 
   /**
-   * Before the first wave, returns a hot row as the last segment left it. A run that gets it is never current. But the run
-   * continues to its next reads, so that they join the first wave. Commands that share a hot row would run again anyway.
+   * Before the segment's first round trip, returns a frequently written row as the previous segment left it. A handler
+   * that receives this guess must always run again. But the handler can continue to its next reads, so that those reads
+   * join the first round trip. Commands that share such a row would have to run again anyway.
    */
   guess({ kind, table, id }: Lookup): PredictedRow | undefined {
     const row = this.#hasLoaded || this.writeCount > 0 || kind !== 'get' || id === null ? undefined : this.#cacheOf(table).guesses?.get(id)
@@ -132,7 +149,10 @@ export class RowCache {
     for (const cache of this.#tables.values()) if (cache.requested.length > 0) cache.requested = []
   }
 
-  /** Starts the statements of a wave. Some lookups may need a further wave. No write may be committed until the promise has settled. */
+  /**
+   * Sends the pending writes and reads the requested rows in one round trip. Some lookups may need another round trip.
+   * Do not call `commit` until the promise has settled.
+   */
   async load(): Promise<void> {
     this.#hasLoaded = true
     this.needsWave = false
@@ -153,7 +173,7 @@ export class RowCache {
       }
       cache.requested = []
     }
-    // A failed statement must leave nothing in the cache, so results are stored only when all have arrived.
+    // A failed statement must leave nothing in the cache, so the results are stored only after all statements have succeeded.
     const [stores] = await Promise.all([Promise.all(reads), ...writes])
     for (const store of stores) store()
     if (this.#rowsRead > segmentRowsMax)
@@ -165,7 +185,7 @@ export class RowCache {
     return Promise.all(this.#log.send())
   }
 
-  /** Applies a write of the accepted command at this position. */
+  /** Applies a write to the cache, and adds it to the write log. `position` is the position of the accepted command that made the write. */
   commit(write: Write, position: number): void {
     this.writeCount += 1
     const { shape, values, id } = write
@@ -192,7 +212,7 @@ export class RowCache {
     if (shape.sideEffectFallback !== null || id === null) return this.#log.push(write)
 
     const before = cache.rows.get(id)
-    // A row that no run has read is predicted only if a `find` may need it.
+    // A row that no handler has read is added to the cache only if a `find` may need it.
     if (before === undefined && (cache.indexes.size === 0 || (method !== 'insert' && method !== 'delete'))) {
       for (const [name, { columns }] of cache.indexes) if (mayMove(write, columns)) this.#dropIndex(table, name)
       return this.#log.push(write)
@@ -205,7 +225,7 @@ export class RowCache {
     if (sent !== null) this.#log.push(sent)
   }
 
-  /** Drops the rows that have unknown values, so that the next wave reads them. */
+  /** Evicts the rows that have values which only the database knows, so that the next round trip reads them again. */
   evictUnknown(): void {
     for (const { rows, indexes } of this.#tables.values()) {
       for (const [id, row] of rows) {
@@ -271,7 +291,7 @@ export class RowCache {
   #store({ kind, table, columns }: Lookup, wanted: ReadonlySet<string>, ids: readonly string[], found: readonly Row[]): void {
     const { rows, indexes } = this.#cacheOf(table)
     for (const [index, id] of ids.entries()) {
-      // A cached row is kept, so that the reads of it stay current.
+      // Keep the cached row object, so that earlier reads of that row stay current.
       const known = rows.get(id) ?? null
       if (known === null || hasUnknown(known)) this.#put(table, id, found[index] as Row)
     }
@@ -302,7 +322,10 @@ function isReserved({ ids }: CachedTable, position: number, value: SqlValue | un
   }
 }
 
-/** The row is locked, so an addition with a known result can be sent as an update. Updates merge whatever the signs of the amounts. */
+/**
+ * Converts an `add` with a known result into an update, which is safe because the row is locked. Unlike additions,
+ * updates can be merged whether the amounts are positive or negative.
+ */
 function asUpdate(write: Write, after: PredictedRow): Write {
   const { table, added } = write.shape
   const values: Record<string, SqlValue> = {}
@@ -323,7 +346,7 @@ function asUpdate(write: Write, after: PredictedRow): Write {
   }
 }
 
-/** Lookups with the same text can share a statement. */
+/** Returns a grouping key. Lookups with the same key can share a statement. */
 const statementOf = ({ kind, columns }: Lookup): string => (kind === 'find' ? `find ${columns}` : kind)
 
 const textOf = ({ kind, where }: Lookup): string => `${kind} ${spellingOf(Object.keys(where), where)}`

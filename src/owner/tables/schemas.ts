@@ -1,6 +1,6 @@
 /**
- * The descriptions of an app's declared tables. They are read once and remembered. Another program may alter a
- * table at any time, so every segment ends with `verify`, and every failure of a segment makes the owner read them again.
+ * Reads and caches the schemas of an app's declared tables. Another program may alter a table at any time, so every
+ * segment ends with `verify`, and the schemas are read again after every failure of a segment.
  */
 import type { Definition } from '../../app/definition.ts'
 import type { Tables } from '../../app/table.ts'
@@ -66,7 +66,7 @@ function validateDeclaration({ database, name, keyColumns, options }: DeclaredTa
   return schema
 }
 
-/** The end of a sentence about a table. */
+/** Returns the end of an error message about a table that lacks a column, with a suggestion if a similar column exists. */
 export function noSuchColumn({ columns }: TableSchema, column: string): string {
   const suggestion = nearestWord(column, [...columns.keys()])
   return `has no column ${JSON.stringify(column.slice(0, 80))}${suggestion === null ? '.' : `; did you mean '${suggestion}'?`}`
@@ -80,7 +80,10 @@ export function declaredTables({ commands, queries }: Pick<Definition, 'commands
   return [...new Set(sets.flatMap((tables) => Object.values(tables ?? {})))]
 }
 
-/** Throws one 'table-invalid' that names every misdeclared table. A database that does not respond is checked by the first command instead. */
+/**
+ * Throws one 'table-invalid' error that names every incorrectly declared table. If a database does not respond, its
+ * tables are checked by the first command instead.
+ */
 export async function checkDeclaredTables(definition: Definition, databaseOf: (name: string) => ReadDatabase): Promise<void> {
   const schemas = new TableSchemas(definition.databases)
   const results = await Promise.allSettled(declaredTables(definition).map((table) => schemas.of(table, databaseOf(table.database.name))))

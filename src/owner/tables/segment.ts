@@ -1,11 +1,12 @@
 /**
- * Applies table commands together, with the results that they would have one at a time. Aria (Lu et al., VLDB 2020)
- * and Block-STM use the same idea.
+ * Applies a segment (a group of table commands from one batch) together, with the same results as if the commands ran
+ * one at a time. Aria (Lu et al., VLDB 2020) and Block-STM use the same idea.
  *
- *   speculate  All handlers run at once against the row cache. Their reads share one statement per table and wave.
+ *   speculate  All handlers run concurrently against the row cache. Their reads share one statement per table
+ *              in each wave. A wave is one round trip to the database.
  *   validate   In order, each command keeps its result if the rows that it read are unchanged. Otherwise it runs again,
- *              usually from memory. The writes of an accepted command go into the cache and its log.
- *   flush      The caller sends the log. No result counts before the database has taken those writes.
+ *              usually from memory. The writes of an accepted command go into the cache and its write log.
+ *   flush      The caller sends the write log. No result is final until the database has accepted those writes.
  */
 import { setMaxListeners } from 'node:events'
 import { handlerTimeoutError } from '../../app/user-code-timeout.ts'
@@ -16,14 +17,23 @@ import type { CostAccounting, Fallback } from '../costs/accounting.ts'
 import { RowCache } from './row-cache.ts'
 import { SpeculativeRun } from './speculative-run.ts'
 
-/** How often the remaining commands of a segment speculate again, after a second run has taken another path than the first. */
+/**
+ * How often the remaining commands of a segment may run speculatively again, after a rerun of a handler has read
+ * different rows than its first run.
+ */
 const respeculationsMax = 2
-/** The most calls and found rows of all handlers that run together. This bounds their memory. The handlers beyond it run again in their turn. */
+/**
+ * The limit on table calls plus found rows, summed over all handlers that run together. It bounds their memory use.
+ * Handlers that exceed it are interrupted, and rerun one at a time.
+ */
 const sharedWorkMax = 200_000
-/** A segment ends after so many writes or milliseconds. This bounds its log, and the time for which its transaction is idle. */
+/** A segment ends after this many writes or milliseconds. This bounds its write log, and the time for which its transaction is idle. */
 const segmentWritesMax = 200_000
 const segmentMsMax = 2_000
-/** How long runs from memory may keep the event loop from its timers, such as the node's heartbeat. */
+/**
+ * How long handlers that are served from memory may block the event loop and delay timers such as the node's heartbeat,
+ * in milliseconds.
+ */
 const blockingMsMax = 50
 
 export interface SegmentHost {
@@ -36,21 +46,24 @@ export interface SegmentHost {
   /** True if the command must wait for an earlier command of its key. */
   skips(command: Command): boolean
   mustRunAlone(command: Command, fallback: Fallback): void
-  /** Records the result, unless `run.fallback` is set afterwards. Returns whether the command is accepted. */
+  /** Records the result of a run, unless doing so sets `run.fallback`. Returns true if the command is accepted. */
   settle(command: Command, run: SpeculativeRun): boolean
-  /** Starts statements as one round trip, and waits for them within the time limit. */
+  /** Sends statements in one round trip, and waits for them until the timeout. */
   roundTrip(start: () => Promise<void>): Promise<void>
 }
 
-/** Called after an `await`, it resolves once all promise callbacks that can run have run. The event loop gets no turn. */
+/** If called after an `await`, resolves once all pending promise callbacks have run. It does not yield to the event loop. */
 const handlersIdle = (): Promise<void> => new Promise((resolve) => process.nextTick(resolve))
-/** Awaiting it lets the promise callbacks run that are already queued. */
+/** Awaiting this promise lets the promise callbacks that are already queued run first. */
 const nextMicrotask = Promise.resolve()
 
 export class TableSegment {
   readonly cache = new RowCache()
   readonly #host: SegmentHost
-  /** By timeout. Runs share a signal until it aborts, because creating one costs as much as a whole run from memory. */
+  /**
+   * The abort controllers, keyed by timeout. Handlers share a signal until it aborts, because creating a signal costs
+   * as much as running a handler from memory.
+   */
   readonly #controllers = new Map<number, AbortController>()
   #waves = 0
   #respeculations = 0
@@ -62,7 +75,7 @@ export class TableSegment {
     this.#host = host
   }
 
-  /** Returns how many commands it has handled. The others need another segment. */
+  /** Applies the commands in order, and returns how many were handled. The remaining commands need another segment. */
   async apply(commands: readonly Command[]): Promise<number> {
     const host = this.#host
     const endAt = performance.now() + segmentMsMax
@@ -73,7 +86,7 @@ export class TableSegment {
       let run = runs[index] as SpeculativeRun
       runs[index] = null
       let tookOtherPath = false
-      // A run that shared its limits with others is not blamed for exceeding them.
+      // A run that was interrupted while it shared its limits with other runs is not blamed. It is rerun alone.
       let isValid = run.isCurrent && !(run.wasInterrupted && commands.length > 1)
       for (; ; isValid = true) {
         if (!isValid || run.fallback?.reason === 'unknown-value') {
@@ -96,7 +109,10 @@ export class TableSegment {
     return commands.length
   }
 
-  /** Lets the next wave read all that the last run has read. Returns why some of that is not cached, or null if it all is. */
+  /**
+   * Requests all rows that the previous run read, so that the next round trip loads them. Returns the reason why some
+   * of these rows are not cached, or null if all are cached.
+   */
   #prepareRerun(last: SpeculativeRun, isValid: boolean): Fallback | null {
     if (isValid) this.cache.evictUnknown()
     if (last.requestReadsAgain()) return null
@@ -115,7 +131,7 @@ export class TableSegment {
     const budget = { work: commands.length > 1 ? sharedWorkMax : Number.POSITIVE_INFINITY }
     const runs = commands.map((command) => new SpeculativeRun(command, this.cache, budget, this.#wake))
     const firstWave = this.#waves
-    // Most runs are served from memory, so the timers start only when time begins to pass.
+    // Most runs are served from memory, so the timeout timers start only when the runs have to wait or take long.
     let stopTimers: (() => void)[] | null = null
     let active = runs
     try {
@@ -125,14 +141,14 @@ export class TableSegment {
           for (const run of runnable) {
             if (!this.#resume(run)) continue
             resumed.push(run)
-            // The handler computes before the next one resumes, so that each has its own heartbeat and its own cost.
+            // Let this handler compute before the next handler resumes, so that heartbeats and costs are attributed to the right command.
             await nextMicrotask
             if (host.costs.charge([run]) < this.#yieldAt) continue
             stopTimers ??= this.#startTimers(runs)
             await new Promise(setImmediate)
             this.#yieldAt = performance.now() + blockingMsMax
           }
-          // The promise of a handler that has returned is settled one step later.
+          // The promise of a handler that has returned settles one microtask later.
           await nextMicrotask
           runnable = resumed.filter((run) => !run.isOver)
           if (runnable.length === 0) break
@@ -144,7 +160,8 @@ export class TableSegment {
         if (active.length === 0 && !needsWave) return runs
         const reading = active.filter((run) => run.hasPendingReads)
         const isWave = reading.length > 0 || needsWave
-        // The first wave also carries the writes of earlier commands, whose time must not count against these runs.
+        // Do not start the timers for the first round trip. It also sends the writes of earlier commands, whose time must not
+        // count against these runs.
         if (!isWave || this.#waves > firstWave) stopTimers ??= this.#startTimers(runs)
         if (isWave) {
           this.#waves += 1
@@ -163,7 +180,7 @@ export class TableSegment {
     }
   }
 
-  /** Starts the handler, or answers its reads. Returns false if the run has ended or must wait. */
+  /** Starts the handler, or resolves its pending reads. Returns false if the run has ended or must wait. */
   #resume(run: SpeculativeRun): boolean {
     if (run.isOver) return false
     this.#host.heartbeat()

@@ -1,9 +1,10 @@
 /**
- * One run of one handler against the row cache. The run keeps its writes to itself, and records what it has read.
- * Its result counts only if those reads are still current when its command's turn comes.
+ * One run of one handler against the row cache. The run buffers its writes privately, and records its reads. Its result
+ * is used only if those reads are still current when its command is validated.
  *
- * Reads are answered in rounds: all pending reads together, in the order of the calls, once the handler has nothing else
- * to do. So the handler's steps interleave in the same way whether its rows come from memory or from the database.
+ * Reads are resolved in rounds. Once the handler is idle, all pending reads are resolved together, in the order of the
+ * calls. The handler's steps therefore interleave in the same way whether its rows come from memory or from the
+ * database.
  */
 import type { Submitted } from '../../app/command.ts'
 import type { Row } from '../../databases/contract.ts'
@@ -22,7 +23,7 @@ interface Read {
   readonly lookup: Lookup
   /** How many writes the handler had made before this call. */
   readonly writeCount: number
-  /** Null once the read is answered, so that the handler's copies of the rows can be freed. */
+  /** Set to null once the read is resolved, so that the handler's copies of the rows can be freed. */
   resolve: ((value: unknown) => void) | null
   found: LookupResult | undefined
 }
@@ -30,24 +31,24 @@ interface Read {
 export class SpeculativeRun extends TableAccess {
   readonly command: Command
   readonly entry: Command['entry']
-  /** The command as the handler got it. Null until the run has started. */
+  /** The command as it was passed to the handler. Null until the run has started. */
   submitted: Submitted<unknown> | null = null
   readonly writes: Write[] = []
-  /** Set if the run needs something that only the database knows. Then its result does not count. */
+  /** Set if the run needs a value that only the database knows. The result of the run is then discarded. */
   fallback: Fallback | null = null
-  /** The run was out of time, or the runs that it started with had used up their budget. */
+  /** True if the run timed out, or if the runs that started together exhausted their shared work budget. */
   wasInterrupted = false
   readonly #budget: { work: number }
   readonly #cache: RowCache
   readonly #wake: () => void
   readonly #reads: Read[] = []
-  /** The reads from this place on are pending. */
+  /** The number of resolved reads. All reads from this index onwards are pending. */
   #resolvedCount = 0
   #idCalls = 0
   #result: unknown
   #hasFailed = false
 
-  /** `budget` is shared by the runs that start together. `wake` is called when the run ends or makes a read. */
+  /** `budget` is shared by the runs that start together. `wake` is called when the run ends or starts a read. */
   constructor(command: Command, cache: RowCache, budget: { work: number }, wake: () => void) {
     super()
     this.#budget = budget
@@ -72,14 +73,14 @@ export class SpeculativeRun extends TableAccess {
     return this.#result
   }
 
-  /** Asks the cache for everything that this run has read. Returns whether all of it is cached. */
+  /** Requests all rows that this run has read from the cache again. Returns true if all of them are cached. */
   requestReadsAgain(): boolean {
     let isCached = true
     for (const { lookup } of this.#reads) isCached = this.#cache.request(lookup) && isCached
     return isCached
   }
 
-  /** Answers the pending reads and returns true, or asks the cache for the missing rows and returns false. */
+  /** Resolves the pending reads and returns true, or requests the missing rows from the cache and returns false. */
   resolveReads(): boolean {
     const reads = this.#reads
     let isResolvable = this.hasPendingReads
@@ -166,12 +167,15 @@ export class SpeculativeRun extends TableAccess {
     return rows.length > findRowsMax ? this.fail(tooManyRows(table.schema.name, where)) : rows.map((row) => this.#copyOf(table, row))
   }
 
-  /** Without a sequence, an id is reserved above the stored rows only, which do not include this run's own. */
+  /**
+   * Returns true if the write creates no row, or a row with a key below `id`. Without a sequence, a reserved id exceeds
+   * only the keys of stored rows, and may collide with this run's own inserts.
+   */
   #isBelow({ shape, values }: Write, id: LookupResult | undefined): boolean {
     return !shape.createsRows || Number(values[shape.table.key[0] as string]) < Number(id)
   }
 
-  /** Returns null if the result depends on a row that was not read. */
+  /** Applies this run's own writes to the result of a `find`. Returns null if the result depends on a row that was not read. */
   #withOwnWrites({ table, columns, id }: Lookup, stored: readonly PredictedRow[], own: readonly Write[]): PredictedRow[] | null {
     const rows = new Map<string | null, PredictedRow | null>(stored.map((row) => [idOf(table, table.key, row), row]))
     for (const write of own) {
@@ -188,7 +192,10 @@ export class SpeculativeRun extends TableAccess {
     )
   }
 
-  /** Runs share a row that cannot be changed. In a copy, an unknown column gets a getter, so that only a handler that looks at it pays for it. */
+  /**
+   * Returns a frozen row for the handler. An immutable row is shared between runs, and any other row is copied. In the
+   * copy, a column with an unknown value gets a getter, so that only a handler that reads this column needs a fallback.
+   */
   #copyOf(table: BoundTable, row: PredictedRow): PredictedRow {
     let isImmutable = true
     for (const name in row) isImmutable &&= row[name] === null || (typeof row[name] !== 'object' && row[name] !== unknown)

@@ -1,6 +1,7 @@
 /**
- * One run of a command's handler, either batched (speculative-run.ts) or alone (direct-access.ts). A run ends when its handler returns or throws,
- * or when `fail` is called. From then on a read never settles, so code that nobody awaits neither continues nor rejects.
+ * The base class for one run of a command's handler, either batched (speculative-run.ts) or alone (direct-access.ts). A
+ * run ends when its handler returns or throws, or when `fail` is called. After that, reads never settle, so code that
+ * the handler did not await neither continues nor rejects.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -9,7 +10,7 @@ import { isThenable } from '../../std/async/thenable.ts'
 import { type BoundTable, idOf, spellingOf } from './bound-tables.ts'
 import { forAbsentRow, type Write } from './writes.ts'
 
-/** The most calls of one run, and the most rows that it finds. They end a handler that loops. */
+/** The limits on reads, writes and found rows in one run. They stop a handler that is in an endless loop. */
 const readsMax = 10_000
 const writesMax = 100_000
 const foundRowsMax = 100_000
@@ -17,7 +18,7 @@ const foundRowsMax = 100_000
 export interface ReadCall {
   readonly kind: 'get' | 'find' | 'id'
   readonly table: BoundTable
-  /** The key or the condition. Empty for `nextId`. */
+  /** The key for `get`, or the condition for `find`. Empty for `nextId`. */
   readonly where: Row
 }
 
@@ -29,7 +30,7 @@ export abstract class TableAccess {
   #reads = 0
   #writes = 0
   #foundRows = 0
-  /** The keys that this run has read as absent, or has got from `nextId`. */
+  /** For each table, the keys that this run knows to have no row, because `get` returned null or `nextId` returned the key. */
   #absent: Map<BoundTable, Set<string>> | null = null
   #hasUncertainKey = false
 
@@ -38,7 +39,7 @@ export abstract class TableAccess {
   abstract find(table: BoundTable, where: Row): Promise<unknown>
   abstract nextId(table: BoundTable): Promise<unknown>
   protected abstract accept(write: Write): void
-  /** Called once, with what the handler has returned or the error that ended the run. */
+  /** Called once, with the handler's return value or with the error that ended the run. */
   protected abstract ended(result: unknown, hasFailed: boolean): void
 
   start(handler: () => unknown): void {
@@ -80,7 +81,7 @@ export abstract class TableAccess {
     this.accept(write)
   }
 
-  /** Called with what a read returns. `writeCount` is as of the read's call. */
+  /** Called with the result of each read. `writeCount` is the number of writes at the time when the handler started the read. */
   protected recordResult(read: ReadCall, writeCount: number, result: unknown): void {
     const { kind, table } = read
     if (kind === 'find') {
@@ -97,16 +98,16 @@ export abstract class TableAccess {
     }
   }
 
-  /** Called with each call and with each number of found rows. */
+  /** Charges work to the run: 1 for each table call, and 1 for each row that `find` returns. */
   protected spend(_work: number): void {}
 
-  /** Called for each call of the handler. */
+  /** Counts one table call of the handler, and fails the run if it exceeds its limit of reads or writes. */
   countCall(isWrite: boolean): void {
     this.spend(1)
     if (isWrite ? ++this.#writes <= writesMax : ++this.#reads <= readsMax) return
     const error = limitError(`made more than ${isWrite ? `${writesMax} writes` : `${readsMax} reads`}`)
     this.fail(error)
-    // A read that never settles ends a loop that awaits it, even inside `try`. Only an error ends a synchronous loop.
+    // A read that never settles stops a loop that awaits it, even inside `try`. Only a thrown error stops a synchronous loop.
     if (isWrite || this.#reads > 2 * readsMax) throw error
   }
 
@@ -128,7 +129,10 @@ const limitError = (what: string): HeadraceError =>
 
 const warned = new Set<string>()
 
-/** Throwing would end the process, because nobody awaits the code that makes such a write. */
+/**
+ * Warns about a write that was made after its handler returned. Throwing would crash the process, because the code that
+ * makes such a write is not awaited.
+ */
 function warnOfLateWrite({ shape }: Write): void {
   const message = `${shape.method}() on the table '${shape.table.schema.name}' was ignored, because its handler had already returned. Await all work before the handler returns.`
   if (warned.has(message)) return

@@ -1,4 +1,7 @@
-/** A table as a handler sees it. The handle checks and copies the arguments of each call, and passes the call on to an `TableAccess`. */
+/**
+ * The table object that a handler receives. The handle validates and copies the arguments of each call, and passes the
+ * call to a `TableAccess`.
+ */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import type { TableSchema } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
@@ -8,7 +11,7 @@ import { type Binding, type BoundTable, idOf } from './bound-tables.ts'
 import { type DeclaredTable, noSuchColumn } from './schemas.ts'
 import { shapeOf, type WriteMethod } from './writes.ts'
 
-/** The most rows that one `find` may match. */
+/** The maximum number of rows that one `find` may match. */
 export const findRowsMax = 10_000
 
 export interface TableReader<T> {
@@ -16,7 +19,7 @@ export interface TableReader<T> {
   find(table: T, where: Row): Promise<unknown>
 }
 
-/** The `tables` of one run. */
+/** Creates the `tables` object for one run of a handler. */
 export function tablesOf(bindings: readonly Binding[], access: TableAccess): object {
   const handles: Record<string, TableHandle> = {}
   for (const { name, declared, table } of bindings) handles[name] = new TableHandle(declared, table, access)
@@ -29,7 +32,7 @@ export class ReadHandle<T> {
   readonly #table: T
   readonly #reader: TableReader<T>
 
-  /** Without a schema, the database reports unknown columns. */
+  /** If `schema` is null, the handle does not check column names, and the database reports unknown columns instead. */
   constructor(declared: DeclaredTable, schema: TableSchema | null, table: T, reader: TableReader<T>) {
     this.#declared = declared
     this.#schema = schema

@@ -1,7 +1,8 @@
 /**
- * The unsent writes of accepted commands, in their order. To save statements, the log merges writes to one row, and moves
- * a write forward into an earlier statement of its shape. It does so only where the database cannot tell the difference:
- * the same rows must result, and a write that the database would refuse in its own place must still be refused.
+ * Buffers the unsent writes of accepted commands, in order. To save statements, the log merges writes to the same row,
+ * and moves a write into an earlier statement of the same shape (the same table, method and columns). It does so only
+ * if the database cannot observe the difference: the same rows must result, and a write that the database would refuse
+ * in its original position must still be refused.
  */
 import type { Row } from '../../databases/contract.ts'
 import { type Predicted, unknown } from '../../databases/table-contract.ts'
@@ -10,7 +11,7 @@ import { isCertain, mergeWrites, type WriteShape, sendWrites, type Write } from 
 
 export class WriteLog {
   #writes: Write[] = []
-  /** By table and row, the place of the row's last write, if a later write may be merged into it. */
+  /** The index of each row's last write, keyed by table and row id. A row is listed only if a later write may be merged into that write. */
   readonly #mergeable = new Map<BoundTable, Map<string, number>>()
 
   push(write: Write): void {
@@ -31,7 +32,7 @@ export class WriteLog {
     this.#writes.push(write)
   }
 
-  /** Starts all statements at once, and empties the log. A database runs its statements in the order of the calls. */
+  /** Starts all statements at once, and empties the log. A database runs the statements in the order in which they were started. */
   send(): Promise<unknown>[] {
     const plan = new StatementPlan()
     for (const write of this.#writes) plan.add(write)
@@ -50,7 +51,7 @@ export function entryOf<K, V>(map: Map<K, V>, key: K, create: () => V): V {
   return value
 }
 
-/** Remembers the last statement that used each id. The id null may be equal to any other. */
+/** Tracks the last statement that used each row id. A null id is unknown, so it is treated as equal to every other id. */
 class LastUse {
   any = -1
   #ofNull = -1
@@ -67,27 +68,33 @@ class LastUse {
   }
 }
 
-/** The last statements that wrote to a table. */
+/** Tracks the last statements that wrote to a table. */
 class TableUse {
   readonly rows = new LastUse()
   created = -1
   related = -1
 }
 
-/** A new row's part in a foreign key. The row must follow the other side's statements that use the same id. */
+/**
+ * The role of a new row in a foreign key, as parent or as child. The row must be written after the other table's
+ * statements that use the same id.
+ */
 interface Reference {
   readonly own: LastUse
   readonly other: LastUse
   readonly id: string | null
 }
 
-/** Puts each write into the last statement of its shape, unless the write must follow that statement or a later one. */
+/**
+ * Groups writes into statements. Each write joins the last statement with the same table, method and columns, unless
+ * the write must run after that statement or a later one.
+ */
 class StatementPlan {
   readonly statements: { readonly shape: WriteShape; readonly rows: Row[] }[] = []
   readonly #lastOfShape = new Map<WriteShape, number>()
   readonly #tables = new Map<BoundTable, TableUse>()
   readonly #links = new Map<ForeignKeyLink, { readonly child: LastUse; readonly parent: LastUse }>()
-  /** The last statement that may have changed any row. */
+  /** The index of the last statement that may have changed any row of any table. No write may be moved before that statement. */
   #barrier = -1
 
   add(write: Write): void {
@@ -109,15 +116,19 @@ class StatementPlan {
     for (const reference of references) reference.own.note(reference.id, index)
   }
 
-  /** Returns the last statement that the write must follow. `candidate` is the last statement of its shape. */
+  /**
+   * Returns the index of the last statement that must run before this write. `candidate` is the index of the last
+   * statement with the same shape as the write.
+   */
   #mustFollow({ shape, id }: Write, candidate: number): number {
     if (shape.sideEffectFallback !== null) return this.statements.length - 1
     const { table, method, createsRows, isRelated } = shape
     const own = this.#useOf(table)
-    // Two inserts of one key fail whether they share a statement or not.
+    // Two inserts with the same key fail whether or not they share a statement, so they need not be separated.
     let after = Math.max(this.#barrier, method === 'insert' && candidate === own.rows.any ? -1 : own.rows.of(id))
     if (!createsRows && !isRelated) return after
-    // New rows keep their order, because the database may number them. Deletes cannot get in each other's way.
+    // New rows keep their order, because the database may assign them sequential numbers. Deletes cannot conflict with each
+    // other, so they may share a statement.
     if (isRelated || own.created !== candidate) after = Math.max(after, own.created)
     if (method !== 'delete' || own.related !== candidate) after = Math.max(after, own.related)
     for (const { child, parent } of table.links) {
@@ -143,7 +154,7 @@ class StatementPlan {
   }
 }
 
-/** Returns the key of the parent that a new child row refers to, or null if it refers to none. */
+/** Returns the key of the parent row that a new child row refers to, or null if the row refers to no parent. */
 function parentKeyOf({ child, columns, parentColumns }: ForeignKeyLink, values: Row): Record<string, Predicted> | null {
   const key: Record<string, Predicted> = {}
   for (const [index, name] of columns.entries()) {

@@ -1,4 +1,7 @@
-/** One write of a handler: what it does to a row, and how it is sent. */
+/**
+ * Represents a single write by a table command's handler. Predicts the effect of the write on its row, and sends writes
+ * to the database.
+ */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { type ColumnSchema, type NonNull, type Predicted, unknown } from '../../databases/table-contract.ts'
 import type { Fallback } from '../costs/accounting.ts'
@@ -6,39 +9,45 @@ import type { BoundTable, PredictedRow } from './bound-tables.ts'
 
 export type WriteMethod = 'insert' | 'update' | 'add' | 'upsert' | 'delete'
 
-/** All that writes of one statement have in common. There is one object for each shape in a segment. */
+/**
+ * The properties that all writes in one SQL statement share: table, method and columns. Within a segment of a batch,
+ * writes with the same shape share one `WriteShape` object.
+ */
 export interface WriteShape {
   readonly table: BoundTable
   readonly method: WriteMethod
-  /** The columns that the write gives, other than the key. */
+  /** The columns for which the write supplies values, excluding the key columns. */
   readonly columns: readonly ColumnSchema[]
-  /** The columns that are set in an existing row. */
+  /** The columns that the write overwrites if the row already exists. */
   readonly set: readonly ColumnSchema[]
-  /** The columns that are added to in an existing row. */
+  /** The columns that the write increments if the row already exists. */
   readonly added: readonly ColumnSchema[]
   readonly insertOnly: readonly string[]
   readonly createsRows: boolean
   /** True if the write deletes a row, or changes a column of a unique index or a foreign key. */
   readonly isRelated: boolean
-  /** Set if the write may change any row of any table. */
+  /** Non-null if the write has side effects that may change any row of any table. The value is the reason for the resulting fallback. */
   readonly sideEffectFallback: Fallback | null
-  /** True if the database need not see each version of the row. */
+  /** True if the write may be merged with other writes to its row, because the database does not need to see each intermediate version. */
   readonly isMergeable: boolean
 }
 
 export interface Write {
   readonly shape: WriteShape
-  /** Includes the key. */
+  /** The column values to write, including the key columns. */
   readonly values: Row
-  /** The `idOf` of the key. */
+  /** The row's key, encoded as a string by `idOf`. */
   readonly id: string | null
 }
 
-/** The arguments that each shape was made for. A table has few shapes, and comparing them is faster than building a key. */
+/**
+ * Caches each table's write shapes with the arguments that created them. A table has few shapes, so comparing the
+ * arguments is faster than building a lookup key.
+ */
 const shapes = new WeakMap<BoundTable, { shape: WriteShape; names: readonly string[]; add: readonly string[] }[]>()
 const none: readonly string[] = []
 
-/** `names` are columns of the table. `add` and `insertOnly` are the options of an upsert. */
+/** Returns the shared `WriteShape` for a write to the columns `names`. `add` and `insertOnly` are the options of an upsert. */
 export function shapeOf(table: BoundTable, method: WriteMethod, names: readonly string[], add = none, insertOnly = none): WriteShape {
   const known = shapes.get(table) ?? []
   for (const each of known) {
@@ -92,7 +101,7 @@ function newShape(
   }
 }
 
-/** Returns the row after the write, or null if there is none. */
+/** Predicts the row's contents after the write. Returns null if the row does not exist afterwards. */
 export function rowAfter({ shape, values }: Write, before: PredictedRow | null): PredictedRow | null {
   const { table, method } = shape
   if (method === 'delete' || (before === null && !shape.createsRows)) return null
@@ -119,15 +128,17 @@ function sumOf(column: ColumnSchema, value: Predicted | undefined, amount: NonNu
   return stored === unknown ? unknown : column.store(arithmetic.sum(stored, term))
 }
 
-/** True if the database is certain to take each value of the write. */
+/** Returns true if the database is certain to accept every value of the write. */
 export function isCertain({ shape: { method, columns, added }, values }: Write): boolean {
   const isAmount = ({ name, type }: ColumnSchema): boolean => (type.arithmetic?.amount(values[name] as NonNull) ?? unknown) !== unknown
   return added.every(isAmount) && (method === 'add' || columns.every((column) => column.store(values[column.name] as SqlValue) !== unknown))
 }
 
 /**
- * Returns what to send for a row that was read as absent, or null for nothing. An absent row is not locked, so another program
- * may have inserted it meanwhile. The write must not touch that row. An upsert becomes an insert, which fails and makes its command run again.
+ * Returns the write to send for a row that did not exist when it was read, or null if nothing needs to be sent.
+ *
+ * A missing row is not locked, so another program may have inserted it since the read. The write must not change such a
+ * row. An upsert therefore becomes an insert. If the row exists by then, the insert fails and its command runs again.
  */
 export function forAbsentRow(write: Write): Write | null {
   const { shape, values, id } = write
@@ -135,7 +146,10 @@ export function forAbsentRow(write: Write): Write | null {
   return shape.method === 'insert' || !isCertain(write) ? write : null
 }
 
-/** Returns one write with the effect of two certain, mergeable writes to the same row, or null if there is none. */
+/**
+ * Merges two writes to the same row into one equivalent write. Returns null if no single write has the same effect.
+ * Both writes must satisfy `isCertain` and `isMergeable`.
+ */
 export function mergeWrites(earlier: Write, later: Write): Write | null {
   const { shape, id } = later
   if (shape.method === 'update' && earlier.shape.method === 'update') {
@@ -150,18 +164,18 @@ export function mergeWrites(earlier: Write, later: Write): Write | null {
     const { amount, sum } = type.arithmetic as NonNullable<typeof type.arithmetic>
     const [a, b] = [amount(values[name] as NonNull) as NonNull, amount(later.values[name] as NonNull) as NonNull]
     const both = amount(sum(a, b))
-    // If all amounts have the same sign, no sum on the way is out of range unless the last one is.
+    // Merge only amounts with the same sign. An intermediate sum can then be out of range only if the final sum is too.
     if (both === unknown || Number(a) * Number(b) < 0) return null
     values[name] = both
   }
   return { shape, values, id }
 }
 
-/** Sends writes of one shape as one statement. */
+/** Sends writes that have the same shape to the database as one statement. */
 export function sendWrites({ table, method, added, insertOnly }: WriteShape, rows: readonly Row[]): Promise<unknown> {
   const { database, key } = table
   const { name } = table.schema
-  // Ids from `nextId` must be accepted by an identity column.
+  // If the key is an identity column, the database must accept the explicit ids that `nextId` generates.
   const identity = { setsIdentity: key.length === 1 && table.schema.sequences?.has(key[0] as string) === true }
   switch (method) {
     case 'insert':
@@ -177,7 +191,7 @@ export function sendWrites({ table, method, added, insertOnly }: WriteShape, row
   }
 }
 
-/** The columns and values that `selectIn` and `deleteIn` take for these rows. */
+/** Converts rows to the column and value arguments that `selectIn` and `deleteIn` expect. */
 export function asArguments(columns: readonly string[], rows: readonly Row[]): [string | readonly string[], SqlValue[] | SqlValue[][]] {
   const [only] = columns
   if (only !== undefined && columns.length === 1) return [only, rows.map((row) => row[only] as SqlValue)]

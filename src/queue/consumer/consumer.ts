@@ -1,7 +1,7 @@
 /**
- * A consumer that runs. It has a lease of the shared partition, which is how the
- * others see it, and its share of the ordered ones: now and then it asks how many
- * consumers there are, gives back what it has too much, and takes what it may.
+ * A running consumer. It holds a lease on the shared partition, which is how the other consumers of the group count it.
+ * It also holds its share of the ordered partitions. It periodically queries the number of consumers, releases the
+ * partitions that exceed its share, and acquires free partitions up to its share.
  *
  * States: running ⇄ paused → draining → ended.
  */
@@ -22,7 +22,10 @@ import { Stragglers } from './stragglers.ts'
 
 export interface ConsumptionStats extends Readonly<ConsumerCounts> {
   readonly paused: boolean
-  /** The partitions that this consumer has. `held` wait for the handler or run, `parked` wait for a retry of their key. */
+  /**
+   * The partitions that this consumer has leased. `held` is the number of messages that are waiting for the handler or
+   * being handled. `parked` is the number of messages that are waiting for a retry of their key.
+   */
   readonly partitions: readonly {
     readonly partition: number
     readonly epoch: number
@@ -39,9 +42,9 @@ export interface ConsumptionOptions {
   readonly prefetch: number | undefined
   readonly handler: BatchHandler
   readonly random: () => number
-  /** Ends when the engine is closed. */
+  /** This lifetime ends when the engine has been closed. */
   readonly engineLife: Lifetime
-  /** Called with errors that go on: the engine is away, a lease cannot be had. */
+  /** Called with errors after which the consumer keeps running, such as an unavailable engine or a failure to acquire a lease. */
   readonly onError: (error: HeadraceError) => void
 }
 
@@ -52,18 +55,21 @@ export class Consumption implements AsyncDisposable {
   readonly #partitionConsumers = new Set<PartitionConsumer>()
   readonly #stragglers = new Stragglers()
   readonly #lifetime = new Lifetime()
-  /** Resolves when it is closed, and none of its handlers runs any more. */
+  /** Resolves when the consumer is closed and all of its handlers have finished. */
   readonly ended: Promise<void>
 
   constructor(options: ConsumptionOptions) {
     this.#options = options
     this.#dispatcher = new Dispatcher(options.limits.concurrency, this.#lifetime)
-    // Messages may come before the engine has said how many consumers there are.
+    // Assume a single consumer at first, because messages may arrive before the engine has reported the number of consumers.
     this.#limitRate(1)
     this.ended = this.#consume()
   }
 
-  /** Starts no handler and takes nothing until `resume`; keeps its partitions. Handlers that run go on. */
+  /**
+   * Stops fetching messages and starting handlers until `resume` is called. The consumer keeps its partitions, and
+   * running handlers continue.
+   */
   pause(): void {
     this.#dispatcher.pause()
     for (const run of this.#partitionConsumers) run.interruptFetch()
@@ -80,9 +86,8 @@ export class Consumption implements AsyncDisposable {
   }
 
   /**
-   * Takes nothing more, waits for the handlers that run (at most
-   * `drainTimeoutMs`), acknowledges what is done, and gives the partitions
-   * back. What was not begun goes to whoever takes them next.
+   * Stops fetching messages, waits up to `drainTimeoutMs` for running handlers, acknowledges the handled messages, and
+   * releases the partitions. Messages whose handler has not started go to the next consumer of their partition.
    */
   close(): Promise<void> {
     return this.#lifetime.close(() => this.#close())
@@ -100,7 +105,8 @@ export class Consumption implements AsyncDisposable {
 
   async #consume(): Promise<void> {
     await this.#repeatUntilClosed(async () => {
-      // One that is lost has handlers to wait for. Nothing there has an order that two could break.
+      // Replace a lost lease on the shared partition immediately, even if its handlers are still running. That partition has no
+      // order that two overlapping leases could break.
       const hasShared = [...this.#partitionConsumers].some(({ partition, isLost }) => partition === sharedPartition && !isLost)
       if (!hasShared)
         this.#startPartition(await this.#acquireLease(sharedPartition).catch((error: unknown) => this.#cancelHandoversAndThrow(error)))
@@ -109,7 +115,7 @@ export class Consumption implements AsyncDisposable {
     await this.#lifetime.settled()
   }
 
-  /** Again and again until the consumer is closed. */
+  /** Calls `rebalance` periodically until the consumer is closed, and backs off after failures. */
   async #repeatUntilClosed(rebalance: () => Promise<void>): Promise<void> {
     const { limits, random, onError } = this.#options
     const { baseMs, maxMs } = engineBackoff(limits)
@@ -129,19 +135,29 @@ export class Consumption implements AsyncDisposable {
     }
   }
 
-  /** Consumers look together where that saves calls. Elsewhere they look apart, as often, so that two seldom ask for one lease at once. */
+  /**
+   * Returns the delay until the next rebalance. If the engine can combine simultaneous queries, the consumers align
+   * their timers to save calls. Otherwise the delay is random with the same average, so that two consumers rarely
+   * request the same lease at once.
+   */
   #nextRebalanceDelayMs(): number {
     const { topic, limits, random } = this.#options
     return topic.sharing === undefined ? limits.shareEveryMs * (0.5 + random() / 2) : untilNextTickMs(limits.shareEveryMs * 0.75)
   }
 
-  /** Where the engine does not tell what is free, every partition may be. */
+  /**
+   * Returns the number of consumers and the free partitions. If the engine cannot report which partitions are free,
+   * every partition is treated as possibly free.
+   */
   async #readSharing(): Promise<Sharing> {
     const { topic, group } = this.#options
     return topic.sharing?.(group) ?? { consumers: await topic.consumers(group), free: [...Array(topic.partitions).keys()] }
   }
 
-  /** Gives back the partitions that belong to others by now, those with the least to finish first, and takes what is free. */
+  /**
+   * Releases the partitions that exceed this consumer's share, starting with the partitions that have the least
+   * unfinished work. Then acquires free partitions.
+   */
   async #rebalance(): Promise<void> {
     const { topic, random } = this.#options
     const { consumers: consumerCount, free } = await this.#readSharing().catch((error: unknown) => this.#cancelHandoversAndThrow(error))
@@ -152,7 +168,8 @@ export class Consumption implements AsyncDisposable {
     const excess = assignment.excess(inOrder.map(({ partition }) => partition))
     const now = performance.now()
     for (const run of inOrder) run.review(consumers, excess, now)
-    // As many at once as it may have; then others in the place of those that are taken.
+    // Request as many leases at once as the consumer's share allows. If another consumer already holds some of those partitions,
+    // request other partitions instead.
     const first = Math.floor(random() * free.length)
     const untried = new Set([...free.slice(first), ...free.slice(0, first)])
     while (!this.#lifetime.isClosed) {
@@ -164,7 +181,7 @@ export class Consumption implements AsyncDisposable {
         untried.delete(partition)
       }
       if (requested.length === 0) return
-      // All of them, also when one fails: a lease that came after the end would not be given back.
+      // Wait for all lease requests even if one fails. A lease that was granted after the consumer has ended would never be released.
       const results = await Promise.allSettled(
         requested.map(async (partition) => this.#startPartition(await this.#acquireLease(partition))),
       )
@@ -172,7 +189,10 @@ export class Consumption implements AsyncDisposable {
     }
   }
 
-  /** The look has failed, so nobody is known who would take anything over: a partition that was to go goes on. */
+  /**
+   * Cancels the handovers in progress after an engine call has failed, and rethrows the error. No other consumer is
+   * known that could take over, so this consumer keeps processing its partitions.
+   */
   #cancelHandoversAndThrow(error: unknown): never {
     for (const run of this.#partitionConsumers) run.review(1, [], performance.now())
     throw error
@@ -218,5 +238,5 @@ export class Consumption implements AsyncDisposable {
   }
 }
 
-/** The shared partition stands behind the others. */
+/** Sorts the shared partition after the ordered partitions. */
 const sortKeyOf = (partition: number): number => (partition === sharedPartition ? Number.POSITIVE_INFINITY : partition)

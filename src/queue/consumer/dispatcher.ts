@@ -1,25 +1,31 @@
 /**
- * Shares the calls of the handler that may run at once among the partitions of a
- * consumer, in turn.
+ * Distributes a consumer's handler slots among its partitions, round-robin. Each running handler call occupies one
+ * *slot*, and `concurrency` is the number of slots.
  *
- * A *suspect* is a message that died with its process twice or more. Suspects run
- * one at a time, so that the one to blame takes no other to the dead letters.
+ * A *suspect* is a message that was interrupted by two or more process crashes. Suspects run one at a time, so that the
+ * message that causes the crashes does not turn other messages into dead letters.
  */
 import { Deque } from '../../std/collections/deque.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 
-/** What became of a call of the handler: it runs, it is over already, or there was nothing to call it for. */
+/** The result of starting a handler call: the call is still running, it has already finished, or there was no message to handle. */
 export type StartResult = 'running' | 'ended' | 'nothing'
 
-/** A partition with messages that may go to the handler. */
+/** A partition whose messages can be passed to the handler. */
 export interface Startable {
-  /** Starts one call of the handler. One that runs is told by `releaseSlot` when it is over. */
+  /** Starts one handler call. If the result is 'running', the partition must call `releaseSlot` when the handler call finishes. */
   start(): StartResult
 }
 
-/** How much of the time without a call may be made up for at once, in milliseconds: timers are no more exact. */
+/**
+ * The amount of idle time that the rate limiter may make up for with a burst of calls, in milliseconds. Timers are not
+ * more precise than this.
+ */
 const burstMs = 10
-/** How long handlers are started without a turn of the event loop, in milliseconds: extensions and acknowledgements need one. */
+/**
+ * The length of a time slice, in milliseconds. After starting handlers for this long, the dispatcher yields to the
+ * event loop, so that lease extensions and acknowledgements can run.
+ */
 const sliceMs = 25
 
 export class Dispatcher {
@@ -30,7 +36,7 @@ export class Dispatcher {
   #paused = false
   #isDispatching = false
   #hasSuspect = false
-  /** Time between two calls, in milliseconds; 0 for none. */
+  /** The interval between handler calls that the rate limit requires, in milliseconds. 0 means that there is no rate limit. */
   #intervalMs = 0
   #nextCallAt = 0
   #hasTimer = false
@@ -47,12 +53,15 @@ export class Dispatcher {
     return this.#paused
   }
 
-  /** No handler can begin, whatever its rate allows. */
+  /**
+   * True if no handler can start regardless of the rate limit, because the consumer is paused or already runs its
+   * maximum number of handlers.
+   */
   get isBusy(): boolean {
     return this.#paused || this.#freeSlots === 0
   }
 
-  /** The partition has something to start. */
+  /** Queues a partition that has messages ready for the handler, and starts handlers if possible. */
   markReady(partition: Startable): void {
     if (!this.#enqueued.has(partition)) {
       this.#enqueued.add(partition)
@@ -61,13 +70,16 @@ export class Dispatcher {
     this.#dispatch()
   }
 
-  /** A call has ended. */
+  /** Frees the concurrency slot of a handler call that has finished. */
   releaseSlot(): void {
     this.#freeSlots += 1
     this.#dispatch()
   }
 
-  /** True when a suspect may run now. Otherwise `retry` is called when it may be worth another question. */
+  /**
+   * Returns true if a suspect message may run now. If another suspect is running, returns false and calls `retry` when
+   * that suspect has finished.
+   */
   admitSuspect(retry: () => void): boolean {
     const isFree = !this.#hasSuspect
     if (isFree) this.#hasSuspect = true
@@ -77,11 +89,12 @@ export class Dispatcher {
 
   releaseSuspect(): void {
     this.#hasSuspect = false
-    // All of them ask again: the partition of one may be lost by now.
+    // Wake all waiting suspects rather than only the first, because the consumer may have lost the partition of any of them in
+    // the meantime.
     for (const retry of this.#suspectWaiters.splice(0)) retry()
   }
 
-  /** Bounds the rate of calls from now on. */
+  /** Limits the number of handler calls per second from now on. */
   setRateLimit(perSecond: number): void {
     this.#intervalMs = 1_000 / perSecond
   }
@@ -96,7 +109,8 @@ export class Dispatcher {
   }
 
   #dispatch(): void {
-    // What is started may come back here at once: the loop that runs goes on with it.
+    // A handler that is being started may call this method again synchronously. The loop that is already running then picks up
+    // the new work.
     if (this.#isDispatching) return
     this.#isDispatching = true
     try {
@@ -117,7 +131,10 @@ export class Dispatcher {
     }
   }
 
-  /** A slice begins at once if the event loop has turned since the last one began. */
+  /**
+   * Returns true if handlers may be started in the current time slice. When a slice has run out, a new slice begins
+   * immediately if the event loop has run since the old slice began.
+   */
   #isInSlice(now: number): boolean {
     if (now < this.#sliceEndsAt) return true
     if (this.#awaitsEventLoop) return false

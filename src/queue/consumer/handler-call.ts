@@ -1,10 +1,8 @@
 /**
- * One call of a handler, with a bound on its time. Its signal is made when
- * somebody looks at it.
+ * One call of a message handler, with a timeout. The call's abort signal is created on first access.
  *
- * A handler that does not end in time is told by its signal, and its call
- * counts as failed. Code that goes on regardless runs beside the next try; what
- * it writes is refused where an inbox guards the database.
+ * If the handler times out, its signal is aborted and the call counts as failed. A handler that ignores the signal runs
+ * concurrently with the next attempt. If an inbox guards the database, the late writes of that handler are refused.
  */
 import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -20,7 +18,10 @@ export class HandlerCall {
   readonly #leaseLost: AbortSignal
   readonly #engineLifetime: Lifetime
   #controller: AbortController | null = null
-  /** Why its time is over: a signal that is made afterwards says so, too. */
+  /**
+   * The timeout error, once the call has timed out. It is stored so that a signal that is created later is also aborted
+   * with this error.
+   */
   #timeoutError: HeadraceError | null = null
   #hasEnded = false
 
@@ -38,17 +39,23 @@ export class HandlerCall {
     return this.#controller.signal
   }
 
-  /** Its message may be with another try by now, or at its end. */
+  /**
+   * True if the handler has finished, has timed out or has lost its lease. By then, another attempt may be handling the
+   * message, or the message may be done.
+   */
   get isFinished(): boolean {
     return this.#hasEnded || this.#timeoutError !== null || this.#leaseLost.aborted
   }
 
-  /** The handler has answered. */
+  /** Records that the handler has returned or thrown. */
   end(): void {
     this.#hasEnded = true
   }
 
-  /** What the handler answers. Rejects with what it throws, or with 'handler-timeout'. A lost partition is told by the signal alone: the handler ends by itself. */
+  /**
+   * Resolves with the handler's result. Rejects with the handler's error, or with 'handler-timeout'. If the partition's
+   * lease is lost, only the signal is aborted, and the handler is expected to stop by itself.
+   */
   withTimeout(running: Promise<unknown>): Promise<unknown> {
     return withCancellation(
       running,
@@ -60,7 +67,8 @@ export class HandlerCall {
   #startTimeout(onTimeout: () => void): () => void {
     let unregister: (() => void) | undefined
     const onLeaseLost = (): void => {
-      // A handler that never ends must not keep the process of a closed queue alive.
+      // Cancel the timer when the engine closes, so that a handler that never finishes does not keep the process alive after the
+      // queue is closed.
       unregister = this.#engineLifetime.onClose(cancelTimeout)
       this.#controller?.abort(this.#leaseLost.reason)
     }
@@ -87,7 +95,7 @@ export class HandlerCall {
   }
 }
 
-/** A message as its handler sees it. */
+/** The message object that is passed to a handler. */
 export class HandlerDelivery implements Delivery {
   readonly topic: string
   readonly group: string
@@ -123,17 +131,17 @@ export class HandlerDelivery implements Delivery {
     this.#statusWriter = statusWriter
   }
 
-  /** An earlier try has done the work of this message, and its result is to stay. */
+  /** Records that an earlier attempt has already processed this message, so that the result of that attempt is not overwritten. */
   static markAlreadyDone(delivery: Delivery): void {
     if (#statusWriter in delivery && delivery.#statusWriter !== null) delivery.#statusWriter.wasDone = true
   }
 
-  /** Made when somebody looks at it; it works without its delivery. */
+  /** The function that reports progress. It is created on access, and still works after it has been destructured from the delivery. */
   get progress(): (value: unknown) => void {
     const statusWriter = this.#statusWriter
     const call = this.#call
     return (value) => {
-      // A late report would take the place of the result.
+      // Ignore progress reports after the call has finished, because they would overwrite the stored result.
       if (!call.isFinished) statusWriter?.progress(value)
     }
   }

@@ -1,10 +1,10 @@
-/** How code of the user fails, and what is kept of it. */
+/** Classifies and reports the errors of the user's code, and converts them to the reasons that are stored with dead letters. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { escapeForDisplay } from '../../std/text/escape.ts'
 import { errorMessage, isInstance } from '../../std/errors/thrown.ts'
 import { type DeathReason, reasonCharactersMax } from '../contract.ts'
 
-/** Thrown by a handler when trying again is of no use: the message becomes a dead letter at once. */
+/** Throw this error from a handler if retrying the message cannot succeed. The message becomes a dead letter immediately. */
 export class Unprocessable extends Error {
   constructor(message: string, options?: { readonly cause?: unknown }) {
     super(message, options)
@@ -12,7 +12,10 @@ export class Unprocessable extends Error {
   }
 }
 
-/** Errors with which an inbox found its database away or full. They cost the message no try. */
+/**
+ * The errors that an inbox threw because its database was unavailable or full. Such an error does not count as an
+ * attempt for the message.
+ */
 export const outageErrors = new WeakSet<HeadraceError>()
 
 export function deathReasonOf(error: unknown, attempts: number): DeathReason {
@@ -20,12 +23,15 @@ export function deathReasonOf(error: unknown, attempts: number): DeathReason {
   return { code, message: errorMessage(error, reasonCharactersMax), attempts }
 }
 
-/** Tells `onError` of the user, or else by a process warning. It may throw: no message waits for a log. */
+/**
+ * Passes an error to the user's `onError` callback, or emits a process warning if there is no callback. If the callback
+ * throws, only a warning is emitted, so that a logging failure never blocks a message.
+ */
 export function notifyError(onError: ((error: HeadraceError) => void) | undefined, error: HeadraceError): void {
   const warn = (thrown: unknown): void => process.emitWarning(`onError of a queue failed: ${escapeForDisplay(errorMessage(thrown))}`)
   try {
     if (onError === undefined) process.emitWarning(escapeForDisplay(error.message), { code: error.code })
-    // It may be an async function.
+    // The callback may be an async function, so handle a rejection too.
     else Promise.resolve(onError(error)).catch(warn)
   } catch (thrown) {
     warn(thrown)

@@ -1,27 +1,29 @@
 /**
- * Giving a partition to another consumer. It starts no handler any more, and goes
- * when those that run have ended. If that takes long while other keys wait, it
- * stays until those have ended, and goes on meanwhile. Those that begin then may
- * take as long, so it waits twice as long each time. A consumer without a free
- * handler needs the relief, so it waits longer.
+ * Hands a partition over to another consumer. The partition first *drains*: it starts no new handlers, and is released
+ * when its running handlers have finished.
  *
- * States: kept ⇄ leaving → staying → kept.
+ * If draining takes too long while other keys are waiting, the handover is *postponed*. The partition then resumes work
+ * until the handlers that it was waiting for have finished. Handlers that start in the meantime may take just as long,
+ * so the drain timeout doubles after each postponement. A consumer without a free handler slot needs to shed load, so
+ * its drain timeout is longer.
+ *
+ * States: kept ⇄ draining → postponed → kept.
  */
 import { detach } from '../../std/async/detach.ts'
 
 export interface HandoverHost {
-  /** The calls of the handler that run. */
+  /** Returns the partition's handler calls that are currently running. */
   runningCalls(): readonly Promise<void>[]
   hasReady(): boolean
-  /** No handler is free. */
+  /** Returns true if the consumer cannot start another handler. */
   isBusy(): boolean
   resume(): void
   stop(): void
 }
 
-/** How long the other keys of a partition wait for its handlers to end the first time, in milliseconds. */
+/** How long the first attempt to hand over a partition may block other keys while it waits for running handlers, in milliseconds. */
 const drainMsMax = 1_000
-/** The same in a consumer that is busy. */
+/** Like `drainMsMax`, but for a consumer that cannot start another handler. */
 const busyDrainMsMax = 5_000
 
 export class Handover {
@@ -42,7 +44,10 @@ export class Handover {
     return this.#isPostponed
   }
 
-  /** Called now and then, with whether the partition is more than the share of its consumer. */
+  /**
+   * Starts, completes, postpones or cancels the handover. It is called periodically, and `isExcess` is true if the
+   * partition exceeds its consumer's share.
+   */
   review(isExcess: boolean, now: number): void {
     if (!isExcess || this.#isPostponed) return this.#cancel()
     this.#drainingSince ??= now
@@ -60,7 +65,10 @@ export class Handover {
     this.#cancel()
   }
 
-  /** Its consumer has no more than its share: the next handover begins with the shortest wait. */
+  /**
+   * Resets the drain timeout of the next handover to its shortest value. It is called when the consumer holds no more
+   * than its share of the partitions.
+   */
   resetBackoff(): void {
     this.#postponements = 0
   }

@@ -1,14 +1,13 @@
 /**
- * The messages of a partition that wait for the handler, by key: the messages of
- * a key one after the other, those of other keys beside them. A message without a
- * key has a lane of its own.
+ * Holds a partition's messages that are waiting for the handler, in one queue per key. Such a queue is called a *lane*.
+ * The messages of a lane are handled in order, and different lanes are handled concurrently. Each message without a key
+ * gets a separate lane.
  *
- * A lane (one key): ready → running → ready …, or, when its first message
- * failed, → waiting → ready. A lane that waits holds up nobody else. What
- * stands in waiting lanes is *parked*, and counted apart.
+ * The states of a lane are ready → running → ready …, or running → waiting → ready if its first message failed. A
+ * waiting lane does not block other lanes. The messages in waiting lanes are *parked*, and are counted separately.
  *
- * A key that failed is *suspect* until a message of it is done at its first try:
- * its messages go to the handler alone, so that it fails no batch of others.
+ * A key that has failed is *suspect* until one of its messages succeeds on the first attempt. The messages of a suspect
+ * key are passed to the handler alone, so that they cannot fail a batch with other keys.
  */
 import type { QueueMessage, Tries } from '../contract.ts'
 import { Deque } from '../../std/collections/deque.ts'
@@ -18,17 +17,17 @@ import type { StatusWriter } from '../status/status-writer.ts'
 export interface LaneItem {
   readonly message: QueueMessage
   readonly value: unknown
-  /** Why it cannot be handled; null when it can. */
+  /** The reason why the message is malformed and cannot be handled, or null if the message is valid. */
   readonly malformed: string | null
-  /** Tries that failed, or died with their process. */
+  /** The number of attempts that failed, or during which the process died. */
   attempts: number
-  /** Those that died. */
+  /** The number of attempts during which the process died. */
   crashes: number
-  /** Its last try may have died with its process: that is to be written down before the next one. */
+  /** True if the process may have died during the last attempt. That crash must be recorded before the next attempt begins. */
   interrupted: boolean
-  /** Was part of a batch that failed: from now on it is tried alone. */
+  /** True if the message was part of a failed batch. All further attempts pass it to the handler alone. */
   isIsolated: boolean
-  /** Null when nobody follows it. */
+  /** Writes the status of the message. Null if the message is not tracked. */
   readonly statusWriter: StatusWriter | null
 }
 
@@ -39,7 +38,7 @@ export function laneItemOf(message: QueueMessage, statusWriter: StatusWriter | n
   return { message, value, malformed, attempts, crashes, interrupted, isIsolated: false, statusWriter }
 }
 
-/** Its tries, with the one that may have died. */
+/** Returns the attempt and crash counts of a message, including an interrupted attempt that is not recorded yet. */
 export function attemptCountsOf({ attempts, crashes, interrupted }: LaneItem): Tries {
   const died = interrupted ? 1 : 0
   return { attempts: attempts + died, crashes: crashes + died }
@@ -51,7 +50,7 @@ interface Lane {
   state: 'ready' | 'running' | 'waiting'
 }
 
-/** Messages of one call of the handler. */
+/** The messages of one key that are passed to one handler call. */
 export interface LaneBatch {
   readonly lane: Lane
   readonly items: LaneItem[]
@@ -62,11 +61,14 @@ export function itemsOf(taken: readonly LaneBatch[]): readonly LaneItem[] {
   return taken.length === 1 && first !== undefined ? first.items : taken.flatMap(({ items }) => items)
 }
 
-/** Whether it goes to the handler without others. */
+/** Returns true if the message must be passed to the handler alone rather than in a batch. */
 const mustRunAlone = ({ isIsolated, interrupted, attempts, crashes, malformed }: LaneItem): boolean =>
   isIsolated || interrupted || attempts > 0 || crashes > 0 || malformed !== null
 
-/** Suspect keys that are remembered; past it the one that has been suspect longest is forgotten, and may fail one more batch. */
+/**
+ * The maximum number of suspect keys to remember. Above this limit, the oldest suspect key is dropped, and may then
+ * fail one more batch.
+ */
 const suspectsMax = 10_000
 
 export class KeyLanes {
@@ -77,7 +79,7 @@ export class KeyLanes {
   #parked = 0
   #bodyCharacters = 0
 
-  /** Messages that wait or run, the parked ones not included. */
+  /** The number of messages that are waiting for the handler or being handled, excluding parked messages. */
   get held(): number {
     return this.#held - this.#parked
   }
@@ -86,7 +88,7 @@ export class KeyLanes {
     return this.#parked
   }
 
-  /** Of all bodies. */
+  /** The total length of the bodies of all messages in memory, in characters. */
   get bodyCharacters(): number {
     return this.#bodyCharacters
   }
@@ -112,7 +114,7 @@ export class KeyLanes {
     if (existing.state === 'waiting') this.#parked += 1
   }
 
-  /** Up to `max` messages for one call: of one key in order, of several keys side by side. */
+  /** Takes up to `max` messages for one handler call. The messages may have several keys, and the messages of each key are in order. */
   take(max: number): LaneBatch[] {
     const taken: LaneBatch[] = []
     for (let count = 0; count < max; ) {
@@ -137,7 +139,7 @@ export class KeyLanes {
     return taken
   }
 
-  /** The messages are done with. True when the lane has more to do. */
+  /** Removes finished messages from their key's lane. Returns true if the lane has more messages. */
   finish({ lane, items }: LaneBatch): boolean {
     this.#held -= items.length
     for (const { message } of items) this.#bodyCharacters -= message.body.length
@@ -151,13 +153,13 @@ export class KeyLanes {
     return true
   }
 
-  /** The messages go back to the front of their lane, which is ready at once. */
+  /** Returns the messages to the front of their key's lane, and makes the lane ready immediately. */
   putBack({ lane, items }: LaneBatch): void {
     for (const item of items.reverse()) lane.items.unshift(item)
     this.#markReady(lane)
   }
 
-  /** The message goes back to the front of its lane, which waits until `resume`. */
+  /** Returns the messages to the front of their key's lane, and blocks the lane until `resume` is called. */
   park({ lane, items }: LaneBatch): void {
     this.#suspectKeys.add(lane.key)
     if (this.#suspectKeys.size > suspectsMax) this.#suspectKeys.delete(this.#suspectKeys.values().next().value as string)

@@ -1,6 +1,6 @@
 /**
- * What a consumer asks of its lease while its messages are handled: calls that
- * are repeated until they succeed, or the lease is over.
+ * Makes the engine calls that a consumer needs while it handles the messages of a lease, such as acknowledgements. Each
+ * call is retried until it succeeds or the lease ends.
  */
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { type HeadraceError, headraceErrorOf } from '../../std/errors/errors.ts'
@@ -15,24 +15,33 @@ export interface LeaseCallsOptions {
   readonly lease: QueueLease
   readonly limits: ConsumerLimits
   readonly random: () => number
-  /** Aborts when the consumer drains: an engine that is away is not waited for. */
+  /** Aborts when the consumer begins to drain. From then on, calls do not wait for an unavailable engine to recover. */
   readonly stop: AbortSignal
   readonly lost: AbortSignal
-  /** An answer says that the lease is over. */
+  /** Called when the engine's response shows that the lease has ended. */
   readonly onLost: () => void
-  /** Hears of an error that will not pass by itself, once until another one comes or a call succeeds. */
+  /**
+   * Called with an error that will not clear without intervention. The same error code is reported only once, until a
+   * different error is reported or a call succeeds.
+   */
   readonly onError?: (error: HeadraceError) => void
 }
 
-/** How long the tries of messages that failed are gathered, in milliseconds: a record costs an engine as much as many messages. */
+/**
+ * How long the attempt counts of failed messages are collected before they are recorded together, in milliseconds. One
+ * `record` call costs the engine as much as many messages do.
+ */
 const recordBatchMs = 50
-/** Tries of an acknowledgement while the consumer drains. */
+/** The maximum number of retries of an acknowledgement while the consumer is draining. */
 const drainAttemptsMax = 3
-/** Longest first pause, and longest pause, after a call to the engine that failed, in milliseconds. */
+/** The upper limits for the first backoff delay and for any backoff delay after a failed engine call, in milliseconds. */
 const firstPauseMsMax = 100
 const pauseMsMax = 10_000
 
-/** The pauses between calls to an engine that fails. Those between the tries of a message may be hours, so they only shorten these. */
+/**
+ * Returns the backoff settings for failed engine calls. The retry delays that are configured for messages may be hours
+ * long, so they can only shorten this backoff, never lengthen it.
+ */
 export function engineBackoff({ retryBaseMs, retryMaxMs, leaseTtlMs }: ConsumerLimits): {
   readonly baseMs: number
   readonly maxMs: number
@@ -42,15 +51,18 @@ export function engineBackoff({ retryBaseMs, retryMaxMs, leaseTtlMs }: ConsumerL
 
 export class LeaseCalls {
   readonly #options: LeaseCallsOptions
-  /** Done, and not acknowledged yet. */
+  /** The messages that were handled but are not yet acknowledged. */
   #unacknowledged: MessagePosition[] = []
   readonly #acknowledgements = new Coalescer(() => this.#flushAcknowledgements())
-  /** What is done has had its tries: a round that was asked for meanwhile makes no more. */
+  /**
+   * True if the retries for the pending acknowledgements are exhausted. A flush that was triggered during those retries
+   * then makes no further attempts.
+   */
   #hasGivenUp = false
-  /** Failed, and not written down yet. */
+  /** The failed messages whose attempt counts are not yet recorded in the engine. */
   #unrecorded: Tried[] = []
   #recording: Promise<boolean> = Promise.resolve(true)
-  /** Keeps the records: several may be on their way. */
+  /** Tracks the engine writes that are in flight, such as the records of attempts. Several writes may be in flight at once. */
   readonly #pendingWrites = new Lifetime()
   #reportedCode: string | null = null
 
@@ -58,14 +70,15 @@ export class LeaseCalls {
     this.#options = options
   }
 
-  /** False when the error ends the lease. */
+  /** Handles the error of a failed engine call. Returns false if the error means that the lease has ended. */
   handleError(error: unknown): boolean {
     if (isLeaseEndedError(error)) {
       this.#options.onLost()
       return false
     }
     const failure = headraceErrorOf(error, 'engine-failed')
-    // Dead letters that have no room stay so until a person looks.
+    // Also report 'queue-full', although it is retryable. It means that the dead letters are full, which lasts until an operator
+    // intervenes.
     if ((!failure.retryable || failure.code === 'queue-full') && failure.code !== this.#reportedCode) {
       this.#reportedCode = failure.code
       this.#options.onError?.(failure)
@@ -73,7 +86,10 @@ export class LeaseCalls {
     return true
   }
 
-  /** False when the call answers so, when the lease is over, or when the consumer drains and the engine is away: the message comes again. */
+  /**
+   * Retries an engine call until it succeeds. Returns false if the call returns false, if the lease has ended, or if
+   * the engine is unavailable while the consumer is draining. In these cases, the message will be redelivered.
+   */
   async retry(call: () => Promise<unknown>): Promise<boolean> {
     const { limits, random, stop, lost } = this.#options
     if (lost.aborted) return false
@@ -83,7 +99,7 @@ export class LeaseCalls {
         signal: lost,
         ...engineBackoff(limits),
         random,
-        // A drain ends the pause, and leaves one more try.
+        // If the consumer begins to drain, the backoff ends early and one last attempt is made.
         pause: (ms) => pause(ms, stop),
       })
       this.#reportedCode = null
@@ -93,14 +109,20 @@ export class LeaseCalls {
     }
   }
 
-  /** The pause after so many failures in a row. It ends when a drain begins, or else when the lease is lost. */
+  /**
+   * Waits for the backoff delay after the given number of consecutive failures. The wait ends early when the consumer
+   * begins to drain. If the consumer is already draining, the wait ends early when the lease is lost.
+   */
   backOff(failures: number): Promise<void> {
     const { limits, random, stop, lost } = this.#options
     const { baseMs, maxMs } = engineBackoff(limits)
     return pause(backoffMs(failures, baseMs, maxMs, random), stop.aborted ? lost : stop)
   }
 
-  /** Writes down the tries of a message, with those of others that fail at about that time. False as `retry`. */
+  /**
+   * Records the attempt counts of a message, batched with other messages that fail at about the same time. Returns
+   * false in the same cases as `retry`, and the message will then be redelivered.
+   */
   record(failure: Tried): Promise<boolean> {
     this.#unrecorded.push(failure)
     if (this.#unrecorded.length === 1) this.#recording = this.#pendingWrites.track(this.#flushRecords())
@@ -115,7 +137,7 @@ export class LeaseCalls {
     return this.retry(() => lease.record(failed))
   }
 
-  /** `settled` waits for it, too. */
+  /** Registers a pending engine write, so that `settled` also waits for it. */
   track(work: Promise<void>): Promise<void> {
     return this.#pendingWrites.track(work)
   }
@@ -126,7 +148,7 @@ export class LeaseCalls {
     this.#acknowledgements.trigger()
   }
 
-  /** Resolves when all that is done is acknowledged, and all that failed written down, or cannot be. */
+  /** Resolves when all handled messages are acknowledged and all failed attempts are recorded, or when those writes have been abandoned. */
   async settled(): Promise<void> {
     await Promise.all([this.#acknowledgements.settled(), this.#pendingWrites.settled()])
   }

@@ -1,54 +1,72 @@
-/** Keeping the lease of a partition while its messages are handled. */
+/** Renews the lease on a partition while the partition's messages are being handled. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { untilNextTickMs } from '../../std/async/aligned-timer.ts'
 import { type QueueLease, sharedPartition } from '../contract.ts'
 
-/** Whether a call of the lease says that it is gone: whatever else fails may be tried again under it. */
+/**
+ * Returns true if an error from a call on a lease means that the lease has ended. After any other error, the call may
+ * be retried under the same lease.
+ */
 export function isLeaseEndedError(error: unknown): boolean {
   return HeadraceError.is(error) && ['lease-lost', 'fenced', 'queue-closed'].includes(error.code)
 }
 
-/** Whether a database refuses what a handler writes under this epoch. The errors of other leases, such as those of locks, are failures like any other. */
+/**
+ * Returns true if a database refused a handler's write because this lease epoch is outdated. A 'fenced' error for a
+ * different token, such as the token of a lock, is an ordinary handler failure.
+ */
 export function isFenced(error: unknown, epoch: number): error is HeadraceError {
   return HeadraceError.is(error) && error.code === 'fenced' && error.details?.['token'] === epoch
 }
 
-/** When the engine could not answer whether a lease is held, and messages wait for that. */
+/** The delay before a failed renewal is retried while messages are waiting for the lease to be confirmed, in milliseconds. */
 const renewRetryMs = 200
 
 export interface LeaseRenewal {
   /**
-   * Whether messages that were taken may be given out. Not in an ordered partition
-   * whose lease may have run out, as after the process stood still: somebody
-   * else may be further. The next answer of the engine tells.
+   * True if fetched messages may be passed to the handler. It is false for an ordered partition whose lease may have
+   * expired, for example after the process was paused, because another consumer may already be further ahead. The
+   * engine's next response shows whether the lease is still held.
    */
   readonly isConfirmedHeld: boolean
-  /** Before what the engine keeps under no lease. Asks it if the lease may have run out; rejects with 'lease-lost'. */
+  /**
+   * Checks with the engine that the lease is still held, if it may have expired. Call this before a write that the
+   * engine does not guard with the lease. Rejects with 'lease-lost' if the lease is lost.
+   */
   confirm(): Promise<void>
   stop(): void
 }
 
 /**
- * Extends the lease until it is stopped or lost, and calls `onHeld` or `onLost` as the
- * engine answers. Only the engine knows whether a lease is over; that this process
- * was late says nothing. One case is left: while the engine does not answer for as
- * long as the lease lasts, somebody else may get the partition. Where messages have
- * an order, the lease is then lost as well, and the work stops before harm is done.
+ * Extends the lease periodically until the renewal is stopped or the lease is lost. Calls `onHeld` or `onLost`,
+ * depending on the engine's response. Only the engine knows whether a lease has ended, so a late renewal alone does not
+ * mean that the lease is lost.
+ *
+ * There is one exception. If the engine does not respond for the whole duration of the lease, another consumer may
+ * acquire the partition. For an ordered partition, the lease is then treated as lost, so that work stops before the
+ * order is violated.
  */
 export function startLeaseRenewal(lease: QueueLease, ttlMs: number, onLost: () => void, onHeld: () => void = () => {}): LeaseRenewal {
   const isOrdered = lease.partition !== sharedPartition
   const intervalMs = ttlMs / 3
-  /** When the call was made that the engine has answered last; before that, when the lease came. */
+  /**
+   * The time at which the latest successful renewal request was sent. Before the first renewal, it is the time at which
+   * the lease was received.
+   */
   let renewedAt = performance.now()
-  /** The same on the wall clock: the other one stands still while the machine sleeps. */
+  /** Like `renewedAt`, but on the wall clock, because the monotonic clock does not advance while the machine sleeps. */
   let renewedAtWall = Date.now()
-  /** The lease may have come long after the engine gave it: the process stood still in between. */
+  /**
+   * A lease on an ordered partition starts unconfirmed. If the process was paused, it may have received the lease long
+   * after the engine granted it.
+   */
   let isConfirmed = !isOrdered
   const isRenewalOverdue = (): boolean => isOrdered && performance.now() - renewedAt > ttlMs
   const isConfirmedHeld = (): boolean => isConfirmed && !isRenewalOverdue()
   const extend = async (): Promise<boolean> => {
-    // RabbitMQ extends a lease without a word to the broker, which may have given it away meanwhile. A record it has to keep.
+    // On RabbitMQ, `extend` does not contact the broker, which may have reassigned the lease in the meantime. An empty `record`
+    // call forces a round trip to the broker.
     if (!isConfirmedHeld()) await lease.record([])
     return lease.extend()
   }
@@ -71,19 +89,28 @@ export function startLeaseRenewal(lease: QueueLease, ttlMs: number, onLost: () =
       (error: unknown) => {
         cancelRetry()
         if (isLeaseEndedError(error)) markLost()
-        // Messages wait for the answer.
+        // Retry soon, because no handler can start until the lease is confirmed.
         else if (!isConfirmedHeld()) cancelRetry = lifetime.after(Math.min(intervalMs, renewRetryMs), 'busy', renew)
       },
     )
   }
-  /** A clock that was set looks the same, so the engine is asked, and nothing is lost by this alone. */
+  /**
+   * Returns true if the wall clock suggests that the machine slept for longer than the lease lasts. A clock adjustment
+   * has the same symptom, so this only triggers a check with the engine, and never marks the lease as lost.
+   */
   const mayHaveSlept = (): boolean => isOrdered && Date.now() - renewedAtWall > ttlMs
   let lastTickAt = renewedAt
   let resumedAt = Number.NEGATIVE_INFINITY
-  /** After a pause of the process, answers may have come that are not read yet. */
+  /**
+   * Returns true if the last timer tick was so long ago that the process must have been paused. Responses from the
+   * engine may then have arrived without being read yet.
+   */
   const hasPaused = (now: number): boolean => now - lastTickAt > intervalMs * 1.5
   const isExpired = (now: number): boolean => !hasPaused(now) && now - resumedAt >= intervalMs && isRenewalOverdue()
-  /** Loses the lease at its end, if that comes before the next beat. A timer may fire early, so this sets the next one. */
+  /**
+   * Marks the lease as lost when it expires, if it expires before the next renewal tick. A timer may fire early, so
+   * this function reschedules itself if time is left.
+   */
   const watchExpiry = (): void => {
     const now = performance.now()
     const leftMs = renewedAt + ttlMs - now
@@ -93,7 +120,7 @@ export function startLeaseRenewal(lease: QueueLease, ttlMs: number, onLost: () =
   const tick = (): void => {
     lifetime.after(untilNextTickMs(intervalMs), 'busy', tick)
     const now = performance.now()
-    // The next beat may follow at once.
+    // Remember when the process resumed, because the next tick may follow immediately, before the engine could respond.
     if (hasPaused(now)) resumedAt = now
     lastTickAt = now
     if (mayHaveSlept()) isConfirmed = false

@@ -1,10 +1,10 @@
 /**
- * How the consumers of a group share its ordered partitions, when all that each
- * of them knows is how many they are.
+ * Divides the ordered partitions of a topic among the consumers of a group. Each consumer needs to know only the number
+ * of consumers.
  *
- * Of p partitions and c consumers, everybody may have p/c, rounded down, of the
- * first c·⌊p/c⌋ partitions, and one of the rest. So all partitions are taken, no
- * two shares differ by more than one, and nobody has to lead.
+ * With p partitions and c consumers, each consumer may hold ⌊p/c⌋ of the first c·⌊p/c⌋ partitions, and one of the
+ * remaining partitions. As a result, every partition is assigned, the shares differ by at most one, and no leader is
+ * needed.
  */
 import { sharedPartition } from '../contract.ts'
 
@@ -17,14 +17,17 @@ export class PartitionAssignment {
     this.#firstRemainder = this.#perConsumer * consumers
   }
 
-  /** Whether a consumer that has these partitions may take one more. */
+  /** Returns true if a consumer that holds the partitions in `held` may also acquire `partition`. */
   allows(held: readonly number[], partition: number): boolean {
     const isRemainder = partition >= this.#firstRemainder
     const sameKind = held.filter((each) => each !== sharedPartition && each >= this.#firstRemainder === isRemainder)
     return sameKind.length < (isRemainder ? 1 : this.#perConsumer)
   }
 
-  /** The partitions to give back, of those held; the first ones are kept. */
+  /**
+   * Returns the held partitions that exceed the consumer's share and must be released. Partitions that come earlier in
+   * `held` are kept in preference to later partitions.
+   */
   excess(held: readonly number[]): number[] {
     const retained: number[] = []
     const surplus: number[] = []

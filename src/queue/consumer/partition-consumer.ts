@@ -1,23 +1,22 @@
 /**
- * Consuming one partition under one lease: take, hand out, try again, give up,
- * acknowledge.
+ * Consumes one partition under one lease: fetches messages, passes them to the handler, and then acknowledges them,
+ * retries them or moves them to the dead letters.
  *
- * - Messages of a key are handled one after the other, in order; one that fails
- *   is tried again in its place, after a pause, and only its key waits. Messages
- *   without a key wait for nobody; one that fails goes back to the engine, for
- *   whoever is free after the pause.
- * - What is done is acknowledged as soon as the last acknowledgement is through.
- * - Every try but the first is on record before the handler runs; of the first
- *   the engine knows that it gave the message out. So a message that kills its
- *   process runs out of tries like any other.
- * - A try that finds the database of its inbox away does not count.
- * - After its last try a message becomes a dead letter (`#deadLetter`), durably;
- *   its key goes on.
- * - When the lease is lost, nothing more is started, and nothing acknowledged.
- *   Its handlers have `leaseTtlMs` to end; then the partition goes on without them.
+ * - Messages with the same key are handled one at a time, in order. A failed message keeps its position and is retried
+ *   after a delay, and only its key is blocked.
+ * - Messages without a key never wait for other messages. If such a message fails, it is returned to the engine, and
+ *   any free consumer retries it after the delay.
+ * - Handled messages are acknowledged as soon as the previous acknowledgement has completed.
+ * - Every attempt except the first is recorded before the handler runs. For the first attempt, the engine knows that it
+ *   delivered the message. So a message that crashes its process uses up its attempts like any other failing message.
+ * - An attempt does not count if the inbox's database was unavailable.
+ * - After its last attempt, a message is durably moved to the dead letters (`#deadLetter`), and the next message of its
+ *   key is handled.
+ * - After the lease is lost, no handler is started and no message is acknowledged. Running handlers get `leaseTtlMs` to
+ *   finish, and then the partition continues without them.
  *
- * States: running → stopped (handlers finish, the lease is given back)
- *                 → lost (handlers are told by their signal).
+ *   States: running → stopped (handlers finish, and the lease is released)
+ *                   → lost (the handlers' signals are aborted)
  */
 import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
@@ -46,14 +45,14 @@ export class PartitionConsumer implements Startable {
   readonly #options: PartitionConsumerOptions
   readonly #lanes = new KeyLanes()
   readonly #prefetcher: Prefetcher
-  /** While it takes messages and starts handlers. */
+  /** This lifetime ends when the consumer stops fetching messages and starting handlers for this partition. */
   readonly #fetchLifetime = new Lifetime()
-  /** Until the lease is lost. */
+  /** This lifetime ends when the lease is lost. */
   readonly #leaseLifetime = new Lifetime(partitionLostError)
   readonly #running = new Map<Promise<void>, readonly LaneBatch[]>()
   readonly #calls: LeaseCalls
   readonly #renewal: LeaseRenewal
-  /** Tries that found the database of their inbox away, since a message was handled last. */
+  /** The number of attempts that failed because the inbox's database was unavailable, since the last successfully handled message. */
   #outageAttempts = 0
   readonly #handover = new Handover({
     runningCalls: () => [...this.#running.keys()],
@@ -83,7 +82,7 @@ export class PartitionConsumer implements Startable {
     return this.#leaseLifetime.isClosed
   }
 
-  /** Of too many partitions, those with the highest number go. */
+  /** If the consumer holds too many partitions, it releases the partitions with the highest value first. */
   get releasePriority(): number {
     if (this.isStopped || this.#handover.isDraining) return 1
     return this.#handover.isPostponed ? -1 : 0
@@ -106,7 +105,10 @@ export class PartitionConsumer implements Startable {
     }
   }
 
-  /** Until the lease is given back, also a lost one: it may still keep others out. */
+  /**
+   * Consumes the partition, and resolves after the lease has been released. A lost lease is also released, because it
+   * may still block other consumers.
+   */
   async run(): Promise<void> {
     this.#publishEvent('leased', 0, null)
     try {
@@ -119,35 +121,38 @@ export class PartitionConsumer implements Startable {
     }
   }
 
-  /** Of a run that is over: resolves when none of its handlers runs. */
+  /** Resolves when all of this partition's handlers have finished. Call this only after the partition has stopped. */
   async waitForHandlers(): Promise<void> {
     await Promise.all(this.#running.keys())
   }
 
-  /** Takes and starts nothing more; `run` then ends. */
+  /** Stops fetching messages and starting handlers. `run` then resolves after the partition has drained. */
   stop(): void {
     this.#fetchLifetime.end()
   }
 
-  /** Tells the handlers that run to give up. */
+  /** Stops the partition, and aborts the signals of its running handlers. */
   abandon(): void {
     this.stop()
     this.#markLost()
   }
 
-  /** Called now and then: how many consumers the group has, and which partitions of this consumer belong to others. */
+  /**
+   * Updates prefetching and the handover. It is called periodically with the number of consumers in the group, and with
+   * the partitions that exceed this consumer's share.
+   */
   review(consumers: number, excess: readonly number[], now: number): void {
     this.#prefetcher.review(consumers, now)
     this.#handover.review(excess.includes(this.partition), now)
     if (excess.length === 0) this.#handover.resetBackoff()
   }
 
-  /** The consumer is paused. */
+  /** Aborts the pending fetch. It is called when the consumer is paused. */
   interruptFetch(): void {
     this.#prefetcher.interrupt()
   }
 
-  /** Something may go on that was held back by a pause. */
+  /** Continues fetching after the consumer was paused. */
   resumeFetching(): void {
     this.#prefetcher.refill()
   }
@@ -173,7 +178,7 @@ export class PartitionConsumer implements Startable {
     return 'running'
   }
 
-  /** In the place that was kept free for a take. */
+  /** Starts a handler in the concurrency slot that was reserved during a fetch, or releases the slot if no handler can start. */
   readonly #startReserved = (): void => {
     const { dispatcher } = this.#options
     if (dispatcher.paused || !this.#lanes.hasReady || this.start() !== 'running') dispatcher.releaseSlot()
@@ -184,12 +189,15 @@ export class PartitionConsumer implements Startable {
     return this.#options.lease.partition === sharedPartition
   }
 
-  /** It takes nothing more. */
+  /** True if no more messages are fetched from this partition. */
   get isStopped(): boolean {
     return this.#fetchLifetime.isClosed
   }
 
-  /** Waits for the handlers; for those of a lost lease only as long as for a consumer that died. */
+  /**
+   * Waits for the running handlers. If the lease is lost, the wait is limited to `leaseTtlMs`, which is also how long a
+   * partition waits for a consumer that has died.
+   */
   async #drain(): Promise<void> {
     const { limits, engineLifetime, stragglers } = this.#options
     const drained = deferred<void>()
@@ -217,7 +225,10 @@ export class PartitionConsumer implements Startable {
     this.#options.dispatcher.markReady(this)
   }
 
-  /** Null when it is over: a handler without a promise costs none. */
+  /**
+   * Handles the given messages. Returns null if the handling finished synchronously, so that a synchronous handler does
+   * not cost a promise.
+   */
   #handle(taken: readonly LaneBatch[]): Promise<void> | null {
     const items = itemsOf(taken)
     const [first] = items as [LaneItem]
@@ -233,7 +244,7 @@ export class PartitionConsumer implements Startable {
     let running: Promise<unknown> | null
     try {
       returned = handler(items.map((item) => new HandlerDelivery(topic.name, lease, item, call)))
-      // A query runs each time that its `then` is called, so only this one calls it.
+      // Convert the result to a promise exactly once, because a lazy database query runs again each time that its `then` is called.
       running = isThenable(returned) ? Promise.resolve(returned) : null
     } catch (error) {
       return this.#onFailed(call, taken, items, error)
@@ -245,12 +256,13 @@ export class PartitionConsumer implements Startable {
     )
   }
 
-  /** A consumer died that had this message, perhaps because of it. */
+  /** Handles a message that a consumer held when its process died. The message may have caused that crash. */
   async #handleAfterCrash(taken: readonly [LaneBatch], item: LaneItem): Promise<void> {
     const { limits, dispatcher } = this.#options
     const [laneBatch] = taken
     const counts = attemptCountsOf(item)
-    // Only a try as a suspect tells that it is to blame: before that it may have waited, or run beside the one that is.
+    // Only a crash during an isolated attempt as a suspect shows that this message is the cause. In earlier crashes, the message
+    // may only have been waiting, or running concurrently with the real cause.
     if (item.interrupted && item.crashes > 1 && counts.attempts > limits.retries) {
       const message = `The process of its handler died ${counts.crashes} times.`
       return this.#deadLetter(taken, { code: 'handler-died', message, attempts: counts.attempts })
@@ -265,7 +277,10 @@ export class PartitionConsumer implements Startable {
     }
   }
 
-  /** Null when nobody follows the messages. */
+  /**
+   * Completes messages whose handler has succeeded. Returns a promise for storing their results, or null if none of the
+   * messages is tracked.
+   */
   #onHandled(call: HandlerCall, taken: readonly LaneBatch[], items: readonly LaneItem[], result: unknown): Promise<void> | null {
     call.end()
     this.#outageAttempts = 0
@@ -277,7 +292,7 @@ export class PartitionConsumer implements Startable {
   }
 
   async #reportResult(taken: readonly LaneBatch[], items: readonly LaneItem[], result: unknown): Promise<void> {
-    // What a batch returns is the result of none of its messages.
+    // The return value of a batch handler is not stored as the result of any message in the batch.
     const messageResult = this.#options.limits.batch === 1 ? result : undefined
     const reportDone = (): Promise<unknown> =>
       Promise.all(items.map(async ({ statusWriter, crashes }) => statusWriter?.writeDone(messageResult, crashes > 0)))
@@ -290,15 +305,16 @@ export class PartitionConsumer implements Startable {
     if (this.isLost) return
     if (isFenced(error, lease.epoch)) {
       this.#markLost()
-      // A database that stays ahead of the queue refuses every lease: somebody must hear of it.
+      // Report the error, because a database whose epoch stays ahead of the queue's epoch would refuse every future lease as well.
       return this.#options.onError(error)
     }
-    // No fault of the message, which goes back with the lease. The other handlers finish.
+    // The queue is closing, so this failure does not count against the message. The message returns to the engine when the lease
+    // is released, and the other handlers may finish.
     if (this.isStopped && HeadraceError.is(error) && error.code === 'queue-closed') return items[0]?.statusWriter?.settled()
     if (HeadraceError.is(error) && outageErrors.has(error)) return this.#waitForDatabase(taken, error)
     const [first] = items as [LaneItem]
     if (items.length > 1) {
-      // One of them is to blame: each is tried alone.
+      // It is unknown which message made the batch fail, so retry each message alone.
       for (const item of items) item.isIsolated = true
       for (const each of taken) this.#lanes.putBack(each)
       this.#options.dispatcher.markReady(this)
@@ -316,23 +332,30 @@ export class PartitionConsumer implements Startable {
       if (await this.#calls.retry(() => lease.putBack(first.message, first, Math.ceil(pauseMs)))) this.#removeFromLanes(taken)
       return
     }
-    // Nobody waits for it but the next try.
+    // Do not await the record here. Only the next attempt of this message has to wait for it.
     const recorded = this.#calls.record(first)
     this.#lanes.park(laneBatch)
     this.#fetchLifetime.after(pauseMs, 'busy', () => recorded.then((isRecorded) => isRecorded && this.#resume(laneBatch)))
   }
 
-  /** The pause keeps the place of its handler, or a whole backlog would be tried on a database that is away. */
+  /**
+   * Backs off while the inbox's database is unavailable, and then retries the messages. The handler's concurrency slot
+   * stays occupied during the backoff. Otherwise, the whole backlog would be attempted against the unavailable
+   * database.
+   */
   async #waitForDatabase(taken: readonly LaneBatch[], error: HeadraceError): Promise<void> {
     if (this.#outageAttempts === 0) this.#options.onError(error)
     if (!this.isStopped) await this.#calls.backOff(this.#outageAttempts++)
     for (const each of taken) this.#lanes.putBack(each)
-    // They begin again at once, so no review would find them waiting.
+    // Return overdue messages to the engine here. The messages restart immediately, so the periodic `review` would never find them waiting.
     if (!this.isStopped) this.#prefetcher.putBackOverdue()
     this.#options.dispatcher.markReady(this)
   }
 
-  /** False when the message went back to the engine with its tries, and comes again. */
+  /**
+   * Records the attempt counts of a message in the engine. Returns false if the engine had to requeue the message to do
+   * so, in which case the message will be redelivered.
+   */
   async #recordAttempts(taken: LaneBatch, item: LaneItem, counts: Tries): Promise<boolean> {
     const isRetained = await this.#options.lease.record([{ message: item.message, ...counts }])
     Object.assign(item, counts, { interrupted: false })
@@ -363,7 +386,7 @@ export class PartitionConsumer implements Startable {
     this.#removeFromLanes(taken)
   }
 
-  /** Their lanes go on with what is next. */
+  /** Removes finished messages from memory, so that the next messages with the same keys can be handled. */
   #removeFromLanes(taken: readonly LaneBatch[]): void {
     const count = taken.reduce((sum, { items }) => sum + items.length, 0)
     for (const each of taken) this.#lanes.finish(each)

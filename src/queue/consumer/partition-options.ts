@@ -1,4 +1,4 @@
-/** What the run of a partition gets from its consumer. */
+/** The options and shared objects that a consumer passes to the `PartitionConsumer` of each partition. */
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import type { QueueLease, QueueTopic } from '../contract.ts'
@@ -9,7 +9,7 @@ import type { Stragglers } from './stragglers.ts'
 
 export type BatchHandler = (deliveries: readonly Delivery[]) => unknown
 
-/** Counts of a consumer, over all of its partitions. */
+/** The counters of a consumer, summed over all of its partitions. */
 export interface ConsumerCounts {
   handled: number
   retried: number
@@ -21,14 +21,14 @@ export interface PartitionConsumerOptions {
   readonly topic: QueueTopic
   readonly lease: QueueLease
   readonly limits: ConsumerLimits
-  /** Messages in memory; undefined finds it by measurement. */
+  /** The number of messages to hold in memory. If undefined, the number is tuned automatically from measurements. */
   readonly prefetch: number | undefined
   readonly handler: BatchHandler
   readonly dispatcher: Dispatcher
   readonly counts: ConsumerCounts
   readonly stragglers: Stragglers
   readonly random: () => number
-  /** Ends when the engine is closed: no timer is of use after that. */
+  /** This lifetime ends when the engine has been closed. Timers are useless after that, so they are tied to this lifetime. */
   readonly engineLifetime: Lifetime
   readonly onError: (error: HeadraceError) => void
 }

@@ -1,21 +1,22 @@
 /**
- * How much to take at once, found from what the engine and the handler do.
+ * Tunes the number of messages to prefetch, based on the measured speed of the engine and of the handlers.
  *
- * Prefetch follows Little's law: while one take is on its way, the handlers use
- * up (rate × time of a take) messages, so twice that many, beside those in
- * hand, keep them busy. Where the engine is what is waited for, that is not
- * enough: a take that comes when nothing is left to do was too small for what
- * it costs, so the next one is twice as large, until the handlers are kept busy
- * or the bound is reached; after that the size falls back slowly. A slow engine
- * or a fast handler raises it, and nothing else does: messages in memory are
- * messages that no other consumer can have.
+ * The base size follows Little's law. While one fetch is in flight, the handlers consume (rate × fetch duration)
+ * messages. Twice that number, in addition to the messages that are being handled, keeps the handlers busy.
+ *
+ * That size is too small if the engine is the bottleneck. If the handlers are already idle when a fetch returns, the
+ * fetch was too small for its cost, so the size is doubled. This repeats until the handlers stay busy or the limit is
+ * reached. After that, the size decays slowly.
+ *
+ * Only a slow engine or a fast handler increases the size, because prefetched messages are unavailable to other
+ * consumers.
  */
 
-/** Weight of the newest measurement in the running averages. */
+/** The weight of the newest measurement in the moving averages. */
 const smoothingWeight = 0.2
-/** Rates are measured over at least this long, in milliseconds. */
+/** The minimum interval over which the rate of handled messages is measured, in milliseconds. */
 const sampleMs = 20
-/** What is kept of the size by a take that came in time. */
+/** The factor by which an increased prefetch size shrinks after each fetch that returned before the handlers became idle. */
 const decay = 0.95
 
 export interface PrefetchBounds {
@@ -38,19 +39,19 @@ export class PrefetchTuner {
     this.#sampleStartedAt = now
   }
 
-  /** Messages of the partition to have in memory. */
+  /** The number of the partition's messages that should be held in memory. */
   get size(): number {
     if (this.#fixedSize !== undefined) return this.#fixedSize
     return Math.min(this.#bounds.max, Math.max(this.#littlesLawSize, Math.ceil(this.#boostedSize)))
   }
 
-  /** A take that found messages took this long; `wasStarved` when the handlers had nothing left to do. */
+  /** Records the duration of a fetch that returned messages. `wasStarved` is true if the handlers had run out of messages by then. */
   recordTake(ms: number, wasStarved: boolean): void {
     this.#takeMs += (ms - this.#takeMs) * smoothingWeight
     this.#boostedSize = wasStarved ? this.size * 2 : this.#boostedSize * decay
   }
 
-  /** Messages were handled. */
+  /** Records that `count` messages were handled, and updates the measured rate. */
   recordHandled(count: number, now: number): void {
     this.#handledInSample += count
     const ms = now - this.#sampleStartedAt

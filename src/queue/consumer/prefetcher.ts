@@ -1,12 +1,12 @@
 /**
- * Taking the messages of one partition from the engine: as many as there is room
- * for in memory, until the consumer stops.
+ * Fetches the messages of one partition from the engine until the consumer stops. It fetches as many messages as fit
+ * into the in-memory prefetch buffer.
  *
- * - Where slow keys fill the room while handlers are free, it is widened: other
- *   keys may stand behind them.
- * - Messages without a key that find no handler go back, for other consumers. The
- *   intake is then *sparing*: it takes only for a handler that is kept free for it.
- *   They also go back when the engine lets them be held no longer.
+ * - If slow keys fill the buffer while handler slots are free, the buffer is enlarged, because messages with other keys
+ *   may be queued behind the slow keys.
+ * - If messages without a key find no free handler, they are returned to the engine for other consumers. The prefetcher
+ *   then switches to *on-demand mode*, in which it fetches only after it has reserved a handler slot.
+ * - Messages without a key are also returned when the engine does not allow them to be held any longer.
  */
 import { detach } from '../../std/async/detach.ts'
 import { Wakeup } from '../../std/async/wakeup.ts'
@@ -20,7 +20,7 @@ import { PrefetchTuner } from './prefetch-tuner.ts'
 export interface PrefetcherOptions {
   readonly lease: QueueLease
   readonly limits: ConsumerLimits
-  /** Messages in memory; undefined finds it by measurement. */
+  /** The number of messages to hold in memory. If undefined, the number is tuned automatically from measurements. */
   readonly prefetch: number | undefined
   readonly dispatcher: Dispatcher
   readonly lanes: KeyLanes
@@ -28,14 +28,24 @@ export interface PrefetcherOptions {
   readonly stop: AbortSignal
 }
 
-/** How long one take waits for messages, in milliseconds, and how many it gets; then it is asked again. */
+/**
+ * The longest time that one fetch waits for messages before it is repeated, in milliseconds, and the maximum number of
+ * messages per fetch.
+ */
 const takeWaitMs = 5_000
 const takeMessagesMax = 5_000
-/** How long it waits when nothing came and nothing is here, in milliseconds: the room stays as it is, and each take costs the engine. */
+/**
+ * How long a fetch waits if the previous fetch was empty and no messages are in memory, in milliseconds. The wait is
+ * long because the free buffer space does not change while the partition is idle, and every fetch puts load on the
+ * engine.
+ */
 const idleWaitMs = 3_600_000
-/** How long messages wait for a handler, or the intake for room, before something is done about it, in milliseconds. */
+/**
+ * The time after which a stall is acted on, in milliseconds. Messages without a key that wait this long for a handler
+ * are returned to the engine. A buffer that stays full for this long may be enlarged.
+ */
 const stallMs = 500
-/** A handler that is free again within this time ends the sparing, in milliseconds. */
+/** If a handler slot becomes free within this many milliseconds, the prefetcher stops fetching on demand and prefetches again. */
 const quickHandlerMs = 100
 
 export class Prefetcher {
@@ -44,24 +54,25 @@ export class Prefetcher {
   readonly #isShared: boolean
   readonly #prefetchMin: number
   readonly #wakeup = new Wakeup()
-  /** Since when it waits for room; null while it does not. */
+  /** The time at which the fetch loop began to wait for buffer space, or null while it is not waiting. */
   #waitingSince: number | null = null
-  /** Ends the take that waits. */
+  /** Aborts the fetch that is currently waiting for messages. */
   #takeController = new AbortController()
-  /** Messages in memory, where slow keys need more than the tuner finds. */
+  /** The enlarged buffer size, in messages. It applies if slow keys require a larger buffer than the tuner has computed. */
   #widenedSize = 0
-  /** Since when messages were seen to wait, and none has begun. */
+  /** The time at which messages were first seen waiting for a handler. It is reset to null whenever a handler starts. */
   #unservedSince: number | null = null
-  /** While it is sparing: when it began to wait for a handler. */
+  /** In on-demand mode, the time at which the prefetcher began to wait for a free handler slot. Null during normal prefetching. */
   #onDemandSince: number | null = null
-  /** Gives up the handler that is kept free for the next take. */
+  /** Releases the handler slot that is reserved for the next fetch. Null if no slot is reserved. */
   #releaseReservation: (() => void) | null = null
 
   constructor(options: PrefetcherOptions) {
     const { lease, limits, prefetch } = options
     this.#options = options
     this.#isShared = lease.partition === sharedPartition
-    // What one consumer has in memory no other can do: without a key, only what can begin at once.
+    // Other consumers cannot handle messages that this consumer has prefetched. So for messages without a key, the minimum is
+    // only the number that can start immediately.
     const factor = this.#isShared ? 1 : 2
     this.#prefetchMin = Math.min(limits.prefetchMax, Math.max(limits.concurrency, limits.batch) * factor)
     this.tuner = new PrefetchTuner({ min: this.#prefetchMin, max: limits.prefetchMax }, prefetch, performance.now())
@@ -92,7 +103,8 @@ export class Prefetcher {
           waitMs,
           signal: this.#takeController.signal,
         })
-        // Only a take that need not wait for messages tells what a take costs, and whether it came too late.
+        // Measure a fetch only if the previous fetch was full. Only a fetch that did not have to wait for new messages shows what
+        // a fetch costs, and whether it returned too late.
         if (wasFull && messages.length > 0) this.tuner.recordTake(performance.now() - start, lanes.held === 0)
         wasFull = messages.length === capacity && !isReserved
         isIdle = messages.length === 0 && lanes.held === 0
@@ -107,14 +119,17 @@ export class Prefetcher {
     this.#endReservation(false)
   }
 
-  /** Ends the take that waits for messages. */
+  /** Aborts the fetch that is currently waiting for messages. */
   interrupt(): void {
     if (this.#options.stop.aborted) return
     this.#takeController.abort(null)
     this.#takeController = new AbortController()
   }
 
-  /** Called now and then, with the number of consumers of the group. */
+  /**
+   * Enlarges the buffer, or returns stalled messages to the engine, if necessary. It is called periodically with the
+   * number of consumers in the group.
+   */
   review(consumers: number, now: number): void {
     if (this.#options.stop.aborted) return
     if (!this.#isShared) return this.#widen(now)
@@ -127,12 +142,15 @@ export class Prefetcher {
     if (overdue > 0) this.#putBackWaiting(({ message }) => message.position <= overdue)
   }
 
-  /** A message has begun. Called for each one. */
+  /** Records that the handling of a message has started. It is called for every message. */
   markServed(): void {
     this.#unservedSince = null
   }
 
-  /** A handler is free, and no message is here. True when it is to be kept free for a take: `release` is called after that. */
+  /**
+   * Called when a handler slot is free and no message is ready. Returns true if the slot must stay reserved for an
+   * on-demand fetch. In that case, `release` is called after the fetch.
+   */
   reserve(release: () => void): boolean {
     if (this.#onDemandSince === null || this.#releaseReservation !== null) return false
     if (performance.now() - this.#onDemandSince < quickHandlerMs) this.#onDemandSince = null
@@ -141,7 +159,10 @@ export class Prefetcher {
     return this.#releaseReservation !== null
   }
 
-  /** A take that waits for room, or for the end of a pause, may go on. Called for each message. */
+  /**
+   * Wakes the fetch loop if it is waiting for buffer space or for the consumer to resume, provided that there is space
+   * now. It is called for every message.
+   */
   refill(): void {
     if (this.#waitingSince !== null && this.#capacity > 0) this.#wakeup.wake()
   }
@@ -159,7 +180,7 @@ export class Prefetcher {
     const { lanes, limits, prefetch, dispatcher } = this.#options
     if (lanes.held <= this.tuner.size / 2) this.#widenedSize = 0
     if (prefetch !== undefined || lanes.hasReady || dispatcher.isBusy || now - (this.#waitingSince ?? now) < stallMs) return
-    // Twice what is worth a take.
+    // A fetch needs half of the buffer to be free, so twice the held count is the minimum size that allows a fetch. Use twice that minimum.
     this.#widenedSize = Math.min(limits.prefetchMax, lanes.held * 4)
     this.refill()
   }
@@ -170,7 +191,8 @@ export class Prefetcher {
     if (this.#unservedSince === null || now - this.#unservedSince < stallMs) return
     this.#onDemandSince = this.#unservedSince
     this.interrupt()
-    // A second death goes on record only with a try: the next one makes a dead letter.
+    // Keep an interrupted message that already has a recorded crash. A second crash may be recorded only together with a real
+    // attempt, because the crash after that turns the message into a dead letter.
     this.#putBackWaiting(({ interrupted, crashes }) => !interrupted || crashes === 0)
   }
 
@@ -193,10 +215,11 @@ export class Prefetcher {
   }
 
   /**
-   * Messages to take now. Half of what may wait here is waited for: many small
-   * takes cost the engine more than a few large ones. Of messages without a key
-   * only those wait that are handled while a take is on its way: where handlers
-   * are slow, none, and a handler that is free is worth a take.
+   * The number of messages to fetch now. It is 0 until half of the buffer is free, because many small fetches cost the
+   * engine more than a few large fetches.
+   *
+   * For messages without a key, the buffer holds only as many waiting messages as the handlers finish during one fetch.
+   * With slow handlers, no messages wait, and a single free handler slot justifies a fetch.
    */
   get #capacity(): number {
     const { lanes, limits } = this.#options

@@ -1,7 +1,7 @@
 /**
- * The keys whose handlers still run in this consumer although their partition was
- * lost. The consumer may get that partition again: then such a key waits for its
- * old handler, and the other keys go on.
+ * Tracks stragglers: handlers that are still running in this consumer after it has lost their partition. If the
+ * consumer acquires that partition again, new deliveries for a straggler's key wait until the old handler has finished.
+ * The other keys are not delayed.
  */
 import { detach } from '../../std/async/detach.ts'
 import type { QueueMessage } from '../contract.ts'
@@ -25,7 +25,10 @@ export class Stragglers {
     detach(ended)
   }
 
-  /** True when these messages must wait; `resume` is then called when they need not any more. */
+  /**
+   * Returns true if the batch must wait because an old handler is still running for its key. In that case, `resume` is
+   * called when the old handler has finished.
+   */
   deferIfRunning({ items }: LaneBatch, resume: () => void): boolean {
     const call = items[0] === undefined ? undefined : this.#calls.get(partitionedKeyOf(items[0].message))
     detach(call?.then(resume))

@@ -1,30 +1,30 @@
 /**
- * What a relay (`relay.ts`) asks of a feed: the place where messages wait, durably and in
- * order, until their queue has them. Home's events are a feed, and so is an outbox.
+ * Defines what a relay (`relay.ts`) requires from a feed. A feed stores messages, durably and in order, until their
+ * queue has accepted them. The events in home are a feed, and so is an outbox.
  *
- * A relay asks for one page at a time. Beside that it makes one call at a time for each topic
- * that the page passes over. It repeats a call that failed, which may have had its effect.
+ * A relay reads one page of items at a time. Concurrently, it may make one call at a time for each topic that the page
+ * skips. The relay retries a failed call, although that call may already have taken effect.
  */
 
 export interface FeedItem {
   readonly topic: string
   readonly key: string
-  /** The same whenever the item is published. */
+  /** The message id. It stays the same if the item is published more than once. */
   readonly id: string
-  /** As JSON text. */
+  /** The message headers, as JSON text. */
   readonly headers: string
   readonly body: string
-  /** When it was written, in milliseconds since 1970. */
+  /** The time at which the item was written to the feed, in milliseconds since 1970. */
   readonly at: number
-  /** Tells it from other items of its id, where a feed can have such. */
+  /** Distinguishes this item from other items with the same id. Set only by feeds that can contain such items. */
   readonly serial?: string
 }
 
-/** Why an item can never go out. */
+/** The reason why an item can never be published. */
 export interface Refusal {
   readonly code: string
   readonly message: string
-  /** When it was set aside, in milliseconds since 1970. */
+  /** The time at which the item became a dead letter, in milliseconds since 1970. */
   readonly diedAt: number
 }
 
@@ -33,30 +33,36 @@ export interface RefusedItem<Item> {
   readonly refusal: Refusal
 }
 
-/** An item that was set aside, as operators see it: without its body, which may be too large to list. */
+/**
+ * A message that a relay could not publish, and has set aside as a dead letter. The body is omitted because it may be
+ * too large to list.
+ */
 export interface DeadItem extends Pick<FeedItem, 'topic' | 'key' | 'id'>, Refusal {
-  /** Its number in its feed, by which it is redriven or dropped. */
+  /** The position of the dead letter in its feed. Use this number to redrive or drop the dead letter. */
   readonly position: number
 }
 
 export interface FeedPage<Item> {
   readonly items: readonly Item[]
-  /** True when the feed has not come to its end: the next page may have items, even if this one has none. */
+  /** True if the end of the feed has not been reached. The next page may then contain items, even if this page is empty. */
   readonly hasMore: boolean
-  /** From when another relay may get these items, in milliseconds of `performance.now()`. Without it: never. */
+  /** The `performance.now()` time from which another relay may read the same items. If absent, no other relay will read them. */
   readonly validUntil?: number
 }
 
 export interface Feed<Item extends FeedItem> {
   /**
-   * The first items that wait, in order within each topic, but none of the topics that are
-   * passed over. The feed bounds their number. An item comes again until it is forgotten or set aside.
+   * Returns the first pending items, in order within each topic, except for the items of `skippedTopics`. The feed
+   * limits the size of the page. An item is returned again until it is removed or moved to the dead letters.
    */
   readPage(skippedTopics: readonly string[]): Promise<FeedPage<Item>>
-  /** Their queue has them. */
+  /** Deletes items from the feed after their queue has accepted them. */
   remove(items: readonly Item[]): Promise<void>
-  /** Keeps them durably with their reasons. No page has them any more, after a restart neither. */
+  /** Persists the items as dead letters, together with the reasons. No later page contains these items, even after a restart. */
   moveToDeadLetters(refused: readonly RefusedItem<Item>[]): Promise<void>
-  /** Longest time between two pages, in milliseconds; `isBusy` while items are on their way. Without it the relay waits until it is woken. */
+  /**
+   * Returns the longest time between two page reads, in milliseconds. `isBusy` is true while items are being published.
+   * If a feed lacks this method, the relay waits until it is woken.
+   */
   pollMs?(isBusy: boolean): number
 }

@@ -1,30 +1,28 @@
 /**
- * The inbox: a message changes a database exactly once, although a queue can
- * only deliver it at least once.
+ * The inbox ensures that a message changes a database exactly once, although a queue can only guarantee at-least-once
+ * delivery.
  *
- * In the transaction of the handler, before its own work:
+ * The inbox takes two steps in the handler's transaction, before the handler runs:
  *
- * 1. *The fence.* The row of (topic, group, partition) has the epoch of the
- *    newest consumer; a handler under an older one is refused ('fenced') by the
- *    database, whatever its consumer believes. The row is read with a shared
- *    lock that lasts to the commit, so handlers of one consumer run side by
- *    side, and a takeover waits for those that are in the middle.
- * 2. *The row of the message*, by its id and job: there already means done, and the
- *    handler is not called. Its unique key lets only one of two transactions
- *    commit.
+ * 1. It checks the fence. A row for each (topic, group, partition) stores the epoch of the newest consumer. A handler
+ *    with an older epoch is refused with 'fenced', even if its consumer has not yet noticed the loss of its lease. The
+ *    row is read with a shared lock that is held until the commit. The handlers of one consumer can therefore run
+ *    concurrently, and a takeover waits for the handlers that are still running.
+ * 2. It inserts a row for the message, identified by the message's id and job. If the row already exists, the message
+ *    has been handled, and the handler is not called. If two transactions insert the same row, the unique key lets only
+ *    one of them commit.
  *
- * Messages without a key have many consumers at once, each with an epoch of its
- * own, and no order that one of them could break: there is no fence for them.
+ * Messages without a key are not fenced. They have no order to protect, and many consumers handle them concurrently,
+ * each with a different epoch.
  *
- * The handler's work, the row and so the knowledge that it is done commit
- * together; the acknowledgement that follows may get lost without harm.
+ * The handler's changes commit together with the row that records the message as handled. It is therefore harmless if
+ * the acknowledgement is lost afterwards.
  *
- * A new consumer first raises the epoch, in a transaction of its own (`fresh`: in
- * that of the caller). After that everything an older one committed can be seen,
- * and nothing more of it comes.
+ * A new consumer first raises the epoch in a separate transaction (`fresh` uses the caller's transaction instead). From
+ * then on, all commits of older consumers are visible, and older consumers cannot commit any more.
  *
- * Since the inbox writes first, it finds out that the database is away or read-only
- * before the handler can have caused that. Then the message waits, and loses no try.
+ * Because the inbox writes first, it detects an unavailable or read-only database before the handler could have caused
+ * the problem. The message then waits, and the failure does not count as an attempt.
  */
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import type { Database, Row, SqlValue } from '../../databases/contract.ts'
@@ -41,50 +39,65 @@ import type { Delivery } from '../message.ts'
 import { scriptsOf } from '../../connections/migration-scripts.ts'
 import { inboxTables } from '../../connections/user-tables/inbox-outbox.ts'
 
-/** Runs `run` in one transaction of the database, and commits it; rolls back and rejects when it throws. */
+/** Calls `run` in a database transaction, and commits the transaction. If `run` throws, rolls the transaction back and rejects. */
 export type Transact = <T>(run: (database: Database) => Promise<T>) => Promise<T>
 
 export type InboxEngine = 'sqlite' | 'postgres' | 'mysql'
 
 export interface InboxOptions {
-  /** Which database it is: their words for a shared lock differ. */
+  /** The type of the database. The inbox needs it because the SQL syntax for a shared lock differs between databases. */
   readonly engine: InboxEngine
   readonly transact: Transact
-  /** How long a message is remembered, in milliseconds. Longer than it can wait, fail and be redriven. Default: 7 days. */
+  /**
+   * How long the inbox remembers a handled message, in milliseconds. Choose a period longer than a message can take to
+   * wait, fail and be redriven. Default: 7 days.
+   */
   readonly retentionMs?: number | undefined
 }
 
 export interface Inbox {
-  /** A handler for `consumer.run` that does its work in the transaction it is given, exactly once. */
+  /**
+   * Wraps a handler for `consumer.run` so that each message takes effect exactly once. The handler must make its
+   * changes through the `database` argument, which is the inbox's transaction.
+   */
   once<T>(handler: (delivery: Delivery<T>, database: Database) => unknown): (delivery: Delivery<T>) => Promise<unknown>
-  /** The same for `consumer.runBatch`: it gets those of the batch that are not done yet, if there are any. */
+  /**
+   * Like `once`, but for `consumer.runBatch`. The handler receives only the deliveries that have not been handled yet.
+   * It is not called if there are none.
+   */
   onceBatch<T>(
     handler: (deliveries: readonly Delivery<T>[], database: Database) => unknown,
   ): (deliveries: readonly Delivery<T>[]) => Promise<unknown>
-  /** For a transaction of your own: the deliveries that are not done yet. Do their work in the same transaction. Throws 'fenced'. */
+  /**
+   * Records the deliveries in a transaction that you manage, and returns the deliveries that have not been handled yet.
+   * Handle them in the same transaction. Throws 'fenced'.
+   */
   fresh<D extends Delivery>(database: Database, deliveries: readonly D[]): Promise<D[]>
-  /** Drops rows past their retention, in steps; called now and then by `once` and `onceBatch`. Returns how many. */
+  /**
+   * Deletes the rows that are older than the retention period, in small batches, and returns their number. The handlers
+   * that `once` and `onceBatch` return call this method periodically.
+   */
   prune(): Promise<number>
 }
 
 const ownerTable = 'message_inbox_owner'
 const table = 'message_inbox'
-/** Rows that one step of pruning drops. */
+/** The maximum number of expired rows that one transaction deletes. */
 const pruneRowsMax = 1_000
-/** Messages between two prunings. */
+/** Expired rows are pruned each time this many messages have been handled. */
 const pruneEvery = 10_000
 
 const sharedLock: Readonly<Record<InboxEngine, string>> = {
-  // One writer at a time: its transaction is the lock.
+  // SQLite needs no row lock, because it allows only one write transaction at a time.
   sqlite: '',
   postgres: ' for share',
   mysql: ' lock in share mode',
 }
 
-/** The tables of the inbox, for a migration; running it again changes nothing. */
+/** The SQL script that creates the inbox tables, for each database type. Run it in a migration. The script is idempotent. */
 export const inboxSchema: Readonly<Record<InboxEngine, string>> = scriptsOf(inboxTables)
 
-/** An inbox in a database. Throws 'option-invalid' and 'option-unknown'. */
+/** Creates an inbox, which lets each message change a database exactly once. Throws 'option-invalid' and 'option-unknown'. */
 export function createInbox(options: InboxOptions): Inbox {
   return new MessageInbox(options)
 }
@@ -93,9 +106,9 @@ class MessageInbox implements Inbox {
   readonly #transact: Transact
   readonly #retentionMs: number
   readonly #ownerQuery: TemplateStringsArray
-  /** The epoch that this inbox has raised each scope to, or is raising it to. */
+  /** For each scope (topic, group and partition), the epoch that this inbox has written to the database, or is currently writing. */
   readonly #claims = new Map<string, { readonly epoch: number; readonly done: Promise<void> }>()
-  /** Begins anywhere, so that processes with few messages each do their part, too. */
+  /** Starts at a random value, so that processes which handle only a few messages also take part in pruning. */
   #messagesSincePrune = Math.floor(Math.random() * pruneEvery)
 
   constructor(options: InboxOptions) {
@@ -128,26 +141,29 @@ class MessageInbox implements Inbox {
           isCalled = true
           return handler(fresh, database)
         }).catch((error: unknown) => (isCalled ? rethrowFromHandler(error) : rethrowBeforeHandler(error)))
-      // Once more: now it can see what the other consumer has done.
+      // If another consumer has handled a message concurrently, retry once. The new transaction sees that consumer's commit.
       const result = await work().catch((error: unknown) => (isInstance(error, ConcurrentlyHandledError) ? work() : Promise.reject(error)))
       this.#messagesSincePrune += deliveries.length
-      // Nobody waits for it, and the next one makes good what this one leaves.
+      // Prune in the background and ignore errors. The next pruning deletes any rows that this one leaves.
       if (this.#messagesSincePrune >= pruneEvery) this.prune().catch(() => {})
       return result
     }
   }
 
   async fresh<D extends Delivery>(database: Database, deliveries: readonly D[]): Promise<D[]> {
-    // In this transaction: another one may have to wait until this one is over.
+    // Raise the epoch in the caller's transaction, because a separate transaction might be blocked until the caller's transaction ends.
     for (const [scope, epoch] of epochsOf(deliveries)) await raiseEpoch(database, scope, epoch).catch(rethrowBeforeHandler)
     return this.#recordFresh(database, deliveries).catch(rethrowBeforeHandler)
   }
 
-  /** Writes down those that are not done yet. Their epoch has been raised. */
+  /**
+   * Checks the fence, then records and returns the deliveries that have not been handled yet. The caller must already
+   * have raised the epochs of their partitions.
+   */
   async #recordFresh<D extends Delivery>(database: Database, deliveries: readonly D[]): Promise<D[]> {
     for (const [scope, epoch] of epochsOf(deliveries)) {
       const [row] = await database.sql<Row & { readonly epoch: SqlValue }>(this.#ownerQuery, scope)
-      // The next lease raises it again.
+      // The database has lost the epoch that this consumer wrote. The next lease of the partition raises the epoch again.
       if (row === undefined || Number(row.epoch) < epoch)
         throw new HeadraceError('fenced', `The database of the inbox has lost epoch ${epoch} of ${scope}.`, { details: { token: epoch } })
       if (Number(row.epoch) > epoch) throw new FencedError(scope, epoch, Number(row.epoch))
@@ -192,7 +208,7 @@ class MessageInbox implements Inbox {
     return pruned
   }
 
-  /** Raises the epoch of the partition, once for each lease. */
+  /** Raises the stored epoch of the delivery's partition to the delivery's epoch. Runs only one transaction per lease. */
   #claimEpoch(delivery: Delivery): Promise<void> {
     const { epoch } = delivery
     const scope = scopeOf(delivery)
@@ -203,7 +219,7 @@ class MessageInbox implements Inbox {
     const claim = { epoch, done }
     this.#claims.set(scope, claim)
     done.catch(() => {
-      // The next message tries again.
+      // Remove the failed claim, so that the next message retries raising the epoch.
       if (this.#claims.get(scope) === claim) this.#claims.delete(scope)
     })
     return done
@@ -211,9 +227,11 @@ class MessageInbox implements Inbox {
 }
 
 /**
- * Lets nobody write any more under an older epoch; waits for those who are in the
- * middle. The row is locked only to be changed: where many begin at once, each
- * would wait for the others.
+ * Raises the stored epoch, so that no consumer with an older epoch can write any more. Waits for the transactions of
+ * such consumers that are still running.
+ *
+ * The row is locked only if it must be changed. Otherwise, transactions that start at the same time would all have to
+ * wait for each other.
  */
 async function raiseEpoch(database: Database, scope: string, epoch: number): Promise<void> {
   const readEpoch = async (lock: boolean): Promise<number> => {
@@ -237,13 +255,16 @@ function rethrowBeforeHandler(error: unknown): never {
   throw error
 }
 
-/** The small row of the inbox may fit into a database whose tables cannot grow. */
+/**
+ * Rethrows a handler's error, and marks a full disk as a database outage. The inbox may not have detected the full disk
+ * earlier, because its small row can still fit when the tables cannot grow.
+ */
 function rethrowFromHandler(error: unknown): never {
   if (HeadraceError.is(error) && error.code === 'disk-full' && !isTemporaryFileError(error)) outageErrors.add(error)
   throw error
 }
 
-/** Two consumers had a message at once, and the transaction of the other one was first. */
+/** Thrown when two consumers handled the same message concurrently, and the other consumer's transaction committed first. */
 class ConcurrentlyHandledError extends HeadraceError {
   constructor(cause: HeadraceError) {
     super(
@@ -254,7 +275,7 @@ class ConcurrentlyHandledError extends HeadraceError {
   }
 }
 
-/** SQLSTATE class 23: a constraint, and the table has only its key. */
+/** SQLSTATE class 23 is a constraint violation. The only constraint of the inbox table is its unique key. */
 const isUniqueViolation = ({ details }: HeadraceError): boolean => String(details?.['sqlState']).startsWith('23')
 
 const isOrdered = ({ partition }: Delivery): boolean => partition !== sharedPartition
@@ -263,7 +284,7 @@ const epochsOf = (deliveries: readonly Delivery[]): Map<string, number> =>
   new Map(deliveries.filter(isOrdered).map((delivery) => [scopeOf(delivery), delivery.epoch]))
 const markOf = (delivery: Delivery): string => `${scopeOf(delivery)}/${dedupeKey(delivery.id, jobOf(delivery))}`
 
-/** A statement put together from constants, as the tag of a template gets it. */
+/** Builds the first argument of a tagged template from constant SQL fragments. */
 export function sqlTemplate(...parts: readonly string[]): TemplateStringsArray {
   return Object.assign([...parts], { raw: parts }) as unknown as TemplateStringsArray
 }

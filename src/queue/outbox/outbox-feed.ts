@@ -1,12 +1,13 @@
 /**
- * The table of an outbox as a feed.
+ * Implements a relay's feed on top of the outbox table.
  *
- * Numbers are given when a row is written and become visible at commit. So a page never
- * goes on *after* a number: it has what is there, and a number that commits late is not
- * missed. Only the relay that has the lease gets rows, and a delayed row only when it is due.
+ * A row gets its number when it is inserted, but becomes visible only when its transaction commits. A page therefore
+ * never resumes after the last number that was read. Each page reads the first rows that are visible, so a row that
+ * commits late is not missed. Only the relay that holds the lease receives rows, and it receives a delayed row only
+ * after the delay has passed.
  *
- * A row that is set aside has its refusal as JSON in the column `refused`. A bare code
- * there is of a release that gave rows up for reasons that pass: such a row waits.
+ * The column `refused` of a dead letter contains the reason as JSON. If the column contains only an error code, an
+ * earlier release abandoned the row after a transient error. Such a row is treated as pending.
  */
 import { asciiEncoding } from '../../connections/postgres/encoding.ts'
 import { inaccessibleTablesSql } from '../../connections/postgres/row-security.ts'
@@ -18,7 +19,7 @@ import { isPostgres, RelayLease } from './relay-lease.ts'
 
 export const outboxTable = 'message_outbox'
 
-/** How long a relay that finds no rows trusts that none are hidden from it, in milliseconds. */
+/** How often a relay that finds no rows checks whether row-level security is hiding them, in milliseconds. */
 const rowSecurityCheckMs = 60_000
 
 const isDeadSql = "refused like '{%'"
@@ -49,9 +50,9 @@ export class OutboxFeed implements Feed<OutboxItem> {
   readonly #transact: Transact
   readonly #limits: OutboxLimits
   readonly #lease: RelayLease
-  /** By `performance.now()`. */
+  /** The `performance.now()` time of the next check for row-level security. */
   #nextRowSecurityCheckAt = 0
-  /** Rows that were published. */
+  /** The number of outbox rows that have been published and deleted. */
   publishedCount = 0
 
   constructor(transact: Transact, limits: OutboxLimits) {
@@ -84,18 +85,18 @@ export class OutboxFeed implements Feed<OutboxItem> {
     await this.#transact((database) => database.updateMany(outboxTable, 'n', rows))
   }
 
-  /** What is on its way must not meet another relay: each page extends the lease. */
+  /** While messages are being published, polls often enough that no other relay can take over. Each page read extends the relay's lease. */
   pollMs(isBusy: boolean): number {
     const { pollMs, leaseTtlMs } = this.#limits
     return isBusy ? Math.min(pollMs, leaseTtlMs / 4) : pollMs
   }
 
-  /** Lets another relay work at once. Never rejects. */
+  /** Releases the lease, so that another relay can take over immediately. Never rejects. */
   async release(): Promise<void> {
     try {
       await this.#transact((database) => this.#lease.release(database))
     } catch {
-      // The lease runs out.
+      // If the release fails, the lease simply expires.
     }
   }
 

@@ -1,13 +1,12 @@
 /**
- * The outbox: a message is published if and only if the transaction that wrote
- * it committed.
+ * The transactional outbox: a message is published if and only if the transaction that wrote it has committed.
  *
- * `addToOutbox` writes rows through the database handle of that transaction. They are
- * a feed (`outbox-feed.ts`), which one relay at a time publishes (`relay.ts`).
+ * `addToOutbox` inserts rows through the database handle of that transaction. The rows form a feed (`outbox-feed.ts`),
+ * which one relay at a time publishes (`relay.ts`).
  *
- * A key keeps its order when its row is locked or changed before its message is added,
- * as a transaction about that key does anyway: the numbers of its messages then
- * become visible in their order.
+ * The messages of a key stay in order if each transaction locks or updates that key's row in the user's table before it
+ * adds the message. A transaction about that key normally does so anyway. The outbox rows of the key then become
+ * visible in the order of their numbers.
  */
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { scriptsOf } from '../../connections/migration-scripts.ts'
@@ -33,26 +32,35 @@ export interface OutboxMessage extends Omit<PublishOptions, 'signal' | 'transact
 }
 
 export interface RelayOptions {
-  /** The engine that the messages go to. Messages wait until their topic is declared. */
+  /** The queue engine to which the messages are published. Messages stay in the outbox until their topic has been declared. */
   readonly engine: QueueEngine
   readonly transact: Transact
-  /** Messages of one round. Default: 500. */
+  /** The maximum number of messages that the relay reads from the outbox at a time. Default: 500. */
   readonly batch?: number | undefined
-  /** Longest time until a committed message is noticed without `wake`, in milliseconds. Default: 25. */
+  /**
+   * The polling interval, in milliseconds. This is the longest time until the relay notices a committed message if
+   * `wake` is not called. Default: 25.
+   */
   readonly pollMs?: number | undefined
-  /** How long another process waits for a relay that died, in milliseconds. Default: 10000. */
+  /** How long another process waits before it takes over from a relay that has died, in milliseconds. Default: 10000. */
   readonly leaseTtlMs?: number | undefined
-  /** Called with errors that the relay gets over, once for each reason why messages of a topic wait, and when messages are set aside. Default: a process warning. */
+  /**
+   * Called with errors from which the relay recovers. Also called when a topic's messages cannot be published (once per
+   * reason), and when messages become dead letters. Default: emits a process warning.
+   */
   readonly onError?: ((error: HeadraceError) => void) | undefined
 }
 
-/** Dead letters in one answer. */
+/** The maximum number of dead letters that one call of `deadLetters` returns. */
 const listMax = 1_000
 
-/** The tables of the outbox, for a migration; running it again changes nothing. */
+/** The SQL script that creates the outbox tables, for each database type. Run it in a migration. The script is idempotent. */
 export const outboxSchema: Readonly<Record<InboxEngine, string>> = scriptsOf(outboxTables)
 
-/** Writes messages into the outbox, in the transaction of `database`. Answers their ids. Throws 'message-invalid' and 'message-too-large'. */
+/**
+ * Writes messages to the outbox in the transaction of `database`, and returns their ids. Throws 'message-invalid' and
+ * 'message-too-large'.
+ */
 export async function addToOutbox(
   database: Database,
   messages: readonly OutboxMessage[],
@@ -69,7 +77,10 @@ export async function addToOutbox(
   return rows.map(({ id }) => id)
 }
 
-/** Publishes what is in the outbox, until it is closed. Start one in each process: one of them works, the others wait for it to die. */
+/**
+ * Starts a relay that publishes the messages in the outbox until the relay is closed. Start a relay in every process.
+ * Only one relay is active at a time, and another takes over if the active relay dies.
+ */
 export function startOutboxRelay(options: RelayOptions): OutboxRelay {
   return new OutboxRelay(options)
 }
@@ -107,17 +118,20 @@ export class OutboxRelay implements AsyncDisposable {
     )
   }
 
-  /** Messages that this relay has published. */
+  /** The number of messages that this relay has published. */
   get published(): number {
     return this.#feed.publishedCount
   }
 
-  /** A transaction with messages has committed: look at once. */
+  /** Makes the relay check the outbox immediately. Call this method after committing a transaction that added messages. */
   wake(): void {
     this.#relay.wake()
   }
 
-  /** The messages that any relay of this outbox has set aside, oldest first: those past a position, 100 unless `limit` says otherwise. */
+  /**
+   * Lists the dead letters of this outbox, oldest first, regardless of which relay set them aside. Returns up to
+   * `limit` dead letters (default: 100) whose position is greater than `after`.
+   */
   async deadLetters(options: { readonly after?: number | undefined; readonly limit?: number | undefined } = {}): Promise<DeadItem[]> {
     checkNames('deadLetters', options, ['after', 'limit'])
     const { after = 0, limit = 100 } = options
@@ -126,7 +140,7 @@ export class OutboxRelay implements AsyncDisposable {
     return this.#feed.listDeadLetters(after, limit)
   }
 
-  /** Lets a message that was set aside be published again, under its id. False when there is none at this position. */
+  /** Queues a dead letter for publishing again, with its original id. Returns false if there is no dead letter at this position. */
   async redrive(position: number): Promise<boolean> {
     checkPosition('position', position)
     const isFound = await this.#feed.redrive(position)
@@ -134,13 +148,13 @@ export class OutboxRelay implements AsyncDisposable {
     return isFound
   }
 
-  /** Deletes a message that was set aside. False when there is none at this position. */
+  /** Deletes a dead letter. Returns false if there is no dead letter at this position. */
   async drop(position: number): Promise<boolean> {
     checkPosition('position', position)
     return this.#feed.drop(position)
   }
 
-  /** Ends after what is under way. */
+  /** Stops the relay. Resolves after the messages in flight have been processed. */
   close(): Promise<void> {
     return this.#lifetime.close(async () => {
       await this.#relay.close()
@@ -157,7 +171,10 @@ function checkPosition(name: string, position: number): void {
   checkInteger(name, position, 0, Number.MAX_SAFE_INTEGER)
 }
 
-/** A topic that nobody has declared may be declared later, unless no topic can have its name. */
+/**
+ * Returns an error if the name is not a valid topic name, and null otherwise. A topic that merely does not exist is not
+ * an error here, because it may be declared later.
+ */
 function topicNameError(name: string): HeadraceError | null {
   try {
     checkQueueName('topic', name)
@@ -172,7 +189,7 @@ async function openTopic(engine: QueueEngine, name: string): Promise<QueueTopic>
     return await engine.open(name)
   } catch (error) {
     if (engine.find === undefined || headraceErrorOf(error, 'engine-failed').code !== 'topic-unknown') throw error
-    // Another process may have declared it.
+    // This process does not know the topic, but another process may have declared it.
     return await engine.find(name, [])
   }
 }

@@ -1,9 +1,12 @@
 /**
- * Appends the items of a relay to their topic, in order, and tells what may pass from what never will.
+ * Appends a relay's items to their topic, in order, and distinguishes transient failures from permanent ones.
  *
- * An append that fails may have kept any of its messages, and on some engines those
- * arrive twice. So that this has an end, a message that is refused is left out from then on,
- * and after any other failure an append has one message, and each further one twice as many.
+ * A failed append may have stored any of its messages, and some engines deliver those messages twice after a retry. Two
+ * rules prevent endless duplicates:
+ *
+ * - A message that the engine has refused is left out of all later appends.
+ * - After any other failure, the next append contains a single message, and each successful append doubles the batch
+ *   size.
  */
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf } from '../../std/errors/errors.ts'
@@ -25,30 +28,30 @@ import { partitionOfMessage } from '../partition.ts'
 
 export type OpenTopic = Pick<QueueTopic, 'partitions' | 'isFirstFormat' | 'reusesIds' | 'append'>
 
-/** Where items go. */
+/** Validates topic names, and opens the topics to which the relay publishes. */
 export interface TopicResolver {
-  /** Why nothing can ever go to a topic of this name; null when something may. */
+  /** Returns an error if nothing can ever be published to a topic with this name. Otherwise returns null. */
   validateName(name: string): HeadraceError | null
-  /** Asked again after it has thrown, and after an append has failed for a reason that does not pass by itself. */
+  /** Opens a topic. Called again for the same topic if it has thrown, or if an append has failed with a non-retryable error. */
   open(name: string): Promise<OpenTopic>
 }
 
-/** What became of some items of a topic. */
+/** The result of sending a list of items to one topic. */
 export interface SendResult<Item> {
   readonly published: Item[]
   readonly refused: RefusedItem<Item>[]
-  /** Why the others wait; null when nothing keeps them from the next page. */
+  /** The error that blocks the items that were neither published nor refused. Null if those items can be sent with the next page. */
   blockedBy: HeadraceError | null
 }
 
 const appendMessagesMax = queueLimitTable.appendMessagesMax.default
 const appendBytesMax = queueLimitTable.appendBytesMax.default
 
-/** What is known of a topic that was opened. */
+/** The state that the appender stores for each topic that it has opened. */
 interface TopicState {
-  /** Null when it is to be opened again. */
+  /** Null if the topic must be reopened before the next append. */
   topic: OpenTopic | null
-  /** Messages of the next append. */
+  /** The maximum number of messages in the next append. */
   messagesMax: number
 }
 
@@ -58,9 +61,9 @@ interface PreparedItem<Item> {
   readonly bytes: number
 }
 
-/** What a relay sends through. */
+/** The interface through which a relay publishes its items. */
 export interface RelaySender<Item> {
-  /** One call for a topic at a time. Never rejects. */
+  /** Publishes items to a topic. The caller makes at most one call per topic at a time. Never rejects. */
   send(topic: string, items: readonly Item[], until?: number): Promise<SendResult<Item>>
 }
 
@@ -74,7 +77,10 @@ export class RelayAppender {
     this.#closed = closed
   }
 
-  /** As of a `RelaySender`. Only the first append begins after `until` of the items' page. */
+  /**
+   * Implements `RelaySender.send`. `until` is the `validUntil` time of the page that the items came from. The first
+   * append may start after that time, but further appends do not.
+   */
   async send<Item extends FeedItem>(name: string, items: readonly Item[], until = Number.POSITIVE_INFINITY): Promise<SendResult<Item>> {
     const outcome: SendResult<Item> = { published: [], refused: [], blockedBy: null }
     const refusal = this.#topics.validateName(name)
@@ -101,7 +107,8 @@ export class RelayAppender {
     until: number,
   ): Promise<void> {
     let prepared = all
-    // After the close, or after `until`, another relay may publish them: here they would come again, behind newer ones.
+    // Stop when the relay is closed or `until` has passed, because another relay may then publish the same items. Appending them
+    // here too would put duplicates behind newer messages.
     while (prepared.length > 0 && !this.#closed.aborted) {
       const batch = nextBatch(prepared, state)
       const start = performance.now()
@@ -112,7 +119,7 @@ export class RelayAppender {
         prepared = prepared.slice(batch.length)
         if (stored.length < batch.length) {
           outcome.blockedBy = topicFull(name)
-          // Later letters of a full partition must not pass those that wait.
+          // Skip the remaining messages of each full partition, so that they do not overtake the messages that did not fit.
           const full = new Set(batch.filter((_, index) => !isStored(results[index])).map(({ message }) => message.partition))
           prepared = prepared.filter(({ message }) => !full.has(message.partition))
         }
@@ -136,7 +143,7 @@ export class RelayAppender {
 
 const isStored = (result: Appended | undefined): boolean => result === 'kept' || result === 'duplicate'
 
-/** The items as messages, but for those that can be none: these are refused. */
+/** Converts items to queue messages. An item with invalid headers is added to `refused` instead. */
 function prepareItems<Item extends FeedItem>(
   items: readonly Item[],
   topic: OpenTopic,
@@ -163,7 +170,7 @@ function prepareItems<Item extends FeedItem>(
   return prepared
 }
 
-/** The first letters that go in one append: one at least. */
+/** Returns the first items that fit into one append, and always at least one item. */
 function nextBatch<Item>(prepared: readonly PreparedItem<Item>[], { messagesMax }: TopicState): PreparedItem<Item>[] {
   let sum = 0
   const end = prepared.findIndex(({ bytes }, index) => {
@@ -173,7 +180,10 @@ function nextBatch<Item>(prepared: readonly PreparedItem<Item>[], { messagesMax 
   return prepared.slice(0, end === -1 ? prepared.length : end)
 }
 
-/** The one letter that an append was refused for. Where that is in doubt, the smaller appends after a failure tell. */
+/**
+ * Returns the single item that caused an append to be refused, or undefined if the cause is unclear. In that case, the
+ * smaller appends that follow a failure identify the item.
+ */
 function findRejectedItem<Item>(batch: readonly PreparedItem<Item>[], failure: HeadraceError): PreparedItem<Item> | undefined {
   const candidates = batch.length === 1 && isMessageSpecific(failure) ? batch : batch.filter(({ message }) => isCausedBy(message, failure))
   return candidates.length === 1 ? candidates[0] : undefined

@@ -1,19 +1,22 @@
 /**
- * Which relay of an outbox works: one row names it, and that relay rewrites the row
- * twice in each lease. The lease is over when it was given back (`until_ms` is 0), when
- * another relay has seen the row unchanged for as long as a lease lasts, or when
- * `until_ms` has passed: a process may not live for a whole lease.
+ * The lease that decides which relay of an outbox is active. One database row names the active relay. As a heartbeat,
+ * that relay rewrites the row twice per lease period. The lease ends in any of these cases:
  *
- * The clocks of machines differ, and that of the database is the same for all. Relays of
- * earlier releases go by their own. So `until_ms` is written by the later of the
- * relay's clock and the database's, and has passed when it has by both.
+ * - The holder has released the lease (`until_ms` is 0).
+ * - Another relay has seen the row unchanged for a whole lease period.
+ * - The time in `until_ms` has passed. This rule is needed because a process may not live long enough to watch the row
+ *   for a whole lease period.
+ *
+ * The clocks of machines differ, while the database's clock is the same for all relays. However, relays of earlier
+ * releases use their local clock. A relay therefore computes `until_ms` from the later of its local time and the
+ * database's time, and treats `until_ms` as passed only when it has passed on both clocks.
  */
 import type { Database, Row, SqlValue } from '../../databases/contract.ts'
 import { clientName } from '../../std/os/client-name.ts'
 import { HeartbeatAge } from '../../std/async/heartbeat-age.ts'
 
 const ownerTable = 'message_outbox_owner'
-/** Some databases tell their time in whole seconds. */
+/** The resolution assumed for the database's clock. Some databases report the time in whole seconds. */
 const clockStepMs = 1_000
 
 interface OwnerRow extends Row {
@@ -25,25 +28,28 @@ export class RelayLease {
   readonly #name = clientName()
   readonly #ttlMs: number
   readonly #heartbeatAge = new HeartbeatAge<string>()
-  /** The silence after which the lease of another relay is over, in milliseconds. */
+  /** Another relay's lease has expired when its heartbeat has not changed for longer than this, in milliseconds. */
   #heartbeatAgeMsMax = 0
-  /** What this relay wrote last, and when by `performance.now()`. The transaction may have failed. */
+  /**
+   * The `until_ms` value that this relay last wrote, and the `performance.now()` time of that write. The write's
+   * transaction may not have committed.
+   */
   #lastWrite = { untilMs: 0, at: 0 }
 
   constructor(ttlMs: number) {
     this.#ttlMs = ttlMs
   }
 
-  /** For how long the lease lasts at least, in milliseconds from a call of `acquire` that answers true. */
+  /** The minimum time for which this relay holds the lease after a call of `acquire` that returns true, in milliseconds. */
   get heldMsMin(): number {
     return this.#ttlMs / 2
   }
 
-  /** Takes or extends the lease in this transaction. False while another relay has it. */
+  /** Acquires or extends the lease in the given transaction. Returns false if another relay holds the lease. */
   async acquire(database: Database): Promise<boolean> {
     await database.insertMany(ownerTable, [{ scope: 'relay', owner: this.#name, until_ms: 0 }], { onConflict: 'ignore' })
     const row = await lockOwnerRow(database)
-    // After the wait for the row: its owner may have extended it meanwhile.
+    // Read the time only after the row lock has been acquired. The lease holder may have extended the lease during the wait.
     const now = performance.now()
     const untilMs = Number(row?.until_ms ?? 0)
     const isOwn = row?.owner === this.#name
@@ -52,9 +58,9 @@ export class RelayLease {
       if (isOwn && untilMs === this.#lastWrite.untilMs && now - this.#lastWrite.at < this.#ttlMs / 2) return true
     }
     const [localTime, databaseTime] = [Date.now(), await readDatabaseTime(database)]
-    // With this clock's milliseconds, no two signs of one second are the same.
+    // Add the milliseconds of the local clock to the database's whole seconds, so that two heartbeats in the same second differ.
     const end = Math.max(localTime, databaseTime - (databaseTime % clockStepMs) + (localTime % clockStepMs)) + this.#ttlMs
-    // The sign has to change, also when the clock was set back.
+    // Each heartbeat must change `until_ms`, even if the clock has been set back.
     this.#lastWrite = { untilMs: end === untilMs ? end + 1 : end, at: now }
     await database.updateMany(ownerTable, 'scope', [{ scope: 'relay', owner: this.#name, until_ms: this.#lastWrite.untilMs }])
     return true
@@ -65,11 +71,11 @@ export class RelayLease {
       await database.updateMany(ownerTable, 'scope', [{ scope: 'relay', until_ms: 0 }])
   }
 
-  /** Reads the database's clock once for each sign. */
+  /** Returns true if another relay's lease has expired. Reads the database's clock only once for each new heartbeat. */
   async #isExpired(database: Database, heartbeat: string, untilMs: number, now: number): Promise<boolean> {
     const ageMs = this.#heartbeatAge.observe(heartbeat, now)
     if (ageMs === 0) {
-      // This holds when the clock cannot be read.
+      // Set a fallback limit first. It applies if reading the database's clock fails.
       this.#heartbeatAgeMsMax = this.#ttlMs
       const time = Math.min(Date.now(), await readDatabaseTime(database))
       this.#heartbeatAgeMsMax = Math.min(this.#ttlMs, untilMs + clockStepMs - time)
@@ -78,18 +84,21 @@ export class RelayLease {
   }
 }
 
-/** Whether it is PostgreSQL, which alone tells its time with an offset. A relay is not told which database it has. */
+/**
+ * Returns true if the database is PostgreSQL, the only database whose timestamp includes a UTC offset. This detection
+ * is needed because a relay's options do not name the database type.
+ */
 export const isPostgres = async (database: Database): Promise<boolean> => /[+-]\d\d(:\d\d)? *$/.test(await readTimestampText(database))
 
-/** Every database knows these words. */
+/** Returns the database's current timestamp as text. The query is valid in every supported database. */
 async function readTimestampText(database: Database): Promise<string> {
   const [row] = await database.sql<{ readonly told: string }>`select cast(current_timestamp as char(40)) as told`
   return String(row?.told)
 }
 
-/** The database's time, in milliseconds since 1970; 0 when it is not told in the form of ISO 8601. */
+/** Returns the database's time in milliseconds since 1970, or 0 if the database does not report it in ISO 8601 format. */
 async function readDatabaseTime(database: Database): Promise<number> {
-  // SQLite and Headrace's sessions of MySQL tell UTC, without an offset.
+  // SQLite and Headrace's MySQL sessions report the time in UTC, without an offset.
   const [, day, time, hours = '+00', minutes = ':00'] =
     /^(\S+) ([\d:.]+)([+-]\d\d)?(:\d\d)? *$/.exec(await readTimestampText(database)) ?? []
   return Date.parse(`${day}T${time}${hours}${minutes}`) || 0

@@ -1,14 +1,15 @@
 /**
- * The relay: publishes what waits in a feed, in order per topic and key, and lets the feed
- * forget an item once its queue has it, never before. A crash between the two publishes the
- * item again under its id, which the engine or the inbox of the consumer recognises.
+ * The relay publishes the pending items of a feed, in order per topic and key. It removes an item from the feed only
+ * after the queue has accepted the item. After a crash between these two steps, the item is published again with the
+ * same id, and the engine or the consumer's inbox detects the duplicate.
  *
- * Topics do not wait for each other. The relay passes over a topic that is busy or held:
+ * One topic never blocks another topic. When the relay reads a page, it skips the topics that are busy or blocked:
  *
- *   free ── a page has items ──> busy ── the feed knows what became of them ──> free
- *                                  └── full, unknown or away ──> held ── a pause ──> free
+ *   free ── a page has items ──> busy ── the results are stored in the feed ──> free
+ *                                  └── full, unknown or unavailable ──> blocked ── backoff ──> free
  *
- * An item that can never go out is set aside, and the later items of its key go on.
+ * An item that can never be published becomes a dead letter. The relay then continues with the later items of the same
+ * key.
  */
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { publish } from '../../std/diagnostics.ts'
@@ -22,38 +23,47 @@ import { withTimeout } from '../../std/async/timeout.ts'
 import type { Feed, FeedItem, RefusedItem } from './feed-contract.ts'
 import type { RelaySender } from './relay-appender.ts'
 
-/** What a relay tells. None of these throws. */
+/** Receives the problems that a relay reports. The methods must not throw. */
 export interface RelayListener {
-  /** The items of a topic wait. Told once for each reason in a row, and not of a topic that is only full. */
+  /**
+   * Called when the items of a topic cannot be published for now. Not called again while the error code stays the same,
+   * and not called for a topic that is merely full.
+   */
   onTopicBlocked(topic: string, error: HeadraceError): void
-  /** So many items of a topic were set aside; `first` is the first of them. */
+  /** Called when `count` items of a topic have become dead letters. `first` is the first of these items. */
   onDeadLetters(count: number, first: RefusedItem<FeedItem>): void
-  /** The feed has failed, for the `failures`th time in a row. */
+  /** Called when a call to the feed has failed. `failures` is the number of consecutive failures. */
   onFeedError(error: HeadraceError, failures: number): void
 }
 
 const retryBaseMs = 20
 const retryMaxMs = 1_000
-/** How long the topics of one page are waited for, in milliseconds; then the others go on. */
+/**
+ * How long the relay waits for the topics of one page to be published, in milliseconds. After this time, it reads the
+ * next page without the slow topics.
+ */
 const pageWaitMs = 100
-/** After a page that passed topics over, which may cost a look at each of their items, the relay rests this many times as long as that took, and no longer than so many milliseconds. */
+/**
+ * A page read that skips topics can be expensive, because the feed may have to scan every skipped item. After such a
+ * read, the relay pauses for `pauseFactor` times the duration of the read, but for at most `pauseMsMax` milliseconds.
+ */
 const pauseFactor = 4
 const pauseMsMax = 100
-/** How long after its pause a held topic is remembered that no page has had since, in milliseconds. */
+/** How long the relay remembers a topic's block after the backoff has ended, if no later page contains the topic. In milliseconds. */
 const blockRetentionMs = 60_000
 
-/** Why the items of a topic wait, and until when, in milliseconds of `performance.now()`. */
+/** Records why a topic is blocked, and until when. The times are `performance.now()` values. */
 interface TopicBlock {
   readonly error: HeadraceError
-  /** The first of the failures. */
+  /** The time of the first of the consecutive failures. */
   readonly since: number
   readonly failures: number
   readonly until: number
-  /** The topic is not passed over any more. */
+  /** True if the block has ended, so that page reads no longer skip the topic. */
   isLifted: boolean
 }
 
-/** A topic that has taken nothing for so many milliseconds, and why. */
+/** A topic that has accepted no message for `ms` milliseconds, and the error that blocks it. */
 export interface BlockedTopic {
   readonly topic: string
   readonly error: HeadraceError
@@ -68,14 +78,17 @@ export class Relay<Item extends FeedItem> {
   readonly #running: Promise<void>
   readonly #busy = new Set<string>()
   readonly #blocks = new Map<string, TopicBlock>()
-  /** Whether a topic was held since the last page was asked for. */
+  /** True if a topic has been blocked since the last page read started. */
   #hasNewBlock = false
-  /** Both are new in each round: its page sees what has happened before. */
+  /**
+   * `#wakeup` and `#topicFreed` are replaced before each page read. Earlier wake-ups can be discarded, because the read
+   * sees all earlier changes.
+   */
   #wakeup = new Wakeup()
-  /** Wakes when a topic is done with its items, and need not be passed over any more. */
+  /** Triggered when a topic is no longer busy, so that the next page read can include it. */
   #topicFreed = new Wakeup()
 
-  /** `createSender` gets the signal of the close. */
+  /** `createSender` receives a signal that aborts when the relay is closed. */
   constructor(feed: Feed<Item>, createSender: (closed: AbortSignal) => RelaySender<Item>, listener: RelayListener) {
     this.#feed = feed
     this.#sender = createSender(this.#lifetime.signal)
@@ -83,7 +96,10 @@ export class Relay<Item extends FeedItem> {
     this.#running = this.#run()
   }
 
-  /** Not those that are only remembered: a topic whose items wait is tried again soon after its pause. */
+  /**
+   * The topics that are currently blocked. Omits a topic whose block ended a while ago: if that topic still had pending
+   * items, the relay would have retried it soon after the backoff.
+   */
   get blockedTopics(): BlockedTopic[] {
     const now = performance.now()
     return [...this.#blocks]
@@ -91,12 +107,12 @@ export class Relay<Item extends FeedItem> {
       .map(([topic, { error, since }]) => ({ topic, error, ms: now - since }))
   }
 
-  /** The feed has new items. */
+  /** Notifies the relay that the feed has new items. */
   wake(): void {
     this.#wakeup.wake()
   }
 
-  /** Begins no append any more. Resolves when those under way have ended, and the feed knows of them. */
+  /** Stops starting new appends. Resolves when the appends in flight have finished and their results are stored in the feed. */
   close(): Promise<void> {
     return this.#lifetime.close(() => this.#running)
   }
@@ -124,16 +140,20 @@ export class Relay<Item extends FeedItem> {
     const { items, hasMore, validUntil } = await this.#feed.readPage(skippedTopics)
     if (this.#lifetime.isClosed) return
     const pauseMs = skippedTopics.length > 0 ? Math.min(pauseFactor * (performance.now() - start), pauseMsMax) : 0
-    // A database may compare names in its own way.
+    // Filter out the skipped topics again, because the database may compare topic names differently from JavaScript.
     const topics = [...byTopic(items)].filter(([topic]) => !skippedTopics.includes(topic))
     if (topics.length === 0 && !hasMore) return this.#waitForWork(pauseMs)
     const sending = topics.map(([topic, topicItems]) => this.#lifetime.track(this.#send(topic, topicItems, validUntil)))
     if (sending.length > 0) await withTimeout(Promise.all(sending), pageWaitMs)
-    // A feed and a queue may answer without a turn of the event loop.
+    // Always yield to the event loop here, because the feed and the queue may both complete their calls without yielding.
     await (blocked.length > 0 && !hasMore ? pause(pauseMs, this.#lifetime.signal) : endOfTurn())
   }
 
-  /** Holds end only after a round that began none: else enough held topics would fill every page in turn, and no other would be in one. */
+  /**
+   * Lifts the blocks whose backoff has ended, and returns the topics that remain blocked. Blocks are lifted only after
+   * a round in which no topic was newly blocked. Otherwise, many failing topics could fill every page in turn and
+   * starve the healthy topics.
+   */
   #updateBlocks(now: number): string[] {
     for (const [topic, block] of this.#blocks) {
       if (block.isLifted && block.until + blockRetentionMs < now && !this.#busy.has(topic)) this.#blocks.delete(topic)
@@ -143,7 +163,10 @@ export class Relay<Item extends FeedItem> {
     return [...this.#blocks].filter(([, { isLifted }]) => !isLifted).map(([topic]) => topic)
   }
 
-  /** Until there may be something to do. During the first `pauseMs` only a topic that becomes free is that. */
+  /**
+   * Waits until there may be items to publish. During the first `pauseMs` milliseconds, the wait can end only if a busy
+   * topic becomes free.
+   */
   async #waitForWork(pauseMs: number): Promise<void> {
     const { signal } = this.#lifetime
     if (pauseMs > 0) await this.#topicFreed.wait({ signal, ms: pauseMs })
@@ -153,7 +176,7 @@ export class Relay<Item extends FeedItem> {
     await this.#wakeup.wait({ signal, ms })
   }
 
-  /** Publishes items, and tells the feed what became of them. Never rejects. */
+  /** Publishes the items of one topic, and stores the results in the feed. Never rejects. */
   async #send(topic: string, items: readonly Item[], validUntil: number | undefined): Promise<void> {
     this.#busy.add(topic)
     const { published, refused, blockedBy } = await this.#sender.send(topic, items, validUntil)
@@ -168,7 +191,10 @@ export class Relay<Item extends FeedItem> {
     this.wake()
   }
 
-  /** Their topic stays busy until this has succeeded, so that nothing is published again. */
+  /**
+   * Removes published items from the feed, and retries on failure. Their topic stays busy until the removal has
+   * succeeded, so that the items are not published again.
+   */
   async #removePublished(items: readonly Item[]): Promise<void> {
     try {
       await retry(() => this.#feed.remove(items), {
@@ -179,11 +205,11 @@ export class Relay<Item extends FeedItem> {
         signal: undefined,
         baseMs: retryBaseMs,
         maxMs: retryMaxMs,
-        // The close ends the pause, and leaves one more try.
+        // Closing the relay interrupts the backoff, and one last attempt follows.
         pause: (ms) => pause(ms, this.#lifetime.signal),
       })
     } catch {
-      // The next relay publishes them again.
+      // The items stay in the feed, so the next relay publishes them again.
     }
   }
 
@@ -195,7 +221,7 @@ export class Relay<Item extends FeedItem> {
     try {
       await this.#feed.moveToDeadLetters(refused)
     } catch (error) {
-      // They come again, and are refused again.
+      // The items stay in the feed, so a later page returns them and they are refused again.
       return this.#blockTopic(topic, headraceErrorOf(error, 'engine-failed'))
     }
     for (const { refusal } of refused)

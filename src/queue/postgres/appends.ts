@@ -1,10 +1,9 @@
 /**
- * Appends of one topic, in the order in which they were made.
+ * Sends the appends of one topic to PostgreSQL, in the order of the calls.
  *
- * Calls that are made while others are on their way go together in one
- * transaction; those about other partitions go side by side on connections of
- * their own. Two calls about one partition are never on their way at once, so
- * neither overtakes the other.
+ * Calls that arrive while other calls are in flight are batched into one transaction. Calls for other partitions can
+ * run concurrently on separate connections. Two transactions for the same partition are never in flight at the same
+ * time, so a call cannot overtake an earlier call for that partition.
  */
 import { type Appended, type NewMessage, queueClosed } from '../contract.ts'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
@@ -19,9 +18,12 @@ interface AppendCall {
   readonly result: Deferred<Appended[]>
 }
 
-/** Messages of calls that go together in one transaction: larger ones are worth a connection of their own, on another core of the server. */
+/**
+ * The maximum number of messages when several calls share a transaction. Above this size, it is better to use a
+ * separate connection, which can run on another CPU core of the server.
+ */
 const messagesMax = 1_000
-/** Transactions on their way at once. */
+/** The maximum number of append transactions in flight at the same time. */
 const concurrencyMax = 4
 
 export class QueueAppends {
@@ -46,7 +48,7 @@ export class QueueAppends {
     this.#calls.push(call)
     if (!this.#scheduled) {
       this.#scheduled = true
-      // What is appended in the same turn goes together.
+      // Start in a microtask, so that all appends made in the same synchronous run share a transaction.
       queueMicrotask(() => {
         this.#scheduled = false
         this.#start()
@@ -57,7 +59,7 @@ export class QueueAppends {
 
   #start(): void {
     while (this.#calls.length > 0 && this.#running < concurrencyMax) {
-      // What an earlier call waits for, a later one waits for too.
+      // If a call has to wait, all later calls for any of its partitions must wait too.
       const blocked = new Set(this.#busyPartitions)
       const group: AppendCall[] = []
       const remaining: AppendCall[] = []

@@ -1,9 +1,9 @@
 /**
- * How a queue speaks to PostgreSQL: a pool for calls, and one session that listens
- * for those who wait (`watchers.ts`).
+ * Manages a queue's connections to PostgreSQL: a pool for statements, and one session that listens for notifications on
+ * behalf of all waiting callers (`watchers.ts`).
  *
- * What must hold: every statement ends within `timeoutMs`, but the work of an upgrade,
- * which `endUpgrade` ends.
+ * Invariant: every statement ends within `timeoutMs`. The only exception is an upgrade of the tables, which
+ * `endUpgrade` can cancel.
  */
 import type { ClientConfig } from 'pg'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -25,7 +25,7 @@ import { firstFormatVersion, queueSetUpLocks, setUpBlockedSqlState } from './upg
 import { Watchers } from './watchers.ts'
 
 export interface QueueClientOptions {
-  /** What the url says. */
+  /** Returns the connection settings that the URL specifies. */
   readonly settings: () => ClientConfig
   readonly schemas: SchemaOptions
   readonly setUp: boolean
@@ -44,15 +44,18 @@ interface StatementOptions {
   readonly next?: string | undefined
   readonly reads?: true
   readonly timeoutMs?: number
-  /** Closes the connection. */
+  /** Aborting this signal closes the statement's connection. */
   readonly signal?: AbortSignal | undefined
 }
 
-/** How long an upgrade may take, in milliseconds: it copies every message. */
+/** The timeout for an upgrade of the queue tables, in milliseconds. It is long because an upgrade copies every message. */
 const upgradeTimeoutMs = 600_000
-/** How long consumers that find nothing trust that no rows are hidden from them, in milliseconds. */
+/** How often consumers that find no messages check whether row-level security is hiding them, in milliseconds. */
 const rowSecurityCheckMs = 5_000
-/** The server ends its work when the client is gone. Before PostgreSQL 14, and on Windows, it cannot: there the upgrade goes on to its end. */
+/**
+ * Makes the server cancel the running statement when the client disconnects. This setting is unavailable before
+ * PostgreSQL 14 and on Windows, where an upgrade runs to completion instead.
+ */
 const clientCheckSql = `do $$ begin set local client_connection_check_interval = 100;
 exception when undefined_object or invalid_parameter_value then null; end $$;`
 
@@ -61,7 +64,7 @@ export class QueueClient {
   readonly #lifetime = new Lifetime(queueClosed)
   readonly #upgrading = new AbortController()
   readonly #watchers: Watchers
-  /** Each is made at its first use, which reads the certificates. */
+  /** Both pools are created on first use. The TLS certificates are read at that time. */
   #callPool: ConnectionPool | null = null
   #listenPool: ConnectionPool | null = null
   #ready: Promise<void> | null = null
@@ -91,7 +94,7 @@ export class QueueClient {
     return this.#options.timeoutMs
   }
 
-  /** They name the schema of the tables, which is known once `setUp` has resolved. */
+  /** The SQL statements of the queue. They contain the name of the tables' schema, so they are valid only after `setUp` has resolved. */
   get statements(): QueueStatements {
     return this.#statements
   }
@@ -101,29 +104,41 @@ export class QueueClient {
     return this.#encoding ?? completeEncoding
   }
 
-  /** Of a topic by its number, after the first call. */
+  /**
+   * Returns true if the topic with this number was created in the table format of the first release. Valid only after
+   * `setUp` has resolved.
+   */
   isFirstFormat(topic: number): boolean {
     return topic <= this.#firstFormatTopics
   }
 
-  /** One statement; its rows, and how many it changed. `next` follows on the same connection: if both are answered, the server lived on between them. */
+  /**
+   * Runs one statement, and returns its rows and the number of changed rows. If `next` is given, it runs afterwards on
+   * the same connection. When both statements succeed, the server cannot have restarted between them.
+   */
   async query(text: string, values: readonly unknown[] = [], next?: string): Promise<QueueResult> {
     await this.setUp()
     return this.#execute(text, values, { next })
   }
 
-  /** A statement that only reads. No such statement fails on the old primary of a switchover, so the server is asked what it is. */
+  /**
+   * Runs a read-only statement. A read would still succeed on the old primary after a switchover, so this method also
+   * checks whether the server has become read-only.
+   */
   async read(text: string, values: readonly (string | number)[] = []): Promise<QueueResult> {
     await this.setUp()
     return this.#execute(text, values, { reads: true })
   }
 
-  /** Throws 'engine-refused' when row-level security may be the reason why rows are missing. */
+  /** Throws 'engine-refused' if row-level security may be hiding rows of the queue tables. */
   async checkRowSecurity(): Promise<void> {
     refuseRowSecurity('PostgreSQL', (await this.#execute(this.statements.hidden, [])).rows[0]?.['hidden'])
   }
 
-  /** As `checkRowSecurity`, once in a while for all who wait. A look that fails tells nothing. */
+  /**
+   * Like `checkRowSecurity`, but checks only once per `rowSecurityCheckMs` for all waiting consumers, unless it finds a
+   * problem. If the query itself fails, the error is ignored.
+   */
   async checkRowSecurityIfDue(): Promise<void> {
     if (performance.now() < this.#nextRowSecurityCheckAt) return
     this.#nextRowSecurityCheckAt = performance.now() + rowSecurityCheckMs
@@ -132,7 +147,7 @@ export class QueueClient {
     refuseRowSecurity('PostgreSQL', hidden)
   }
 
-  /** As `Watchers.watch`. */
+  /** Registers `wake` for notifications. See `Watchers.watch`. */
   watch(place: string, wake: () => void): Promise<() => void> {
     return this.#watchers.watch(place, wake)
   }
@@ -141,7 +156,7 @@ export class QueueClient {
     this.#lifetime.after(this.#options.timeoutMs, 'idle', () => this.#upgrading.abort())
   }
 
-  /** Waits for the statements that are on their way. */
+  /** Closes the connections after the statements in flight have finished. */
   close(): Promise<void> {
     return this.#lifetime.close(async () => {
       this.#upgrading.abort()
@@ -149,14 +164,14 @@ export class QueueClient {
     })
   }
 
-  /** Finds, makes or upgrades the tables, once. */
+  /** Finds the queue tables, and creates or upgrades them if necessary. After the first success, further calls do nothing. */
   setUp(): Promise<void> {
     if (this.#lifetime.isClosed) return Promise.reject(queueClosed())
     if (this.#ready === null) {
       const ready = this.#setUpTables()
       this.#ready = ready
       ready.catch(() => {
-        // The next call tries again.
+        // Discard the failed setup, so that the next call retries it.
         if (this.#ready === ready) this.#ready = null
       })
     }
@@ -186,7 +201,7 @@ export class QueueClient {
     if (!setUp || (found ?? 0) > lastVersion(tables)) throw versionError()
     const workMs = found === null ? timeoutMs : upgradeTimeoutMs
     try {
-      // Several statements in one text are one transaction.
+      // PostgreSQL runs several statements that are sent in one query string as a single transaction.
       await this.#execute(
         `set transaction isolation level read committed; set local statement_timeout = ${timeoutMs}; ${clientCheckSql} ${queueSetUpLocks(quoteIdentifier(schema))}
         set local statement_timeout = ${workMs}; set local lock_timeout = ${timeoutMs}; ${setUpSql(sharedQueueTables, schemas, place)}`,
@@ -238,7 +253,8 @@ export class QueueClient {
       signal?.removeEventListener('abort', abort)
       connection?.release()
     }
-    // Its server has turned read-only, and the connection is closed. A new one is trusted, so this ends.
+    // The server has become read-only, and the connection was closed. Retry on another connection. The recursion ends because a
+    // new connection skips the read-only check.
     return this.#execute(text, values, options)
   }
 
@@ -255,7 +271,7 @@ export class QueueClient {
     )
   }
 
-  /** What the states of the queue's own functions and tables mean. */
+  /** Translates the SQLSTATE codes that the queue's functions and tables raise into Headrace errors. */
   #translateError(original: HeadraceError): HeadraceError {
     const error = original.cause
     const code = sqlState(error)
@@ -266,7 +282,7 @@ export class QueueClient {
         `The queue tables of PostgreSQL cannot be set up now: the call waited ${this.#options.timeoutMs} ms for ${errorMessage(error)}. Try again.`,
         { cause: error },
       )
-    // What an id collides with is committed by now: the same call finds it there.
+    // A unique violation means that a message with the same id has been committed. A retry of the call finds that message.
     if (code === '23505')
       return new HeadraceError(
         'sql-conflict',

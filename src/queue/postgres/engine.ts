@@ -1,9 +1,8 @@
 /**
- * A message queue on PostgreSQL. The protocol is in `sql.ts`.
+ * The PostgreSQL queue engine. `sql.ts` describes the protocol.
  *
- * Messages are durable when their transaction is committed with
- * `synchronous_commit=on`. It needs one session of its own to listen with: not
- * through a pooler in transaction mode.
+ * Messages are durable once their transaction has committed with `synchronous_commit=on`. The engine needs a dedicated
+ * session for LISTEN, which does not work through a connection pooler in transaction mode.
  */
 import { checkSchemaOptions, type SchemaOptions } from '../../connections/postgres/shared-tables.ts'
 import { isPostgresUrl, postgresSettings } from '../../connections/postgres/url.ts'
@@ -44,13 +43,13 @@ import { Poller } from './poller.ts'
 import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
 
 export interface PostgresQueueOptions extends SchemaOptions {
-  /** `postgres://user:password@host:port/database`. */
+  /** The connection URL, in the form `postgres://user:password@host:port/database`. */
   readonly url: string | undefined
-  /** Creates what is missing at the first call. Default: true. Otherwise run `postgresQueueSql()` in a migration. */
+  /** If true, the first call creates any missing tables and functions. If false, run `postgresQueueSql()` in a migration. Default: true. */
   readonly setUp?: boolean | undefined
-  /** Longest time for one call, in milliseconds. Default: 5000. */
+  /** The timeout for one call, in milliseconds. Default: 5000. */
   readonly timeoutMs?: number | undefined
-  /** Connections for calls. Default: 8. */
+  /** The maximum number of pooled connections, not counting the session that listens for notifications. Default: 8. */
   readonly connectionsMax?: number | undefined
 }
 
@@ -62,25 +61,31 @@ export const postgresQueueCapabilities: QueueCapabilities = withOldCapabilities(
   pauses: true,
 })
 
-/** Up to this `messagesMax`, a publish in a user's transaction counts the messages that have no place yet. Above it, that would cost too much. */
+/**
+ * If a topic's `messagesMax` is at most this value, a publish in a user's transaction also counts the messages that
+ * have no position in the order yet. For larger limits, counting them would be too expensive.
+ */
 const countedMax = 10_000
 
 interface TopicInfo {
   readonly n: number
   readonly name: string
   readonly partitions: number
-  /** When it was opened. */
+  /** The message limit per partition at the time when the topic was opened. */
   readonly messagesMax: number
   readonly reusesIds: boolean
 }
 
 const optionNames = ['url', 'headraceSchema', 'schema', 'setUp', 'timeoutMs', 'connectionsMax']
 
-/** A message queue on PostgreSQL: `createQueue({ engine: postgresQueue({ url }) })`. Throws 'option-invalid' and 'option-unknown'. */
+/**
+ * Creates a queue engine that stores messages in PostgreSQL: `createQueue({ engine: postgresQueue({ url }) })`. Throws
+ * 'option-invalid' and 'option-unknown'.
+ */
 export function postgresQueue(options: PostgresQueueOptions): QueueEngine {
   checkNames('postgresQueue', options, optionNames)
   const { url, headraceSchema, schema, setUp = true, timeoutMs = 5_000, connectionsMax = 8 } = options
-  // The url itself is not shown: it may hold a password.
+  // The error message omits the URL, because the URL may contain a password.
   if (!isPostgresUrl(url))
     throw new HeadraceError('option-invalid', 'The url of postgresQueue is not valid: use postgres://user:password@host:port/database.')
   checkSchemaOptions('postgresQueue', options)
@@ -96,7 +101,7 @@ class PostgresQueueEngine implements QueueEngine {
   readonly capabilities = postgresQueueCapabilities
   readonly #client: QueueClient
   readonly #poller: Poller
-  /** One line of appends for each topic, so that calls keep their order whoever makes them. */
+  /** One `QueueAppends` per topic, shared by all objects that represent the topic, so that appends stay in order across callers. */
   readonly #appends = new Map<number, QueueAppends>()
 
   constructor(client: QueueClient) {
@@ -240,7 +245,8 @@ class PostgresTopic implements QueueTopic {
   }
 
   async sharing(group: string): Promise<Sharing> {
-    // A name that the server refuses would fail the statement for all.
+    // Validate the name first. The statement is shared with other callers, and a name that the server refuses would make it fail
+    // for all of them.
     checkQueueName('group', group)
     return this.#poller.sharing(this.#topicId, group)
   }
@@ -324,7 +330,8 @@ class PostgresTopic implements QueueTopic {
   }
 
   async purge(group: string): Promise<number> {
-    // Then a transaction that commits meanwhile comes behind them. Of more than can be placed in time, the steps delete the rest.
+    // First assign positions to the messages that are ready for delivery, so that a transaction that commits during the purge is
+    // ordered behind them. If this times out, the purge steps also delete the messages that still have no position.
     await this.#appends.sequencer.sequenceDue(null).catch((error: unknown) => {
       if (!HeadraceError.is(error) || error.code !== 'engine-timeout') throw error
     })
@@ -380,5 +387,5 @@ class PostgresTopic implements QueueTopic {
   }
 }
 
-/** Names of letters are numbers; others name none. */
+/** Dead letters are identified by numbers. Drops all other names, because they cannot match a dead letter. */
 const deadLetterNumbers = (names: readonly string[]): string[] => names.filter((name) => /^\d{1,18}$/.test(name))

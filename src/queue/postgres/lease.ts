@@ -1,12 +1,13 @@
 /**
- * A lease on one partition of a queue on PostgreSQL. The database decides: every
- * call checks, in its own transaction, that nobody has taken the partition
- * since. A lost connection ends no lease, and neither does a crash of the server.
+ * A lease on one partition of a PostgreSQL queue. The database is the authority: every call checks in its transaction
+ * that no other consumer has taken over the partition. Neither a lost connection nor a server crash ends a lease.
  *
- * What is done with a message is on disk when the call resolves: nobody would do
- * again what a crash took back. The call itself does not wait for the disk, since
- * it has locks that others wait for; the next statement does. Takes do not wait: a
- * crash may take back the last ones, and such messages come again.
+ * When `acknowledge`, `putBack` or `bury` resolves, its change is on disk. This is required because the consumer would
+ * not repeat a change that a server crash had undone. The change itself commits asynchronously, because it holds locks
+ * that other sessions wait for. A second statement then waits for the disk.
+ *
+ * `take` does not wait for the disk. A server crash may undo the most recent takes, and their messages are then
+ * redelivered.
  */
 import { checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -32,10 +33,10 @@ import type { QueueClient, QueueRow } from './client.ts'
 import { messageFromRow } from './rows.ts'
 import type { LeaseKey, Poller } from './poller.ts'
 
-/** Calls that do something with a message for good. */
+/** The calls whose changes must be on disk before they resolve. */
 const durableCalls: ReadonlySet<string> = new Set(['acknowledge', 'putBack', 'bury'])
 
-/** A timer cannot be set for every `waitMs`. */
+/** The longest delay that a timer supports. `waitMs` may be longer. */
 const sleepMsMax = 2 ** 31 - 1
 
 export class PostgresLease implements QueueLease {
@@ -48,11 +49,14 @@ export class PostgresLease implements QueueLease {
   readonly #ttlMs: number
   readonly #lifetime: Lifetime
   readonly #lost = new AbortController()
-  /** The last position that was taken; always 0 without keys. */
+  /**
+   * The position of the last message that this lease has taken. Always 0 for the shared partition, which holds the
+   * messages without a key.
+   */
   #lastTakenPosition = 0
-  /** Takes that gave something, or were given up. */
+  /** The number of `take` statements that returned messages or were abandoned. */
   #takeCount = 0
-  /** The last take of messages without a key has not answered: what it gave, nobody knows. */
+  /** True if the last `take` statement on the shared partition got no response, so it is unknown which messages it claimed. */
   #isTakeInDoubt = false
 
   constructor(
@@ -81,7 +85,7 @@ export class PostgresLease implements QueueLease {
     const deadline = performance.now() + waitMs
     const wakeup = new Wakeup()
     const wake = (): void => wakeup.wake()
-    // Listening comes first: whoever appends after a look that found nothing is heard.
+    // Start listening before the first query, so that an append that follows an empty result is not missed.
     const unwatch = await withAbort(this.#client.watch(`${this.#key.topic} ${this.partition}`, wake), signal, undefined, (stopWatching) =>
       stopWatching(),
     )
@@ -115,7 +119,7 @@ export class PostgresLease implements QueueLease {
         if (this.#client.closed) return []
       }
     } catch (error) {
-      // A take that its caller has ended need not say why it could not go on.
+      // If the caller has aborted the take, a transient error does not need to be reported.
       if (signal?.aborted === true && HeadraceError.is(error) && error.retryable && error.code !== 'lease-lost') return []
       throw error
     } finally {
@@ -171,7 +175,7 @@ export class PostgresLease implements QueueLease {
     this.#lifetime.end()
   }
 
-  /** Calls a function of the database for this lease. */
+  /** Calls one of the queue's database functions on behalf of this lease. */
   async #call(
     name: 'take' | 'giveUp' | 'acknowledge' | 'record' | 'putBack' | 'bury' | 'extend' | 'release',
     partitions: number | readonly number[],
@@ -195,7 +199,7 @@ export class PostgresLease implements QueueLease {
     }
   }
 
-  /** A lease that is released is over, too, but not lost. */
+  /** Ends the lease and aborts its `lost` signal. A normal release also ends the lease, but does not abort that signal. */
   #markLost(): void {
     this.#lifetime.end()
     this.#lost.abort()

@@ -1,4 +1,4 @@
-/** The functions behind what operators do: cancel, reschedule, redrive, drop, purge. `sql.ts` tells how they lock. */
+/** The database functions for operator actions: cancel, reschedule, redrive, drop and purge. `sql.ts` describes the lock order. */
 import { purgeStepMessagesMax } from '../purge.ts'
 import { isRedrivableSql } from '../repeated-id.ts'
 import { countRemovedSql, headOf, inPartition, deadLettersAmong, nowMsSql, plannerSettings, unsequenced, withId } from './query-plans.ts'

@@ -1,10 +1,10 @@
 /**
- * What consumers ask again and again, also while nothing happens: how a group is shared, that a
- * lease goes on, and whether a notification was missed. Each of the three is one statement for all
- * topics of the engine (`polling-sql.ts`), since consumers ask at the same moments (`std/async/aligned-timer.ts`).
+ * Batches the three requests that consumers repeat even when idle: reading how a group's partitions are shared,
+ * extending a lease, and checking for a missed notification. The consumers' timers are aligned
+ * (`std/async/aligned-timer.ts`), so one statement of each kind serves all topics of the engine (`polling-sql.ts`).
  *
- * What must hold: the trouble of one lease is not that of the others. No shared statement waits
- * for a locked row or for the statement before it. When one fails, each lease asks for itself.
+ * Invariant: a problem with one lease does not affect the other leases. A shared statement never waits for a locked row
+ * or for the previous statement. If a shared statement fails, each lease sends a separate statement.
  */
 import { pause } from '../../std/async/backoff.ts'
 import { detach } from '../../std/async/detach.ts'
@@ -13,10 +13,10 @@ import { untilNextTickMs } from '../../std/async/aligned-timer.ts'
 import type { Sharing } from '../contract.ts'
 import type { QueueClient, QueueRow } from './client.ts'
 
-/** A lease, by the columns of its row. */
+/** Identifies a lease by the columns of its database row. */
 export interface LeaseKey {
   readonly topic: number
-  /** Of the group. */
+  /** The name of the consumer group. */
   readonly name: string
   readonly partition: number
   readonly epoch: number
@@ -24,12 +24,15 @@ export interface LeaseKey {
 
 type BatchedQuery = (request: object) => Promise<QueueRow | undefined>
 
-/** How far apart the timers of one beat fire, in milliseconds. */
+/** How long requests are collected for one statement, in milliseconds. Timers that are aligned to the same tick fire within this window. */
 const batchWindowMs = 5
 const statementRequestsMax = 2_048
-/** How long waiting takes trust that they are notified, in milliseconds. */
+/** How often waiting `take` calls poll in case they have missed a notification, in milliseconds. */
 const pollIntervalMs = 1_000
-/** Extensions that wait for a locked row, each on a connection. The others ask again after `lockedPauseMs`. */
+/**
+ * The maximum number of lease extensions that may wait for a row lock, since each occupies a connection. Further
+ * extensions retry after `lockedPauseMs`.
+ */
 const lockWaitersMax = 2
 const lockedPauseMs = 20
 
@@ -38,7 +41,7 @@ export class Poller {
   readonly #sharing: BatchedQuery
   readonly #extend: BatchedQuery
   readonly #takable: BatchedQuery
-  /** The takes that wait: what wakes each, and its question. */
+  /** The `take` calls that are waiting for messages. Maps the wake-up callback of each call to its poll request. */
   readonly #waitingTakes = new Map<() => void, object>()
   #cancelPoll = (): void => {}
   #lockWaiters = 0
@@ -58,14 +61,17 @@ export class Poller {
     return { consumers: Number(row?.['consumers']), free: JSON.parse(String(row?.['free'])) as number[] }
   }
 
-  /** False when the lease is over. `extendAlone` extends only this lease, and waits for its row. */
+  /**
+   * Extends a lease through the shared statement, and returns false if the lease has ended. `extendAlone` is the
+   * fallback: it extends only this lease, and waits for the row lock.
+   */
   async extend(lease: LeaseKey, ttlMs: number, extendAlone: () => Promise<boolean>): Promise<boolean> {
     const { timeoutMs, lifetime } = this.#client
     for (const deadline = performance.now() + timeoutMs; performance.now() < deadline; await pause(lockedPauseMs, lifetime.signal)) {
       const state = (await this.#extend({ ...lease, ttl: ttlMs }).catch(() => undefined))?.['state']
       if (state !== 'locked') return state === 'extended' || extendAlone()
       if (this.#lockWaiters >= lockWaitersMax) continue
-      // The row of a busy partition may be locked at every look: only waiting in line is sure to get it.
+      // The row of a busy partition may be locked at every attempt. Only waiting for the lock guarantees that the extension gets it.
       this.#lockWaiters += 1
       return extendAlone().finally(() => {
         this.#lockWaiters -= 1
@@ -74,7 +80,10 @@ export class Poller {
     throw new HeadraceError('engine-timeout', `PostgreSQL kept the lease of partition ${lease.partition} locked for ${timeoutMs} ms.`)
   }
 
-  /** Calls `wake` when a take after the position `taken` may find something, notified or not. Returns the way to stop. */
+  /**
+   * Polls for messages after the position `taken`, and calls `wake` when a `take` may find some. This works even if no
+   * notification arrives. Returns a function that stops the polling.
+   */
   watch(lease: LeaseKey, taken: number, wake: () => void): () => void {
     if (this.#waitingTakes.size === 0) this.#schedulePoll()
     this.#waitingTakes.set(wake, { ...lease, taken, within: pollIntervalMs })
@@ -91,7 +100,7 @@ export class Poller {
     })
   }
 
-  /** Questions that come within `batchWindowMs` share a statement. */
+  /** Returns a query function that combines all requests made within `batchWindowMs` into one statement. */
   #batched(send: (requests: string) => Promise<{ readonly rows: readonly QueueRow[] }>): BatchedQuery {
     let batch: { readonly requests: object[]; readonly results: Promise<Map<number, QueueRow>> } | null = null
     const execute = async (requests: readonly object[]): Promise<Map<number, QueueRow>> => {

@@ -1,11 +1,13 @@
 /**
- * The statements of `poller.ts`. Each takes a JSON array of questions, and gives at most one row
- * for each, under its number `ord`, from 1. None waits for a locked row. They look up whole keys
- * in subqueries, so the planner has no join to get wrong.
+ * The SQL statements for `poller.ts`. Each statement takes a JSON array of requests, and returns at most one row per
+ * request. The column `ord` is the request's number, starting at 1.
+ *
+ * No statement waits for a locked row. Rows are looked up by their full key in subqueries, so there is no join for
+ * which the planner could choose a bad plan.
  */
 import { lowestPartition } from '../partition.ts'
 
-/** In the schema `s`, as SQL quotes it. */
+/** Builds the polling statements. `s` is the quoted name of the schema. */
 export function pollingStatements(s: string) {
   const requestRows = (...extraColumns: readonly string[]): string => {
     const columns = ['topic integer', 'name text collate "C"', ...extraColumns]
@@ -24,7 +26,8 @@ export function pollingStatements(s: string) {
     sharing: `select ord, (select count(*) from ${ofGroup('member')} and r.ends > clock_timestamp()) as consumers,
       to_json(array(select r.partition from ${ofGroup('place')} and r.partition >= 0 and not (r.held and r.ends > clock_timestamp()) order by 1))::text as free
       from ${requestRows()}`,
-    // 'alone' is left to headrace_queue_extend: the lease is over, or the messages of a consumer that died must be freed.
+    // The state 'alone' means that the caller must call `headrace_queue_extend` for this lease. Either the lease has ended, or
+    // the messages of a dead consumer must be released.
     extendAll: `with judged as materialized (
       select a.*, case
         when a.partition < 0 and (select min(r.ends) from ${ofGroup('member')} and r.epoch <> a.epoch) < clock_timestamp() then 'alone'
@@ -33,8 +36,9 @@ export function pollingStatements(s: string) {
       ), places as (${extend('place', 'a.partition >= 0 and r.partition = a.partition')}
       ), members as (${extend('member', 'a.partition < 0 and r.epoch = a.epoch')})
       select ord, state from judged, set_config('synchronous_commit', 'off', true)`,
-    // The leases for which a take is worth it: one that is over, an append that would not notify, messages
-    // behind those that were taken, or a message that is due `within` milliseconds.
+    // Selects the leases that should call `take` again. This is the case if the lease has ended, if the next append would not
+    // send a notification, if there are messages after the last one taken, or if a delayed message becomes available in the next
+    // `within` milliseconds.
     takable: `select ord from ${requestRows('partition integer', 'epoch bigint', 'taken bigint', 'within integer')}
       where ${holds()} is null or (
         select bool_or(not q.waiting

@@ -1,6 +1,8 @@
 /**
- * The functions that only read: they take no lock, and each sees one moment. A message that is due
- * waits, whether or not somebody has placed it yet; so does one of a committed transaction.
+ * The queue's read-only database functions. They take no locks, and each reads a single snapshot.
+ *
+ * A message whose delay has passed counts as waiting even if it has no position in the delivery order yet. The same
+ * applies to a message that a user's transaction has committed.
  */
 import { headOf, inPartition, deadLettersAfter, nowMsSql, plannerSettings, unsequenced, withId } from './query-plans.ts'
 import { externalPositionBase } from './tables.ts'
@@ -12,7 +14,10 @@ const message = `"position" bigint, available_at bigint,
 
 export function readOnlyFunctions(s: string): string {
   const messages = `${s}.headrace_queue_message m`
-  /** Of a part `q`: messages of users' transactions, which are in no counter until they are placed. */
+  /**
+   * Counts the messages that users' transactions have published to the partition row `q`. No counter includes these
+   * messages until they get a position in the delivery order.
+   */
   const uncounted = `(select count(*) from ${messages} where ${inPartition('m', 'q.partition', 'q.name')} and m.position < ${externalPositionBase})`
   const place = `lateral (select * from ${s}.headrace_queue_place l where ${inPartition('l', 'q.partition', 'q.name')} limit 1) l`
   return `

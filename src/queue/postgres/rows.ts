@@ -1,14 +1,14 @@
-/** Messages as rows of the queue's tables, and back. */
+/** Converts messages to rows of the queue tables, and back. */
 import type { ServerEncoding } from '../../connections/postgres/encoding.ts'
 import type { Appended, MessageHeaders, NewMessage, QueueMessage } from '../contract.ts'
 import type { QueueRow } from './client.ts'
 
 const states: readonly Appended[] = ['kept', 'duplicate', 'full']
 
-/** What the functions answer of a message. */
+/** Converts the numeric `state` that the database functions return for an appended message. */
 export const appendedOf = (state: unknown): Appended => states[Number(state)] as Appended
 
-/** The fields of a message under short names, as the functions take them. */
+/** Encodes a message with the one-letter field names that the database functions expect. */
 export function messageToRow(message: NewMessage, encoding: ServerEncoding): Readonly<Record<string, unknown>> {
   const { partition, id, key, headers, body, publishedAt, availableAt } = message
   return {

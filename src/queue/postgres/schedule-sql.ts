@@ -1,10 +1,16 @@
-/** The record of a schedule (`../schedules/schedule-record.ts`): a row for each field. The row of the bare name is its lock. */
+/**
+ * The SQL that stores the record of a schedule (`../schedules/schedule-record.ts`), with one row per field. The row
+ * that has only the schedule's name, without a field suffix, serves as the lock for the whole record.
+ */
 import { plannerSettings } from './query-plans.ts'
 
-/** What `headrace_queue_append_scheduled` answers when the record is no longer the one that was read. */
+/** The result of `headrace_queue_append_scheduled` if the schedule's record has changed since the caller read it. */
 export const recordChanged = -1
 
-/** The record as one jsonb. Its rows are the name alone or followed by a space, and `!` comes right after the space. */
+/**
+ * Selects a schedule's record as one jsonb value. Each of its rows is named after the schedule, optionally followed by
+ * a space and a field. The range ends at `!` because that character directly follows the space in ASCII.
+ */
 export const scheduleRecordSql = (s: string, name: string): string =>
   `(select coalesce(jsonb_object_agg(substr(name, length(${name}) + 1), at), '{}') from ${s}.headrace_queue_schedule
     where name >= ${name} and name < ${name} || '!')`

@@ -1,13 +1,16 @@
 /**
- * Messages that are due, and those of users' transactions, get their place in the order from
- * whoever takes or appends next, a thousand at a time. Here are the calls that need all of
- * them placed. Each step is a transaction of its own: what it did stays when the time is up.
+ * To sequence a message is to assign it a position in its partition's delivery order. Delayed messages are sequenced
+ * after their delay has passed, and messages from users' transactions after their commit. Normally the next take or
+ * append sequences them, a thousand at a time.
+ *
+ * This file contains the calls that need all such messages to be sequenced. Each batch is a separate transaction, so a
+ * timeout does not undo the progress.
  */
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { QueueClient, QueueRow } from './client.ts'
 
-/** Between two placings that nobody waits for, in milliseconds. */
+/** The minimum pause between two background runs that assign positions to messages, in milliseconds. */
 const backgroundPauseMs = 250
 
 export class Sequencer {
@@ -20,19 +23,25 @@ export class Sequencer {
     this.#topic = topic
   }
 
-  /** Sends a statement that appends, and that gives no row while it would pass messages that are due. */
+  /**
+   * Runs an append statement. The statement returns no row if its messages would overtake ready messages that have no
+   * position yet. In that case, this method assigns those positions and retries.
+   */
   async append(text: string, values: readonly unknown[], partitions: readonly number[]): Promise<QueueRow[]> {
     const deadline = performance.now() + this.#client.timeoutMs
     for (let attempts = 1; ; attempts++) {
       const { rows } = await this.#client.query(text, values)
       if (rows.length > 0) return rows
-      // Neither does it give one when the partition is hidden.
+      // The statement also returns no row if row-level security hides the partition.
       if (attempts === 2) await this.#client.checkRowSecurity()
       await this.sequenceDue(partitions, deadline)
     }
   }
 
-  /** Null for all partitions. Throws 'engine-timeout' at the deadline. */
+  /**
+   * Assigns positions to all messages that are ready for delivery in the given partitions, or in all partitions if
+   * `partitions` is null. Throws 'engine-timeout' when the deadline has passed.
+   */
   async sequenceDue(partitions: readonly number[] | null, deadline = performance.now() + this.#client.timeoutMs): Promise<void> {
     while (performance.now() < deadline) {
       const { rows } = await this.#client.query(this.#client.statements.promote, [this.#topic, partitions])
@@ -45,8 +54,8 @@ export class Sequencer {
   }
 
   /**
-   * After a publish in a user's transaction: while no consumer runs, nobody else would bring
-   * those that are committed into the counters that bound a partition. Nobody waits for it.
+   * Assigns positions to committed messages in the background. Called after a publish in a user's transaction. While no
+   * consumer is running, nothing else would add such messages to the counters that enforce a partition's size limit.
    */
   sequenceInBackground(): void {
     if (performance.now() < this.#nextBackgroundAt) return
@@ -54,7 +63,7 @@ export class Sequencer {
     const onSettled = (): void => {
       this.#nextBackgroundAt = performance.now() + backgroundPauseMs
     }
-    // The next publish, append or take makes up for one that fails.
+    // Ignore a failure. The next publish, append or take assigns the missing positions.
     detach(this.sequenceDue(null).then(onSettled, onSettled))
   }
 }

@@ -1,20 +1,20 @@
 /**
- * The queue as tables (`tables.ts`) and functions in the database: each call is one round trip
- * and one transaction.
+ * The queue is implemented as tables (`tables.ts`) and functions in the database. Each call is one round trip and one
+ * transaction.
  *
- * Each group has its own copy of a message. A partition of a group has two rows:
- * *part*, which appends lock, and *place*, which consumers lock, so that neither
- * waits for the other. Part gives positions, under a lock that lasts to the
- * commit: identity values would commit out of order, and a reader would skip what
- * commits late.
+ * Each group has a separate copy of every message. Each partition of a group has two rows, so that producers and
+ * consumers do not wait for each other. Appends lock the *part* row (`headrace_queue_part`), and consumers lock the
+ * *place* row (`headrace_queue_place`).
  *
- * Locks are taken in one order: part, place, message. `query-plans.ts` has the rules for statements.
+ * Message positions are allocated from the part row, under a lock that is held until the commit. Identity values would
+ * commit out of order, and a consumer would skip a message that commits late.
  *
- * NOTIFY takes a lock of the whole database at commit, so an append notifies
- * only when a consumer has said that it waits: `take` leaves its word in part,
- * under the lock, when it finds nothing.
+ * Locks are always acquired in this order: part, place, message. `query-plans.ts` has the rules for writing statements.
  *
- * A call under a lease that is over raises 'HR001'.
+ * NOTIFY takes a database-wide lock at commit, so an append notifies only if a consumer is waiting. When `take` finds
+ * no messages, it sets the flag `waiting` in the part row while it holds that row's lock.
+ *
+ * A call with a lease that has ended raises SQLSTATE 'HR001'.
  */
 import { postgresScript, stepLocks } from '../../connections/postgres/migration-steps.ts'
 import { guardedScript, type SharedTables } from '../../connections/postgres/shared-tables.ts'
@@ -32,23 +32,26 @@ import { isFirstFormat, lockTablesInUse, queueUpgrade } from './upgrade.ts'
 
 export const queueChannel = 'headrace_queue'
 
-/** What the functions raise when a lease is over. */
+/** The SQLSTATE that the database functions raise if the caller's lease has ended. */
 export const leaseLostSqlState = 'HR001'
 
-/** Messages of a partition and group that one call of `promote` places, and so one append. */
+/**
+ * The maximum number of messages per partition and group to which one call of `promote` assigns positions. The same
+ * limit applies to an append, which calls `promote` first.
+ */
 export const promotedMax = 1_000
 
-/** Quotes a name that has been checked to be plain. */
+/** Quotes an SQL identifier without escaping it. The caller must have checked that the name contains no special characters. */
 export const quoteIdentifier = (name: string): string => `"${name}"`
 
-/** As steps (`connections/migration-steps.ts`). */
+/** Describes the queue tables as migration steps (`connections/migration-steps.ts`). */
 export function queueTables(schema: string): Tables {
   const s = quoteIdentifier(schema)
   const meta = `${s}.headrace_queue_meta`
   return {
     name: sharedQueueTables.name,
     fromFirstRelease: { found: isFirstFormat(s), sql: queueUpgrade(s) },
-    // The first release has taken version 2.
+    // Version 2 is skipped, because the first release already uses that number for its table format.
     steps: [
       { version: 1, sql: tablesOfVersion1(s) },
       { version: 3, sql: tablesOfVersion3(s) },
@@ -57,7 +60,7 @@ export function queueTables(schema: string): Tables {
     record: {
       table: meta,
       read: `(select max(version) from ${meta})`,
-      // The table has no key. Without an identity, a publication of all tables forbids the update.
+      // The table has no primary key. Without a replica identity, PostgreSQL refuses the update if a publication covers all tables.
       write: (version) =>
         `alter table ${meta} replica identity full;
 insert into ${meta} (version) select 0 where not exists (select from ${meta}); update ${meta} set version = ${version};`,
@@ -67,7 +70,10 @@ insert into ${meta} (version) select 0 where not exists (select from ${meta}); u
   }
 }
 
-/** What must exist, as one script that changes nothing when it does, and upgrades older tables. The schema is a plain name: letters, digits, underscores. */
+/**
+ * Returns an idempotent SQL script that creates the queue's tables and functions, and upgrades older tables. The schema
+ * name may contain only letters, digits and underscores.
+ */
 export function postgresQueueSql(schema = 'public'): string {
   return guardedScript(sharedQueueTables, schema, postgresScript(queueTables(schema), stepLocks.queue))
 }
@@ -78,7 +84,7 @@ export const sharedQueueTables: SharedTables = {
   column: 'version',
   option: 'schema',
   lock: stepLocks.queue,
-  // The last two are of the first format.
+  // The last two tables, `delayed` and `trim`, exist only in the format of the first release.
   relations: 'meta topic group part place member message outside schedule status dead delayed trim'
     .split(' ')
     .map((name) => `headrace_queue_${name}`),
@@ -91,7 +97,8 @@ export const sharedQueueTables: SharedTables = {
 
 function functions(s: string): string {
   const isJob = hasHeaderSql('h', jobHeader)
-  // A job goes to each group that is through with the last one.
+  // In a topic that reuses ids, a message is a duplicate only if its id is still queued in every group. Otherwise it is delivered
+  // to each group that has finished the previous message with that id.
   const isQueued = `(select 1 from ${s}.headrace_queue_message m where ${withId('m', 'i', { partition: 'p' })} limit 1
       offset case when ${isJob} then (select count(*) - 1 from ${s}.headrace_queue_group where topic = p_topic) else 0 end) is not null`
   const gone = `(select l.gone from ${s}.headrace_queue_place l where ${inPartition('l', 'q.partition', 'q.name')})`

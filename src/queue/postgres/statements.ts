@@ -1,10 +1,13 @@
-/** The statements that the engine sends; the functions that they call are in `sql.ts`. */
+/** The SQL statements that the PostgreSQL queue engine sends. `sql.ts` defines the database functions that they call. */
 import { hiddenSql } from '../../connections/postgres/shared-tables.ts'
 import { scheduleRecordSql } from './schedule-sql.ts'
 import { promotedMax, queueChannel, quoteIdentifier, sharedQueueTables } from './sql.ts'
 import { pollingStatements } from './polling-sql.ts'
 
-/** Partitions of groups that one `promote` works on, so that it ends in time. */
+/**
+ * The maximum number of (partition, group) pairs that one `promote` statement processes, so that the statement finishes
+ * within its timeout.
+ */
 const promotedPartsMax = 8
 
 export type QueueStatements = ReturnType<typeof queueStatements>
@@ -14,9 +17,12 @@ export function queueStatements(schema: string) {
   const call = (name: string, parameters: number): string =>
     `select * from ${s}.headrace_queue_${name}(${Array.from({ length: parameters }, (_, index) => `$${index + 1}`).join(', ')})`
   const due = (partitions: string): string => `${s}.headrace_queue_due($1, ${partitions}, ${promotedMax + 1})`
-  /** An append places only so many that are due before its own messages: with more, it is not made, and gives no row. */
+  /**
+   * An append first assigns positions to earlier messages that are ready for delivery, but to at most `promotedMax` of
+   * them. If there are more, this condition skips the append, and the statement returns no row.
+   */
   const unlessBehind = (partitions: string): string => `where (select coalesce(sum(n), 0) from ${due(partitions)}) <= ${promotedMax}`
-  // As text: a client that knows the type of a parameter would make JSON of it again.
+  // Declare the parameter as text. Some clients would encode the value as JSON a second time if its type were json.
   const publish = `select * from ${s}.headrace_queue_publish($1, $2::text::json)`
   return {
     hidden: hiddenSql(sharedQueueTables, schema),
@@ -28,19 +34,21 @@ export function queueStatements(schema: string) {
     append: `${call('append', 3)} ${unlessBehind('$2')}`,
     scheduleRecord: `select ${scheduleRecordSql(s, '$1::text')}::text as record`,
     appendDue: `select ${s}.headrace_queue_append_scheduled($1, $2, $3, $4, $5, $6) as state ${unlessBehind('array[$2::integer]')}`,
-    // In the order in which appends lock. `more`: another call has something to do.
+    // Processes the partitions in the order in which appends lock them. `more` is true if messages remain for another call.
     promote: `select ${s}.headrace_queue_promote($1, partition, name), more from (
       select partition, name, n > ${promotedMax} or count(*) over () > ${promotedPartsMax} as more
       from ${due('$2')} order by partition, name collate "C" limit ${promotedPartsMax}) parts`,
     publish,
-    // Of one message, with its partition and id: no row when that is full with those that are not placed.
+    // Publishes one message, and also takes its partition and id as parameters. Returns no row if the partition is full, counting
+    // the messages that have no position yet.
     publishCounting: `${publish} where ${s}.headrace_queue_admits($1, $3, $4)`,
     lease: call('lease', 4),
     ...pollingStatements(s),
     take: call('take', 8),
     acknowledge: call('acknowledge', 6),
-    // A transaction that locks nothing and waits for the disk, and so for all that was committed before it. Not for a
-    // standby: while that is away, the server would keep every connection that gave up waiting.
+    // A transaction that takes no locks and waits for the local WAL flush, which makes all earlier commits durable too. It does
+    // not wait for a synchronous standby. While that standby is unavailable, the server would keep open every connection whose
+    // client had timed out.
     written: "select pg_logical_emit_message(true, 'headrace', ''), set_config('synchronous_commit', 'local', true)",
     record: call('record', 7),
     putBack: call('put_back', 8),

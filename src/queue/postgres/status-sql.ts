@@ -1,19 +1,25 @@
-/** The functions that keep and read how messages stand (`../status/status.ts`). */
+/** The database functions that store and read the status of messages (`../status/status.ts`). */
 import { hasHeaderSql, jobHeader } from '../job-identity.ts'
 import { trackHeader } from '../partition.ts'
 import { cancelledRetentionMs, cancelledSql, donePrefix } from '../status/status-contract.ts'
 import { nowMsSql, plannerSettings, withId } from './query-plans.ts'
 
-/** Old statuses that are dropped beyond the number of new ones. */
+/** A transaction that stores n statuses deletes up to n expired statuses, plus this many more. */
 const extraDroppedMax = 9
 
 const job = `coalesce(substring(headers from '"${jobHeader}":"([^"]*)"'), '')`
 const tracked = `filter (where ${hasHeaderSql('headers', trackHeader)})`
 
-/** Over rows of messages that were given up: the last two arguments of `headrace_queue_keep_cancelled`. */
+/**
+ * Aggregates the rows of cancelled messages into the last two arguments of `headrace_queue_keep_cancelled`: the ids and
+ * the jobs of the tracked messages.
+ */
 export const trackedIdsAndJobs = `array_agg(id) ${tracked}, array_agg(${job}) ${tracked}`
 
-/** A statement for after `count` statuses were kept. Last in its transaction: who has locked old rows must not wait for another row. */
+/**
+ * The statement that deletes expired statuses after `count` new statuses have been stored. It must run last in its
+ * transaction, because a transaction that has locked expired rows must not wait for another row.
+ */
 export const dropOldStatuses = (s: string, count: string): string => `delete from ${s}.headrace_queue_status where ctid = any (array(
     select ctid from ${s}.headrace_queue_status where until < ${nowMsSql} order by until limit ${count} + ${extraDroppedMax} for update skip locked))`
 

@@ -1,4 +1,4 @@
-/** The tables of a queue in PostgreSQL; what they are for is told in `sql.ts`, where the functions on them are. */
+/** The tables of a PostgreSQL queue. `sql.ts` explains how they are used, and defines the functions that operate on them. */
 
 const fields = `
   id text collate "C" not null,
@@ -10,10 +10,13 @@ const fields = `
 
 export const messageColumns = 'id, key, headers, body, published_at, available_at'
 
-/** Messages of transactions of others begin below this position: no lock gives them theirs, and no counter has them. */
+/**
+ * Messages that are published in a user's transaction get a temporary position below this value. The position is
+ * allocated without a lock, and the partition's counters do not include these messages.
+ */
 export const externalPositionBase = -(2 ** 40)
 
-/** Step 1 of `queueTables` in `sql.ts`. In the schema `s`, as SQL quotes it. */
+/** The SQL for migration step 1 of `queueTables` in `sql.ts`. `s` is the quoted name of the schema. */
 export const tablesOfVersion1 = (s: string): string => `
 create table if not exists ${s}.headrace_queue_meta (version integer not null);
 create table if not exists ${s}.headrace_queue_topic (
@@ -108,7 +111,7 @@ create table if not exists ${s}.headrace_queue_dead (
 );
 create index if not exists headrace_queue_dead_group on ${s}.headrace_queue_dead (topic, name, partition);`
 
-/** Step 3. `query-plans.ts` tells why the indexes spell their columns so. */
+/** The SQL for migration step 3. `query-plans.ts` explains why the indexes use expressions such as `topic + 0`. */
 export const tablesOfVersion3 = (s: string): string => `
 alter table ${s}.headrace_queue_topic add column if not exists reuses_ids boolean not null default false;
 -- No message stands between 0 and 'head'. No member holds one above both 'taken' and 'reached'.

@@ -1,11 +1,15 @@
 /**
- * From the first format of the queue tables to version 1, and the locks of every upgrade.
+ * Upgrades the queue tables from the format of the first release to version 1. Also defines the locks that every
+ * upgrade acquires.
  *
- * The first format has one message for all groups, and how far each group is: all up
- * to 'acked' is done, but for what is 'open'. Each group gets a copy of what it has not
- * done, at the same position. Leases end, and their epochs go on. Of two messages with
- * one id the later becomes a dead letter. A topic without groups has kept its messages for
- * its first group: it gets the default one.
+ * The first format stores one copy of a message for all groups, and the progress of each group. A group has finished
+ * all positions up to `acked`, except for the positions listed in `open`. The upgrade works as follows:
+ *
+ * - Each group gets a copy of its unfinished messages, at the same positions.
+ * - All leases end, but their epochs are preserved.
+ * - If two messages have the same id, the later message becomes a dead letter.
+ * - A topic without groups gets the default group, because the first format retained such a topic's messages for its
+ *   first group.
  */
 import { stepLocks } from '../../connections/postgres/migration-steps.ts'
 import { defaultGroup } from '../contract.ts'
@@ -16,23 +20,26 @@ import { messageColumns, tablesOfVersion1 } from './tables.ts'
 const replacedTables = ['part', 'place', 'message', 'delayed', 'trim']
 const createdTables = ['part', 'place', 'message', 'member', 'schedule', 'status']
 
-/** What `queueSetUpLocks` raises when its time is up; the message names what it has waited for. */
+/** The SQLSTATE that `queueSetUpLocks` raises if it times out. The error message says what it was waiting for. */
 export const setUpBlockedSqlState = 'HR002'
 
 const openTransaction = 'a session that has used them in an open transaction, as pg_dump does'
 
 const tablesIn = (s: string, names: readonly string[]): string => names.map((name) => `${s}.headrace_queue_${name}`).join(', ')
 
-/** What the first format has on record. No step has this version. */
+/** The version number that is stored in tables of the first release. No migration step uses this number. */
 export const firstFormatVersion = 2
 
-/** A condition in SQL. */
+/** An SQL condition that is true if the queue tables have the format of the first release. */
 export const isFirstFormat = (s: string): string =>
   `exists (select from pg_tables where '"' || schemaname || '"' = '${s}' and tablename = 'headrace_queue_trim')`
 
 const lockFirstFormat = (s: string): string => `lock table ${tablesIn(s, ['meta', 'topic', 'group', ...replacedTables, 'dead'])};`
 
-/** Takes the locks of a set-up in one statement, so that `statement_timeout` bounds the waits for all of them together. */
+/**
+ * Acquires the locks for creating or upgrading the tables in a single statement, so that `statement_timeout` limits the
+ * total wait for all of them.
+ */
 export const queueSetUpLocks = (s: string): string => `
 do $locks$
 declare
@@ -46,15 +53,19 @@ exception when query_canceled or lock_not_available then
 end $locks$;`
 
 const lockAttemptsMax = 5
-/** A deadlock ends whoever has waited longest. After this pause that is a call of a node, and not the upgrade. */
+/**
+ * PostgreSQL resolves a deadlock by aborting the session that has waited longest. This pause ensures that the aborted
+ * session is a call from a running node, and not the upgrade.
+ */
 const lockPauseSeconds = 0.2
 
 /**
- * Locks the tables before an upgrade has done any work. Running nodes use them in every order.
+ * Locks the tables before an upgrade does any work, because running nodes access the tables in many different orders.
  *
- * Writers are stopped first, in their own order of locks. Transactions of users, which nobody would
- * repeat, only read part and place, and can end. A take that has read messages by then is in a
- * deadlock with the next lock, loses it, and is repeated by its node.
+ * Writers are blocked first, by locking the `part` and `place` tables in the order that writers use. Users'
+ * transactions only read these two tables, so they can still finish. This matters because Headrace cannot retry a
+ * user's transaction. A `take` that has already read messages deadlocks with the upgrade's second lock statement.
+ * PostgreSQL aborts the `take`, and its node retries it.
  */
 export const lockTablesInUse = (s: string): string => `
 for headrace_try in 1..${lockAttemptsMax} loop
@@ -70,7 +81,7 @@ for headrace_try in 1..${lockAttemptsMax} loop
   end;
 end loop;`
 
-/** In the schema `s`, as SQL quotes it. */
+/** Returns the SQL that upgrades the tables of the first release to version 1. `s` is the quoted name of the schema. */
 export function queueUpgrade(s: string): string {
   const tables = (names: readonly string[]): string => tablesIn(s, names)
   const granteesOf = (privilege: string, table: string): string =>

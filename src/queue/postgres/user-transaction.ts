@@ -1,14 +1,15 @@
 /**
- * Transactions that a user has begun with a client of their own. The clients are known by
- * their methods, so that none of their packages is needed here.
+ * Runs queue statements in a transaction that the user has started with their own database client. The type of client
+ * is detected from its methods, so this file imports none of the client packages.
  *
- * What must hold: nothing is published outside of a transaction. The server proves it in the
- * statement that publishes, so no rollback can come in between:
+ * Invariant: nothing is published outside a transaction. The server checks this in the same statement that publishes,
+ * so no rollback can happen between the check and the publish:
  *
- * - A transaction that has written has an id before the statement begins. A lone statement has none.
- * - Otherwise the statement only leaves a *mark*, which ends with its transaction, and is sent
- *   again: it publishes if it finds that mark. In a marked transaction every call goes this
- *   way, so that none overtakes another.
+ * - If the transaction has already written, it has a transaction id before the statement starts. A statement in
+ *   autocommit mode has no such id.
+ * - Otherwise, the statement only sets a *transaction mark*, which is a setting that lasts until the transaction ends.
+ *   The statement is then sent again, and publishes if it finds the mark. Once a transaction has a mark, all its calls
+ *   take both steps, so that no call overtakes an earlier call.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { fieldOf, textFieldOf } from '../../std/errors/thrown.ts'
@@ -19,20 +20,20 @@ type Values = readonly (string | number)[]
 type Send = (text: string, values: object) => Promise<unknown>
 
 interface AnyClient {
-  /** Of pg, TypeORM and Sequelize. */
+  /** The query method of pg, TypeORM and Sequelize. */
   readonly query?: Send
-  /** Of Prisma. */
+  /** The query method of Prisma. */
   readonly $queryRawUnsafe?: (text: string, ...values: Values) => Promise<unknown>
-  /** Of Kysely. */
+  /** The query method of Kysely. */
   readonly executeQuery?: (query: object) => Promise<unknown>
-  /** Of Drizzle. */
+  /** The query method of Drizzle. */
   readonly execute?: (query: string) => Promise<unknown>
-  /** Of postgres.js. */
+  /** The query method of postgres.js. */
   readonly unsafe?: Send
-  /** Of Knex. */
+  /** The query method of Knex. */
   readonly raw?: Send
   readonly isCompleted?: () => boolean
-  /** Of a transaction of Sequelize, and of Sequelize itself. */
+  /** `sequelize` and `finished` are properties of a Sequelize transaction. `getQueryInterface` identifies a Sequelize instance. */
   readonly sequelize?: { readonly query: Send }
   readonly finished?: unknown
   readonly getQueryInterface?: unknown
@@ -40,7 +41,10 @@ interface AnyClient {
 
 const markSetting = 'headrace.transaction'
 
-/** `markAt` is the number of the parameter with the mark that is expected, '' for none. */
+/**
+ * Wraps a statement so that it runs only inside an open transaction. `markAt` is the number of the SQL parameter that
+ * holds the expected value of the setting `headrace.transaction`, or '' if the setting should be unset.
+ */
 const withTransactionCheck = (text: string, markAt: number): string => `with proof as materialized (
   select txid_current_if_assigned() is not null and coalesce(current_setting('${markSetting}', true), '') = $${markAt}::text as holds)
   select case when holds then (select state from (${text}) published) end as state,
@@ -54,8 +58,9 @@ const noTransactionError = (cause?: unknown): HeadraceError =>
   )
 
 /**
- * Runs a statement of the queue that gives at most one row, with a `state`. Throws 'option-invalid'
- * for what is no open transaction, and 'tables-missing' when it is one of another database.
+ * Runs a queue statement in the user's transaction. The statement must return at most one row, with a `state` column.
+ * Throws 'option-invalid' if `transaction` is not an open transaction, and 'tables-missing' if it belongs to another
+ * database.
  */
 export async function callInTransaction(transaction: unknown, text: string, values: Values): Promise<readonly Row[]> {
   const call = (mark: string): Promise<Row> =>
@@ -86,10 +91,10 @@ async function queryRow(client: AnyClient, text: string, values: Values): Promis
 
 function send(client: AnyClient, text: string, values: Values): Promise<unknown> {
   const replaceParameters = (by: (index: number) => string): string => text.replace(/\$(\d+)/g, (_, n) => by(Number(n) - 1))
-  // Prisma without a driver adapter sends numbers as bigint.
+  // Cast numbers to integer, because Prisma without a driver adapter sends them as bigint.
   const typed = (index: number): string => `$${index + 1}${typeof values[index] === 'number' ? '::integer' : ''}`
   if (typeof client.$queryRawUnsafe === 'function') return client.$queryRawUnsafe(replaceParameters(typed), ...values)
-  // A compiled query, as CompiledQuery.raw makes it.
+  // Kysely expects a compiled query. Build the same object as its `CompiledQuery.raw`.
   if (typeof client.executeQuery === 'function')
     return client.executeQuery({
       sql: text,
@@ -97,7 +102,7 @@ function send(client: AnyClient, text: string, values: Values): Promise<unknown>
       query: { kind: 'RawNode', sqlFragments: [text], parameters: [] },
       queryId: { queryId: 'headrace' },
     })
-  // Drizzle takes values only in templates of its own.
+  // Drizzle accepts parameters only through its own template tag, so inline the values as literals.
   if (typeof client.execute === 'function') return client.execute(replaceParameters((index) => literal(values[index] ?? '')))
   if (typeof client.unsafe === 'function') return client.unsafe(text, values)
   const sequelizeOptions = { bind: values, type: 'SELECT' }
@@ -117,14 +122,17 @@ function send(client: AnyClient, text: string, values: Values): Promise<unknown>
   )
 }
 
-/** Prisma, postgres.js, TypeORM, Sequelize and Knex send nothing for a transaction that has ended. */
+/**
+ * Returns true if the client has refused the query because its transaction has already ended. Prisma, postgres.js,
+ * TypeORM, Sequelize and Knex detect this without contacting the server.
+ */
 const hasEnded = (client: AnyClient, thrown: unknown): boolean =>
   ['P2028', 'UNSAFE_TRANSACTION'].includes(textFieldOf(thrown, 'code')) ||
   textFieldOf(thrown, 'name').endsWith('AlreadyReleasedError') ||
   typeof client.finished === 'string' ||
   client.isCompleted?.() === true
 
-/** The error of the driver. Drizzle and Sequelize wrap it; Prisma keeps its SQLSTATE and its text. */
+/** Extracts the database driver's error. Drizzle and Sequelize wrap that error. Prisma preserves only its SQLSTATE and message. */
 function unwrapDriverError(thrown: unknown): unknown {
   const meta = fieldOf(thrown, 'meta')
   const adapted = fieldOf(fieldOf(meta, 'driverAdapterError'), 'cause')
@@ -133,6 +141,6 @@ function unwrapDriverError(thrown: unknown): unknown {
   return Object.assign(new Error(textFieldOf(adapted, 'originalMessage') || textFieldOf(meta, 'message'), { cause: thrown }), { code })
 }
 
-/** A text as SQL has it, whatever standard_conforming_strings says. */
+/** Formats a value as an SQL literal that is correct regardless of `standard_conforming_strings`. */
 const literal = (value: string | number): string =>
   typeof value === 'number' ? String(value) : `E'${value.replaceAll('\\', '\\\\').replaceAll("'", "''")}'`

@@ -1,8 +1,8 @@
 /**
- * Who waits for messages or for a status, and is woken by notifications. The session
- * that listens is opened for the first of them.
+ * Tracks the callers that are waiting for messages or for a status, and wakes them when PostgreSQL sends a
+ * notification. The listening session is opened when the first caller starts to wait.
  *
- * What must hold: when notifications may have been missed, all are woken.
+ * Invariant: if notifications may have been missed, all waiting callers are woken.
  */
 import { PostgresListener } from '../../connections/postgres/listener.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
@@ -13,7 +13,7 @@ export class Watchers {
   readonly #listener: PostgresListener
   readonly #waiting = new Map<string, Set<() => void>>()
 
-  /** `lifetime` is that of the engine. */
+  /** `lifetime` is the lifetime of the queue engine. */
   constructor(lifetime: Lifetime, timeoutMs: number, acquireConnection: () => Promise<PostgresConnection>) {
     const wakeAll = (): void => {
       for (const waiting of this.#waiting.values()) for (const wake of waiting) wake()
@@ -33,7 +33,10 @@ export class Watchers {
     lifetime.onClose(wakeAll)
   }
 
-  /** Calls back when there may be something new at a place, as the functions of the queue notify it, or notifications may have been missed; returns the way to stop. */
+  /**
+   * Calls `wake` when the queue's database functions send a notification for `watchKey`, and whenever notifications may
+   * have been missed. Returns a function that unsubscribes.
+   */
   async watch(watchKey: string, wake: () => void): Promise<() => void> {
     const waiting = this.#waiting.get(watchKey) ?? new Set()
     this.#waiting.set(watchKey, waiting.add(wake))

@@ -1,15 +1,14 @@
 /**
- * A lane of a producer: one call to the engine is under way, and what arrives
- * meanwhile goes with the next one. An idle lane adds no wait, a busy one gathers
- * larger batches.
+ * An append lane sends the messages of some of a topic's partitions to the engine, one call at a time. Messages that
+ * arrive during a call are sent with the next call. An idle lane adds no delay, and a busy lane collects larger
+ * batches.
  *
- * A call that fails for a reason that passes is repeated with the same messages
- * in the same order before anything later of those partitions goes out, so a
- * retry reorders nothing; the ids let the engine, or the inbox of the consumer,
- * recognise what was kept after all.
+ * After a transient failure, the lane retries the call with the same messages in the same order, before it sends any
+ * later message of those partitions. A retry therefore never reorders messages. If the failed call did store some
+ * messages, the engine or the consumer's inbox detects the duplicates by their ids.
  *
- * With `onFull: 'wait'` the time of a message begins anew whenever the lane gets a message
- * kept; in a partition that is full, only when that partition does.
+ * With `onFull: 'wait'`, the timeout of a pending message restarts whenever the engine stores any message of the lane.
+ * If the pending message's partition is full, its timeout restarts only when a message of that partition is stored.
  */
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { Deque } from '../../std/collections/deque.ts'
@@ -30,14 +29,17 @@ export class AppendLane {
   readonly #limits: QueueLimits
   readonly #onFull: OnFull
   readonly #queues = new Map<number, Deque<PendingMessage>>()
-  /** Partitions that were full, when they are tried again, and their own `extendedDeadline`. */
+  /**
+   * The partitions that were full at the last attempt. Each entry has the time of the next attempt, and a separate
+   * `extendedDeadline` for that partition.
+   */
   readonly #stalls = new Map<number, { readonly until: number; readonly count: number; readonly extendedDeadline: number }>()
   readonly #wakeup = new Wakeup()
-  /** The messages of the call that is under way, or is to be repeated. */
+  /** The messages of the append call that is in flight or waiting for a retry. */
   #sent: readonly PendingMessage[] = []
-  /** Why that call has failed last. */
+  /** The most recent error of the current append call, or null if the call has not failed. */
   #failure: HeadraceError | null = null
-  /** Ends the pause before it is repeated. */
+  /** Interrupts the backoff before the current append call is retried. */
   #backoffController: AbortController | null = null
   readonly #calls = new Coalescer(() => this.#sendNextBatch())
   #extendedDeadline = 0
@@ -49,12 +51,15 @@ export class AppendLane {
     this.#onFull = onFull
   }
 
-  /** The deadline that its progress has earned for messages that wait. */
+  /**
+   * The extended deadline for pending messages. With `onFull: 'wait'`, it moves forward each time the engine stores a
+   * message of this lane.
+   */
   get extendedDeadline(): number {
     return this.#extendedDeadline
   }
 
-  /** When `expire` has something to do next; Infinity for never. */
+  /** The earliest time at which `expire` would reject a message, or Infinity if there is no such message. */
   get nextDeadline(): number {
     const heads = [...this.#queues.values()].flatMap((queue) => firstUnsettled(queue) ?? [])
     const now = performance.now()
@@ -72,13 +77,13 @@ export class AppendLane {
     this.#calls.trigger()
   }
 
-  /** Resolves when the lane is idle. No message gets more time from now on. */
+  /** Stops extending the deadlines of pending messages, and resolves when the lane is idle. */
   close(): Promise<void> {
     this.#isClosing = true
     return this.#calls.settled()
   }
 
-  /** Refuses the messages whose time was up at that moment. */
+  /** Rejects the messages whose deadline is at or before `now`. */
   expire(now: number): void {
     const { name } = this.#topic
     const timeoutError = (): HeadraceError => this.#failure ?? publishTimeoutError(name, this.#limits.publishTimeoutMs)
@@ -90,7 +95,7 @@ export class AppendLane {
     this.onCancelled()
   }
 
-  /** Some publishers do not wait any more: the lane does not pause for their sake. */
+  /** Called after messages have been aborted or have timed out. Interrupts any backoff that only those messages were waiting for. */
   onCancelled(): void {
     if (this.#backoffController !== null && this.#sent.every(({ isSettled }) => isSettled)) this.#backoffController.abort()
     this.#wakeup.wake()
@@ -100,7 +105,10 @@ export class AppendLane {
     return Math.max(deadline, this.#stalls.get(message.partition)?.extendedDeadline ?? this.#extendedDeadline)
   }
 
-  /** Of a message that is sent: its partition was full before, and only the answer tells whether 'queue-full' is still true. */
+  /**
+   * Returns true if the message is in flight to a partition that was full at the last attempt. Such a message must not
+   * expire yet, because only the engine's response shows whether 'queue-full' still applies.
+   */
   #isRecheckingFull({ message }: PendingMessage): boolean {
     return this.#failure === null && this.#stalls.has(message.partition)
   }
@@ -112,7 +120,7 @@ export class AppendLane {
     if (this.#queues.size > 0) this.#calls.trigger()
   }
 
-  /** What waits, partition by partition, in order. */
+  /** Removes the next batch from the queues of pending messages, partition by partition and in order. */
   #takeBatch(): PendingMessage[] {
     const batch: PendingMessage[] = []
     let bytes = 0
@@ -121,7 +129,7 @@ export class AppendLane {
       const isStalled = (this.#stalls.get(partition)?.until ?? 0) > now
       for (let head = firstUnsettled(queue); head !== undefined && !isStalled; head = firstUnsettled(queue)) {
         if (batch.length >= this.#limits.appendMessagesMax || (batch.length > 0 && bytes + head.bytes > this.#limits.appendBytesMax)) {
-          // The next batch begins with the partitions that had no turn.
+          // For fairness, the next batch starts with the partitions that had no messages in this batch.
           if (batch.at(-1)?.message.partition !== partition) return batch
           this.#queues.delete(partition)
           this.#queues.set(partition, queue)
@@ -136,7 +144,7 @@ export class AppendLane {
     return batch
   }
 
-  /** Repeats the call until each of its messages is answered, or is back in its queue. */
+  /** Retries the append call until each of its messages has been resolved, rejected, or returned to its partition's queue. */
   async #send(): Promise<void> {
     for (let attempt = 0; this.#sent.length > 0; attempt++) {
       const sent = this.#sent
@@ -154,7 +162,10 @@ export class AppendLane {
     this.#failure = null
   }
 
-  /** Refuses the messages that are not to be sent again, and pauses for the others. */
+  /**
+   * Rejects the messages that must not be retried. Then waits for the backoff, unless the error was caused by a
+   * specific message or no messages remain.
+   */
   async #onFailure(failure: HeadraceError, attempt: number): Promise<void> {
     const rejected = this.#sent.filter(({ message }) => isCausedBy(message, failure))
     for (const pending of rejected) pending.reject(failure)
@@ -181,7 +192,7 @@ export class AppendLane {
     if (refused.length === 0 && this.#stalls.size === 0) return
     const full = new Set(batch.filter((_, index) => results[index] === 'full').map(({ message }) => message.partition))
     for (const { message } of batch) if (!full.has(message.partition)) this.#stalls.delete(message.partition)
-    // Back to the front: what came later waits behind.
+    // Return the messages to the front of their queues, so that later messages cannot overtake them.
     for (const pending of refused.reverse()) this.#queueOf(pending.message.partition).unshift(pending)
     for (const partition of full) {
       const { count, extendedDeadline } = this.#stalls.get(partition) ?? { count: 0, extendedDeadline: this.#extendedDeadline }
@@ -223,7 +234,7 @@ export class AppendLane {
   }
 }
 
-/** The first message of a queue whose publisher still waits; those before it are taken out. */
+/** Returns the first message in the queue that is neither resolved nor rejected. Removes the settled messages in front of it. */
 function firstUnsettled(queue: Deque<PendingMessage>): PendingMessage | undefined {
   while (queue.peek()?.isSettled === true) queue.shift()
   return queue.peek()

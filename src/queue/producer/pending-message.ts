@@ -1,4 +1,7 @@
-/** A message between `publish` and its answer: waiting (for room) → queued → sent → kept, or refused with a reason. */
+/**
+ * Represents a message from the call of `publish` until that call settles. The states are: waiting for capacity →
+ * queued → sent → stored, or rejected with an error.
+ */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { NewMessage } from '../contract.ts'
 
@@ -7,20 +10,20 @@ interface PublishResult {
   readonly duplicate: boolean
 }
 
-/** Bytes of a message beside its body. */
+/** The estimated size of a message without its body, in bytes. */
 const overheadBytes = 200
 
 export class PendingMessage {
   readonly message: NewMessage
   readonly bytes: number
-  /** In milliseconds of `performance.now()`. */
+  /** The `performance.now()` time at which `publish` was called. */
   readonly calledAt = performance.now()
-  /** On the same clock. Progress of the messages before it may put it off. */
+  /** The `performance.now()` time at which the message times out. The deadline may be extended while earlier messages make progress. */
   deadline: number
   readonly result: Promise<PublishResult>
-  /** It has room, and counts as on its way. */
+  /** True once the message has been admitted, and counts towards the in-flight limits. */
   isAdmitted = false
-  /** Its publisher is answered, which happens once. It is not sent any more. */
+  /** True once `result` has been resolved or rejected, which happens only once. A settled message is not sent again. */
   isSettled = false
   readonly #onSettled: (pending: PendingMessage) => void
   #resolve!: (result: PublishResult) => void

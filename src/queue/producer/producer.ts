@@ -1,13 +1,13 @@
 /**
- * Publishing: natural batches, in order, within bounds.
+ * Publishes the messages of one topic in order, with automatic batching and with limits on the messages in flight.
  *
- * A topic has a few lanes (`append-lane.ts`), and each partition belongs to one of
- * them. Messages that find no room on the lanes wait in one line. They get room in
- * their order, as many as fit, in the very turn in which it comes: nobody is woken,
- * so no wake-up can be lost, and no message passes another.
+ * A topic has a few append lanes (`append-lane.ts`), each of which sends one batch at a time. Each partition belongs to
+ * one lane. Messages that exceed the in-flight limits wait in a single backlog. When capacity becomes free, as many
+ * messages as fit are admitted synchronously and in order. No waiter has to be woken, so no wake-up can be lost, and no
+ * message overtakes another.
  *
- * One timer, set for the oldest message, refuses those whose time is up, wherever
- * they are. The time of those in the line begins anew with the progress of any lane.
+ * A single timer, set for the oldest message, rejects the messages that have timed out, whether they are in the backlog
+ * or in a lane. The timeout of the messages in the backlog restarts whenever any lane makes progress.
  */
 import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { Deque } from '../../std/collections/deque.ts'
@@ -19,10 +19,10 @@ import type { QueueLimits } from '../options.ts'
 import { lowestPartition } from '../partition.ts'
 import { publishTimeoutError, PendingMessage } from './pending-message.ts'
 
-/** What became of a message that is durable. */
+/** The result of publishing a message, returned once the message is durable. */
 export interface Published {
   readonly id: string
-  /** True when a message with this id was waiting already. */
+  /** True if a message with the same id was already waiting in the queue. */
   readonly duplicate: boolean
 }
 
@@ -32,9 +32,12 @@ export class TopicProducer {
   readonly #onFull: OnFull
   readonly #lanes: AppendLane[]
   readonly #lifetime = new Lifetime(queueClosed)
-  /** Messages that wait for room, and among them some whose publishers have left. */
+  /** The messages that are waiting for capacity. May also contain aborted messages that have not been removed yet. */
   #backlog = new Deque<PendingMessage>()
-  /** One listener for each signal: adding a listener takes time by the number of those that a signal has. */
+  /**
+   * Groups the pending messages by abort signal, so that each signal needs only one listener. The cost of adding a
+   * listener grows with the number of listeners that the signal already has.
+   */
   readonly #bySignal = new Map<AbortSignal, Set<PendingMessage>>()
   #waiting = 0
   #waitingBytes = 0
@@ -69,7 +72,7 @@ export class TopicProducer {
     return signal === undefined ? pending.result : this.#resultWithAbort(signal, pending)
   }
 
-  /** Resolves when nothing is on its way any more; refuses what waits for room, and what comes after. */
+  /** Rejects the messages in the backlog and all later calls of `publish`. Resolves when no message is in flight any more. */
   close(): Promise<void> {
     return this.#lifetime.close(() => {
       for (const pending of [...this.#backlog]) pending.reject(queueClosed())
@@ -98,7 +101,10 @@ export class TopicProducer {
     for (const lane of this.#lanes) lane.onCancelled()
   }
 
-  /** The option that refuses a message which has no room; null when the message may wait. */
+  /**
+   * Called for a message that cannot be admitted immediately. Returns the name of the limit that causes the message to
+   * be rejected, or null if the message may wait in the backlog.
+   */
   #exceededLimit({ bytes }: PendingMessage): keyof QueueLimits | null {
     if (this.#onFull === 'refuse') return this.#inFlight >= this.#limits.inFlightMax ? 'inFlightMax' : 'inFlightBytesMax'
     if (this.#waiting >= this.#limits.publishersMax) return 'publishersMax'
@@ -151,16 +157,18 @@ export class TopicProducer {
       if (!this.#laneOf(first).isFull(first.message.partition)) first.deadline = this.#backlogDeadline(first)
       this.#admit(first)
     }
-    // Publishers may come and leave without end behind one that stays.
+    // Compact the backlog when more than half of its entries are settled. Otherwise, aborted messages could accumulate without
+    // limit behind one message that keeps waiting.
     if (this.#backlog.length - this.#waiting <= this.#waiting) return
     const backlog = new Deque<PendingMessage>()
     for (const pending of this.#backlog) if (!pending.isSettled) backlog.push(pending)
     this.#backlog = backlog
   }
 
-  /** Refuses the messages whose time was up at that moment, and sets the timer for the next one. */
+  /** Rejects the messages whose deadline is at or before `now`, and sets the timer for the next deadline. */
   readonly #expire = (now: number): void => {
-    // The line first: room that the lanes make is not for these.
+    // Expire the backlog first. Expiring messages in the lanes frees capacity, which must not go to backlog messages that have
+    // already timed out.
     for (let first = this.#backlog.peek(); first !== undefined && this.#backlogDeadline(first) <= now; first = this.#backlog.peek())
       first.reject(publishTimeoutError(this.#topic.name, this.#limits.publishTimeoutMs))
     for (const lane of this.#lanes) lane.expire(now)

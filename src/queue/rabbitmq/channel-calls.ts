@@ -1,6 +1,6 @@
 /**
- * Calls on channels, each with a bound. AMQP answers a wrong call by closing its
- * channel, so a call that may be refused has a channel of its own.
+ * Calls on AMQP channels, each with a timeout. The broker closes a channel when it refuses a call, so a call that may
+ * be refused must use a separate channel.
  */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -10,9 +10,11 @@ import { channelError, isOutOfChannels, warnOfTimeout } from './errors.ts'
 import type { ResolvedOptions } from './options.ts'
 
 /**
- * Acknowledges messages in as few calls as can be, and returns how many: the broker is
- * slow with single ones. Those before `firstRemainingTag`, the delivery tag of the first message
- * that stays, go in one.
+ * Acknowledges messages with as few calls as possible, because the broker is slow with individual acknowledgements.
+ * Returns the number of calls.
+ *
+ * `firstRemainingTag` is the delivery tag of the first message that must stay unacknowledged. All messages before that
+ * tag are acknowledged with a single call.
  */
 export function acknowledge(channel: Channel, messages: readonly ConsumeMessage[], firstRemainingTag: number): number {
   let calls = 0
@@ -31,10 +33,13 @@ export function acknowledge(channel: Channel, messages: readonly ConsumeMessage[
 }
 
 /**
- * Resolves when a quorum queue has all acknowledgements of a channel, which may then
- * be closed. The broker passes on some thirty of them, and the others when the queue
- * has written those to disk. Consumers come and go by the same way, in order: the
- * first one is answered when the queue has the thirty, the second when it has all.
+ * Resolves when a quorum queue has received all acknowledgements of a channel, so that the channel can be closed
+ * safely.
+ *
+ * The broker forwards about thirty acknowledgements to the queue, and buffers the rest until the queue has written
+ * those to disk. Requests to add or cancel a consumer follow the same path, in order. This function therefore adds and
+ * cancels a consumer twice. The first round completes when the queue has the first thirty acknowledgements, and the
+ * second round completes when it has all of them.
  */
 export async function flushAcknowledgements(channel: Channel, options: ResolvedOptions, queue: string): Promise<void> {
   const action = `acknowledging in '${queue}'`
@@ -43,7 +48,7 @@ export async function flushAcknowledgements(channel: Channel, options: ResolvedO
     const { consumerTag } = await brokerCall(
       options,
       action,
-      // It gets nothing while another one has room.
+      // With a low priority, this temporary consumer receives no messages while another consumer has capacity.
       channel.consume(queue, () => {}, { priority: -1 }),
     )
     await brokerCall(options, action, channel.cancel(consumerTag))
@@ -51,15 +56,21 @@ export async function flushAcknowledgements(channel: Channel, options: ResolvedO
 }
 
 export interface QueueState {
-  /** Messages that wait to be delivered. */
+  /** The number of messages that are ready for delivery. */
   readonly ready: number
   readonly consumers: number
 }
 
-/** How long the broker waits for a quorum queue to count, in milliseconds. Then it answers for it: no messages, no consumers. */
+/**
+ * How long the broker waits for a quorum queue to report its counts, in milliseconds. After this time, the broker
+ * reports zero messages and zero consumers.
+ */
 const countMsMax = 250
 
-/** Asks again when the queue may only have been too busy to answer, for up to `timeoutMs`. */
+/**
+ * Returns the numbers of ready messages and consumers of a queue. A slow response with zero counts may only mean that
+ * the queue was too busy to respond, so the query is then retried for up to `timeoutMs`.
+ */
 export async function queueStateOf(channel: Channel, options: ResolvedOptions, queue: string): Promise<QueueState> {
   const action = `inspecting queue '${queue}'`
   const deadline = performance.now() + options.timeoutMs
@@ -68,7 +79,8 @@ export async function queueStateOf(channel: Channel, options: ResolvedOptions, q
     const { messageCount: ready, consumerCount: consumers } = await brokerCall(options, action, channel.checkQueue(queue))
     const repliedAt = performance.now()
     if (ready > 0 || consumers > 0 || repliedAt - sentAt < countMsMax) return { ready, consumers }
-    // A broker that is far away takes as long for a call that asks no queue. One slow call may be this process standing still.
+    // Measure the round-trip time with a call that involves no queue, because network latency could also explain the slow
+    // response. Never rely on a single slow call, since this process may have been paused.
     await brokerCall(options, action, channel.cancel('nobody'))
     roundTripMs = Math.min(roundTripMs, performance.now() - repliedAt)
     if (attempt === 0) continue
@@ -80,7 +92,10 @@ export async function queueStateOf(channel: Channel, options: ResolvedOptions, q
 const timeoutError = ({ target, timeoutMs }: ResolvedOptions, action: string): HeadraceError =>
   new HeadraceError('engine-timeout', `RabbitMQ at ${target.address} did not answer within ${timeoutMs} ms while ${action}.`)
 
-/** Bounds and translates an answer of the broker. `action` names the call: 'declaring queue x'. */
+/**
+ * Applies the timeout to a broker call, and translates its errors. `action` describes the call for error messages, for
+ * example 'declaring queue x'.
+ */
 export async function brokerCall<T>(options: ResolvedOptions, action: string, work: Promise<T>, release?: Release<T>): Promise<T> {
   const { target, timeoutMs } = options
   const onTimeout = (): never => {
@@ -94,8 +109,8 @@ export async function brokerCall<T>(options: ResolvedOptions, action: string, wo
 }
 
 /**
- * Opens a channel, on a further connection when this one has as many as the broker
- * allows. What goes wrong on it is told by its calls and its 'close' event.
+ * Opens a channel. Uses an overflow connection if this connection has reached the broker's channel limit. Errors on the
+ * channel are reported through its calls and its 'close' event.
  */
 export async function openChannel(connection: RabbitConnection, options: ResolvedOptions): Promise<Channel> {
   const model = await connection.acquire(options.timeoutMs)
@@ -110,10 +125,13 @@ export async function openChannel(connection: RabbitConnection, options: Resolve
   return channel ?? openChannel(connection.overflowConnection(), options)
 }
 
-/** Closes a channel, unless it is closed; what it holds unacknowledged goes back to its queues, in order. Never rejects. */
+/**
+ * Closes a channel if it is still open. The broker returns the channel's unacknowledged messages to their queues, in
+ * order. Never rejects.
+ */
 export async function closeChannel(options: ResolvedOptions, channel: Channel): Promise<void> {
   const closed = new Promise((resolve) => {
-    // When the connection is lost meanwhile, the client never answers the call.
+    // Also listen for the 'close' event, because `channel.close()` never settles if the connection is lost during the call.
     channel.once('close', resolve)
     channel.close().catch(resolve)
   })

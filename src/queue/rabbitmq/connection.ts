@@ -1,17 +1,18 @@
 /**
- * One connection to RabbitMQ, opened when somebody needs it.
+ * One connection to RabbitMQ, opened on demand.
  *
- * States: away → connecting → up → away …, and closed from anywhere.
+ * States: disconnected → connecting → up → disconnected, and so on. The connection can be closed in any state.
  *
- * - It connects again as long as somebody waits for it, with a pause that
- *   doubles, with jitter. A connection that breaks soon after it was opened
- *   counts as a failure, so a broker that accepts and drops is not hammered.
- * - A refusal (password, virtual host, rights) ends the waiting at once: trying
- *   again would change nothing, and locks accounts.
- * - Nobody waits longer than asked for.
- * - Channels for which it has no room are opened on a further one, which closes with it.
- * - When it is lost or closed its socket is destroyed, also one that still connects: a
- *   peer that is silent keeps nothing alive, and calls on its channels end at once.
+ * - Connecting is retried as long as a caller is waiting, with exponential backoff and jitter. A connection that breaks
+ *   soon after opening counts as a failure, so the backoff also applies to a broker that accepts connections and then
+ *   drops them.
+ * - If the broker refuses the password, the virtual host or the permissions, the waiting callers fail immediately.
+ *   Retrying would not help, and can lock the account.
+ * - No caller waits longer than its timeout.
+ * - Channels beyond the channel limit are opened on an overflow connection, which is closed together with this
+ *   connection.
+ * - When the connection is lost or closed, its socket is destroyed, even if the socket is still connecting. An
+ *   unresponsive peer therefore keeps no resources alive, and calls on the channels fail immediately.
  */
 import { EventEmitter } from 'node:events'
 import type { Socket } from 'node:net'
@@ -31,13 +32,19 @@ import type { ResolvedOptions } from './options.ts'
 
 const reconnectBaseMs = 50
 const reconnectMaxMs = 5_000
-/** A connection that lasted this long was a good one. */
+/** A connection that stayed open for this long counts as stable, and resets the reconnect backoff. */
 const stableMs = 5_000
 const closeTimeoutMs = 2_000
-/** Connections of one role, where `channel_max` of the broker is too low for one. */
+/**
+ * The maximum number of connections per role (publisher or consumer). More than one is needed only if the broker's
+ * `channel_max` is too low.
+ */
 const connectionsMax = 64
 
-/** `lost` when the connection ended; `blocked` and `unblocked` as the broker says. */
+/**
+ * `lost` is emitted when the connection has ended. `blocked` and `unblocked` are emitted when the broker stops and
+ * resumes accepting messages.
+ */
 interface ConnectionEvents {
   lost: []
   blocked: []
@@ -51,7 +58,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
   #overflow: RabbitConnection | null = null
   readonly #waiters = new Set<Deferred<ChannelModel>>()
   readonly #lifetime = new Lifetime(queueClosed)
-  /** Of the newest socket, from before it connects. */
+  /** The lifetime of the most recent socket. It starts before the socket connects. */
   #socketLifetime = new Lifetime()
   #model: ChannelModel | null = null
   #isConnecting = false
@@ -78,18 +85,18 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     return this.#lifetime.isClosed
   }
 
-  /** Why the broker takes no messages from us; null while it does. */
+  /** The reason why the broker is not accepting messages on this connection, or null if it is accepting them. */
   get blocked(): string | null {
     return this.#blockedReason
   }
 
-  /** Calls `tell` when the broker says that it takes no messages. Returns what takes that back. */
+  /** Calls `listener` when the broker reports that it has stopped accepting messages. Returns a function that removes the listener. */
   onBlocked(listener: () => void): () => void {
     this.on('blocked', listener)
     return () => this.off('blocked', listener)
   }
 
-  /** How often it was opened again, further ones included. */
+  /** The number of times that this connection and its overflow connections have reconnected. */
   get reconnects(): number {
     return Math.max(0, this.#openCount - 1) + (this.#overflow?.reconnects ?? 0)
   }
@@ -98,7 +105,10 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     return this.#lastError
   }
 
-  /** The open connection. Rejects after `timeoutMs`, or at once when the broker refuses us. */
+  /**
+   * Returns the open connection, and connects first if necessary. Rejects after `timeoutMs`, or immediately if the
+   * broker refuses access.
+   */
   async acquire(timeoutMs: number): Promise<ChannelModel> {
     this.#lifetime.throwIfClosed()
     if (this.#model !== null) return this.#model
@@ -114,7 +124,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     }
   }
 
-  /** The next connection, for channels that this one has no room for. */
+  /** Returns the additional connection that is used for channels beyond this connection's channel limit. */
   overflowConnection(): RabbitConnection {
     this.#lifetime.throwIfClosed()
     if (this.#number >= connectionsMax)
@@ -159,22 +169,24 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
   #onConnectFailed(error: HeadraceError): void {
     this.#failures += 1
     this.#lastError = error
-    // TLS that has never worked is a wrong setting; later it is a certificate that will be renewed.
+    // If TLS has never worked, a TLS failure indicates wrong settings, so fail immediately. After an earlier success, assume that
+    // a certificate is about to be renewed, and retry.
     if (error.retryable && !(isTlsFailure(error) && this.#openCount === 0)) return
     for (const waiter of this.#waiters) waiter.reject(error)
     this.#waiters.clear()
   }
 
   /**
-   * `signal` destroys the socket, with an error, by which the client ends its channels and
-   * its heartbeats. By itself it only ends a socket, which a silent peer keeps half open for minutes.
+   * Opens the connection. Aborting `signal` destroys the socket with an error, which makes amqplib close its channels
+   * and stop its heartbeats. amqplib itself would only end the socket, and an unresponsive peer could then keep it half
+   * open for minutes.
    */
   #open(signal: AbortSignal): Promise<ChannelModel> {
     const { target, tls, connectTimeoutMs, heartbeatSeconds } = this.#options
     const { protocol, hostname, port, username, password, vhost } = target
     const socket = { ...target.tlsOptions(), ...tls, signal }
     return connect(
-      // The client decodes the virtual host.
+      // Encode the virtual host, because amqplib URL-decodes it.
       { protocol, hostname, port, username, password, vhost: encodeURIComponent(vhost), heartbeat: heartbeatSeconds },
       {
         ...socket,
@@ -190,7 +202,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
       if (!socketLifetime.isClosed) this.#lastError = connectError(this.#options.target, error)
     })
     const { stream } = model.connection as { readonly stream?: Socket }
-    // Its end may have come in one piece with its beginning, before anybody listened.
+    // The broker's close may have arrived together with the end of the handshake, before any listener was attached.
     if (stream?.writable === false) throw new Error('it has closed the connection')
     if (stream !== undefined) coalesceWrites(stream)
     this.#model = model
@@ -228,7 +240,10 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     this.emit('lost')
   }
 
-  /** Calls hear only that their channel has ended. */
+  /**
+   * Emits one process warning about the broker's channel limit. The failed calls cannot report the cause, because they
+   * only see that their channel was closed.
+   */
   #warnOfLimit({ message }: HeadraceError): void {
     if (!this.#hasWarnedOfLimit) process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_CHANNEL_LIMIT' })
     this.#hasWarnedOfLimit = true
@@ -240,9 +255,8 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
 }
 
 /**
- * The client writes every frame by itself, and each write is a call of the
- * system and often a packet. What it writes in one turn goes out together, at
- * the end of that turn.
+ * Combines all writes to the socket during one tick, and sends them at the end of that tick. amqplib writes each frame
+ * separately, which costs a system call and often a network packet.
  */
 function coalesceWrites(socket: Socket): void {
   const write = socket.write.bind(socket) as (...args: unknown[]) => boolean

@@ -1,10 +1,10 @@
 /**
- * The dead letters of a group: a queue of the messages as they were, with why
- * and when they died in headers. The broker adds those that a policy evicts from the
- * queues of the group, with headers of its own.
+ * The dead letters of a group are stored in a RabbitMQ queue. Each dead letter is the original message, with additional
+ * headers for the reason and the time of the failure. The broker also adds the messages that a policy evicts from the
+ * group's queues. Evicted messages have the broker's headers instead.
  *
- * Listing, redriving and dropping hold the letters for a moment. Counting does not: it
- * runs all the time, for metrics and admission.
+ * Listing, redriving and dropping consume the dead letters and hold them unacknowledged for a moment. Counting does not
+ * hold them, because it runs continuously for metrics and admission control.
  */
 import { createHash, randomBytes } from 'node:crypto'
 import type { ConsumeMessage } from 'amqplib'
@@ -37,7 +37,7 @@ const reasonHeader = 'headrace:death-message'
 const attemptsHeader = 'headrace:attempts'
 const diedHeader = 'headrace:died-at'
 
-/** What a letter has, and its message has not when it is redriven: its tries count anew. */
+/** The headers that are removed from a dead letter when it is redriven. Removing them also resets the message's attempt count. */
 const clearedDeadLetterHeaders = Object.fromEntries(
   [deadLetterNameHeader, positionHeader, codeHeader, reasonHeader, attemptsHeader, crashesHeader, diedHeader].map((name) => [
     name,
@@ -46,9 +46,12 @@ const clearedDeadLetterHeaders = Object.fromEntries(
 )
 
 export interface DeadLettersHost extends InspectionHost, Partitioning {
-  /** Sends messages; rejects unless all of them are kept. */
+  /** Publishes messages. Rejects unless the broker confirms all of them. */
   sendConfirmed(messages: readonly Outgoing[]): Promise<void>
-  /** Tells followers what an operator has done. Never rejects: it is done, whatever becomes of the note. */
+  /**
+   * Records an operator's action for the clients that track the status of these messages. Never rejects, because the
+   * action has already taken effect even if it cannot be recorded.
+   */
   noteChange(group: string, change: Change, messages: readonly NotedMessage[]): Promise<void>
 }
 
@@ -56,7 +59,7 @@ interface DeadLetterEntry {
   readonly raw: ConsumeMessage
   readonly deadLetterName: string
   readonly partition: number
-  /** Why the broker has put it here, if it has. */
+  /** The reason why the broker moved the message to the dead letters. Undefined if the broker did not evict the message. */
   readonly eviction: Eviction | undefined
 }
 
@@ -65,9 +68,9 @@ export class DeadLetters {
   readonly #queue: string
   readonly #group: string
   readonly #counts: InspectionSafeCounts
-  /** Calls in this process wait here in order, so that only one at a time asks the broker for the inspection lock. */
+  /** Serializes the calls in this process, so that only one call at a time requests the inspection lock from the broker. */
   readonly #mutex = new Semaphore(1)
-  /** The time in the name of the last letter, in microseconds since 1970: it grows with each. */
+  /** The timestamp in the name of the most recent dead letter, in microseconds since 1970. It increases with every dead letter. */
   #lastDiedUs = 0
   #wasFull = false
 
@@ -78,12 +81,16 @@ export class DeadLetters {
     this.#queue = deadLetterQueueName(host.name, group)
   }
 
-  /** Writes a letter durably. `raw` is the message as it came, when it says more than ours. */
+  /**
+   * Stores a dead letter durably. `raw` is the original AMQP message, or null. It is passed if it may contain more
+   * information than `message`.
+   */
   async add(message: QueueMessage, reason: DeathReason, raw: ConsumeMessage | null): Promise<void> {
     this.#lastDiedUs = Math.max(this.#lastDiedUs + 1, Date.now() * 1_000)
     const { position, redriven } = message
     const deathHeaders: Record<string, string> = {
-      // The time tells where the letter stood when it is gone. The rest is by chance: others may bury in the same moment.
+      // The timestamp lets a listing resume after this dead letter even if it has been removed. The random suffix keeps the name
+      // unique when other processes add dead letters at the same moment.
       [deadLetterNameHeader]: `d${this.#lastDiedUs}-${randomBytes(8).toString('hex')}`,
       [positionHeader]: String(position),
       [codeHeader]: reason.code,
@@ -100,13 +107,17 @@ export class DeadLetters {
       { exchange: '', routingKey: this.#queue, content: raw === null ? Buffer.from(message.body) : raw.content, properties },
     ]
     const send = (): Promise<Confirmation[]> => this.#host.publisher.send(outgoing)
-    // What a look holds does not count towards the length of the queue, and needs its room again.
+    // If the queue was full, wait for any inspection in this process to finish. The messages that an inspection holds do not
+    // count towards the queue's length, but they need their space again afterwards.
     const confirmations = await (this.#wasFull ? this.#mutex.use(send) : send())
     this.#wasFull = confirmations[0] === 'refused'
     checkConfirmed(outgoing, confirmations)
   }
 
-  /** Letters after the one named, in the order in which they died. It reads all, whatever the limit: the oldest may have come back last. */
+  /**
+   * Returns the dead letters that follow `after`, in the order in which they became dead letters. Reads the whole queue
+   * regardless of `limit`, because the oldest dead letter may have been requeued last.
+   */
   async list(after: string | undefined, limit: number): Promise<DeadMessage[]> {
     return this.#browse(async (entries) => {
       const from = after === undefined ? 0 : indexAfter(entries, after)
@@ -127,7 +138,7 @@ export class DeadLetters {
       let latest = 0
       const chosen = requested
         .map((entry) => {
-          // One that no consumer has buried has no position: it stays behind those before it.
+          // A dead letter that was not added by a consumer has no original position. Sort it behind the entries that precede it.
           const first = headerNumber(entry.raw, firstPositionHeader) ?? latest
           latest = Math.max(latest, first)
           return { ...entry, first }
@@ -145,7 +156,8 @@ export class DeadLetters {
       }))
       const confirmations = await this.#host.publisher.send(outgoing)
       const redriven = chosen.filter((_, index) => confirmations[index] === 'confirmed')
-      // Only now that they are in their queue: a crash in between gives them twice, under their ids.
+      // Remove the dead letters only after the broker has confirmed their copies. A crash between the two steps causes duplicates
+      // with the same ids.
       await remove(redriven.map(({ raw }) => raw))
       const messages = redriven
         .filter(({ raw }) => headerText(raw, trackHeader) !== undefined)
@@ -164,7 +176,7 @@ export class DeadLetters {
     return this.#browse(async (entries, remove) => {
       const chosen = entries.filter(({ deadLetterName }) => names.includes(deadLetterName))
       await remove(chosen.map(({ raw }) => raw))
-      // No consumer has ended the status of these.
+      // No consumer has stored a final status for the messages that the broker evicted, so record them as cancelled.
       const evicted = chosen
         .filter(({ raw }) => headerText(raw, deadLetterNameHeader) === undefined)
         .map((entry) => this.#toDeadMessage(entry).message)
@@ -177,7 +189,10 @@ export class DeadLetters {
     return this.#mutex.use(() => browse(this.#host, this.#queue, (messages, remove) => run(this.#toEntries(messages), remove)))
   }
 
-  /** A name is for one letter, whatever was dropped before. Copies are numbered. */
+  /**
+   * Parses the dead letters and assigns their names. A name always refers to the same dead letter, regardless of which
+   * others have been dropped. Identical copies get a numeric suffix.
+   */
   #toEntries(messages: readonly ConsumeMessage[]): DeadLetterEntry[] {
     const copies = new Map<string, number>()
     const own = [this.#queue, evictedQueueName(this.#queue)]
@@ -190,7 +205,8 @@ export class DeadLetters {
       const eviction = evictions.find(({ queue }) => !own.includes(queue))
       return { raw, deadLetterName: copy === 0 ? name : `${name}-${copy}`, partition: partitionFor(raw, this.#host), eviction, rounds }
     })
-    // Those that were evicted from here have come back behind younger ones. Within one second, the older has had more looks.
+    // Dead letters that were evicted from this queue have returned behind newer ones, so restore the order by time. Within the
+    // same second, a higher eviction count means older, because an older dead letter has been inspected more often.
     const isReordered = entries.some(({ rounds }) => rounds > 0)
     return isReordered ? entries.sort((a, b) => diedUsOf(a) - diedUsOf(b) || b.rounds - a.rounds) : entries
   }
@@ -209,7 +225,10 @@ export class DeadLetters {
   }
 }
 
-/** Where the letters after one begin. One that is gone stood before the first that died later; without a time in its name, before all. */
+/**
+ * Returns the index of the first dead letter after the named one. If the named dead letter has been removed, uses the
+ * timestamp in its name to find the first later entry. If the name has no timestamp, returns 0.
+ */
 function indexAfter(entries: readonly DeadLetterEntry[], name: string): number {
   const found = entries.findIndex(({ deadLetterName }) => deadLetterName === name)
   const diedUs = timeInName(name)
@@ -218,27 +237,35 @@ function indexAfter(entries: readonly DeadLetterEntry[], name: string): number {
   return later < 0 ? entries.length : later
 }
 
-/** The broker counts in seconds, and evicts when a consumer ends: after what that has buried in the same second. */
+/**
+ * The time at which a message became a dead letter, in microseconds since 1970. The broker records evictions in whole
+ * seconds, and evicts when a consumer stops. An eviction is therefore placed at the end of its second, after the dead
+ * letters that the consumer added in that second.
+ */
 const diedUsOf = ({ deadLetterName, raw, eviction }: DeadLetterEntry): number =>
   timeInName(deadLetterName) ?? (headerNumber(raw, diedHeader) ?? (eviction === undefined ? 0 : eviction.at + 999)) * 1_000
 
 const evictionMessage = ({ queue, reason }: Eviction): string =>
   `RabbitMQ removed the message from '${queue}' (${reason}). Its handler may never have run. Exempt the queues headrace:* from that policy, and redrive the message.`
 
-/** Letters of earlier releases and of other programs have none. */
+/**
+ * Returns the timestamp in a dead letter's name. Returns null for names from earlier releases and other programs, which
+ * contain no timestamp.
+ */
 function timeInName(name: string): number | null {
   const digits = /^d(\d{16})-/.exec(name)?.[1]
   return digits === undefined ? null : Number(digits)
 }
 
 /**
- * Other programs name no letter, and Headrace 0.1.0 and 0.2.0 named some of messages without
- * a key alike (their names begin with a dash): those are told apart by what they hold.
+ * Returns the name of a dead letter. In two cases, the name is derived from a hash of the message. Other programs give
+ * a dead letter no name. Headrace 0.1.0 and 0.2.0 could give the same name, which starts with a dash, to several dead
+ * letters without a key.
  */
 function nameOf(raw: ConsumeMessage): string {
   const name = headerText(raw, deadLetterNameHeader)
   if (name !== undefined && !name.startsWith('-')) return name
-  // The broker puts headers into another order when it delivers a message again.
+  // Sort the headers before hashing, because the broker changes their order when it redelivers a message.
   const { headers, ...properties } = republishProperties(raw, {})
   const fingerprint = JSON.stringify([properties, Object.entries(headers ?? {}).sort()])
   return `${name ?? 'foreign'}-${createHash('sha256').update(fingerprint).update(raw.content).digest('hex').slice(0, 16)}`

@@ -1,17 +1,16 @@
 /**
- * Delayed messages, held by the broker.
+ * Stores delayed messages in the broker.
  *
- * AMQP has no delays, but queues whose messages expire after a fixed time and
- * then go elsewhere. A delayed message waits in the queue with the longest time
- * that is not too long for it, comes to the intake of its topic, and is sent to
- * the next one: 70 s are 10 s six times, then shorter ones. The last moment
- * before it is due it spends in the intake.
+ * AMQP has no delayed delivery, but a queue can expire its messages after a fixed TTL and route them to another queue.
+ * A delayed message waits in the delay queue with the longest TTL that fits its remaining delay. It then moves to the
+ * *intake*, the topic's input queue, from which it is forwarded to the next delay queue. For example, a delay of 70 s
+ * uses the 10 s queue six times, and then shorter queues. The message spends the last moment before its due time in the
+ * intake.
  *
- * Each message says when it is due and where it goes then. Messages with one due
- * time go different ways when they were sent at different times, so they meet in
- * the intake early enough to get back the order in which they were sent. It holds
- * as many as the intake takes at once; beyond, and where the clocks of two
- * producers differ, some may be turned.
+ * Headers on each message store its due time and its target queue. Messages with the same due time pass through
+ * different delay queues if they were sent at different times. They therefore return to the intake slightly early,
+ * where they are sorted back into the order in which they were sent. This works for as many messages as the intake's
+ * consumer prefetches. Messages may be reordered beyond that number, or if the clocks of two producers differ.
  */
 import type { ConsumeMessage, Message } from 'amqplib'
 import type { Outgoing } from './publishing/publisher.ts'
@@ -19,23 +18,35 @@ import { intakeName, delayQueueName, delayStepsMs } from './topology.ts'
 import { headerText, type Properties } from './message-format.ts'
 
 const dueHeader = 'headrace:due'
-/** The queue that it goes to; without it, the partition of its key. */
+/**
+ * The header that names the queue to which a delayed message is finally delivered. Without this header, the message
+ * goes to the partition of its key.
+ */
 const targetHeader = 'headrace:to'
-/** What a message has while it waits, and no longer. */
+/** The headers that are removed from a message when its delay has ended. */
 export const clearedDelayHeaders: Readonly<Record<string, undefined>> = { [dueHeader]: undefined, [targetHeader]: undefined }
 
-/** How long before its time a message is back in the intake, unless the broker takes longer than that to move it. */
+/**
+ * How long before its due time a delayed message returns to the topic's intake queue, in milliseconds. The message is
+ * late if the broker needs longer than this to move it.
+ */
 const earlyMs = 250
-/** What is due sooner does not go away again. */
+/** A message whose due time is at most this many milliseconds ahead is buffered, instead of being sent to another delay queue. */
 const bufferMs = earlyMs + (delayStepsMs[0] as number)
-/** When a message comes back too late, others may follow that belong before it: until none has come for this long, and no longer than that. */
+/**
+ * When a delayed message arrives after its due time, messages that belong before it may still follow. Delivery
+ * therefore pauses until no late message has arrived for `quietMs`, but for at most `quietMaxMs`.
+ */
 const quietMs = 50
 const quietMaxMs = 500
 
-/** Microseconds since 1970, and a later one for each message: the order of sending, also over a restart. */
+/**
+ * The send time of the most recent delayed message, in microseconds since 1970. It increases with every message, so it
+ * records the order of sending, even across a restart.
+ */
 let lastSentUs = 0
 
-/** A message that is sent off to wait until `dueAt`, in milliseconds since 1970. */
+/** Builds an outgoing message that is delayed until `dueAt`, in milliseconds since 1970. */
 export function toDelayed(topic: string, content: Buffer, properties: Properties, dueAt: number, target?: string): Outgoing {
   lastSentUs = Math.max(lastSentUs + 1, Date.now() * 1_000)
   const headers = {
@@ -46,14 +57,14 @@ export function toDelayed(topic: string, content: Buffer, properties: Properties
   return { exchange: '', routingKey: nextDelayQueue(topic, dueAt), content, properties: { ...properties, headers } }
 }
 
-/** The queue in which a message waits next. */
+/** Returns the name of the next delay queue for a message, or the name of the topic's intake queue if the delay has almost ended. */
 export function nextDelayQueue(topic: string, dueAt: number): string {
   const leftMs = dueAt - Date.now()
   const wait = delayStepsMs.findLast((ms) => ms <= leftMs - earlyMs)
   return wait === undefined ? intakeName(topic) : delayQueueName(topic, wait)
 }
 
-/** When a message is due, in milliseconds since 1970; 0 for one that does not wait. */
+/** Returns the due time of a delayed message, in milliseconds since 1970. Returns 0 if the message is not delayed. */
 export const dueAtOf = (raw: Message): number => Math.floor(Number(headerText(raw, dueHeader) ?? 0)) || 0
 
 export const targetQueueOf = (raw: Message): string | undefined => headerText(raw, targetHeader)
@@ -61,28 +72,31 @@ export const targetQueueOf = (raw: Message): string | undefined => headerText(ra
 interface BufferedMessage {
   readonly raw: ConsumeMessage
   readonly dueAt: number
-  /** Begins with the due time; texts compare as the messages were sent. */
+  /** The due time followed by the send time. Messages with the same due time sort in the order in which they were sent. */
   readonly sortKey: string
 }
 
-/** Messages in the intake that are due in a moment, or were while nobody was there. They are kept until then, and get back their order. */
+/**
+ * Buffers the delayed messages from a topic's intake queue whose due time is very near, or has already passed because
+ * no consumer was running. Releases the messages at their due time, in their original order.
+ */
 export class DueBuffer {
   readonly #onDue: (due: readonly ConsumeMessage[]) => void
   readonly #ended: AbortSignal
   #buffered: BufferedMessage[] = []
   #timer: NodeJS.Timeout | undefined
   #timerAt = Number.POSITIVE_INFINITY
-  /** When messages began to come too late, and when the last one came. */
+  /** The times at which the first and the most recent overdue message of the current burst arrived. Null if there is no such burst. */
   #lateArrivals: { readonly since: number; readonly last: number } | null = null
 
-  /** `onDue` gets those that are due, in their order, until `ended`. */
+  /** `onDue` receives the messages, in order, when their due time is reached. It is no longer called after `ended` has aborted. */
   constructor(onDue: (due: readonly ConsumeMessage[]) => void, ended: AbortSignal) {
     this.#onDue = onDue
     this.#ended = ended
     ended.addEventListener('abort', () => clearTimeout(this.#timer), { once: true })
   }
 
-  /** False for a message that does not wait, or has longer to wait. */
+  /** Adds a message to the buffer. Returns false if the message is not delayed, or if its due time is more than `bufferMs` ahead. */
   tryAdd(raw: ConsumeMessage): boolean {
     const dueAt = dueAtOf(raw)
     const now = Date.now()
@@ -93,12 +107,13 @@ export class DueBuffer {
     return true
   }
 
-  /** Looks again at a time, or sooner if it would have anyway. */
+  /** Schedules a flush for the given time, unless an earlier flush is already scheduled. */
   #scheduleFlush(at: number): void {
     if (at >= this.#timerAt || this.#ended.aborted) return
     clearTimeout(this.#timer)
     this.#timerAt = at
-    // Timers may come a moment early. Nothing here has longer to wait than `bufferMs`, unless the clock was set back.
+    // Add 1 ms, because a timer can fire slightly early. Limit the wait to `bufferMs`: a buffered message can need longer only if
+    // the clock was set back.
     this.#timer = setTimeout(() => this.#flush(), Math.min(bufferMs, Math.max(0, at - Date.now() + 1)))
   }
 
@@ -108,7 +123,7 @@ export class DueBuffer {
     if (this.#lateArrivals !== null) {
       const { since, last } = this.#lateArrivals
       const quietAt = Math.min(last + quietMs, since + quietMaxMs)
-      // The clock may have been set back.
+      // If `now` is before `since`, the clock was set back, so stop waiting for more late messages.
       if (now < quietAt && now >= since) return this.#scheduleFlush(quietAt)
       this.#lateArrivals = null
     }
@@ -119,5 +134,5 @@ export class DueBuffer {
   }
 }
 
-/** Whether the broker has moved it here from a queue in which it waited. */
+/** Returns true if the broker has moved the message to the intake queue from a delay queue. */
 const isFromDelayQueue = (raw: ConsumeMessage): boolean => raw.properties.headers?.['x-death'] !== undefined

@@ -1,4 +1,7 @@
-/** The delayed messages of a topic, for operators: they are looked at, moved and cancelled in the queues where they wait. */
+/**
+ * Lets operators list, reschedule and cancel the delayed messages of a topic. These operations work directly on the
+ * queues in which the messages wait: the delay queues, and the topic's input queue, which is called the *intake*.
+ */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
@@ -14,13 +17,16 @@ import { idOf, messageFrom, partitionFor, republishProperties } from './message-
 
 type Visitor = (messages: readonly ConsumeMessage[], remove: RemoveMessages) => Promise<void>
 
-/** A message that is held does not become due, so a list hardly waits for those that have gone on since they were counted. */
+/**
+ * The browse options for listing. A message cannot be delivered while a listing holds it. A listing therefore waits
+ * only briefly for messages that were counted but may since have left the queue.
+ */
 const quickBrowse: BrowseOptions = { ...browseWholeQueue, quietMs: 100 }
 
 export class DelayedMessages {
   readonly #host: DeadLettersHost
   readonly #counts: InspectionSafeCounts
-  /** Calls in this process wait here in order, so that only one at a time asks the broker for the inspection lock. */
+  /** Serializes the calls in this process, so that only one call at a time requests the inspection lock from the broker. */
   readonly #mutex = new Semaphore(1)
 
   constructor(host: DeadLettersHost) {
@@ -28,14 +34,20 @@ export class DelayedMessages {
     this.#counts = new InspectionSafeCounts(host)
   }
 
-  /** With all of the intake: nobody can tell which of those are due. */
+  /**
+   * Counts the delayed messages. Includes all ready messages in the intake queue, because the broker's count does not
+   * show which of them are still delayed.
+   */
   async count(channel: Channel): Promise<number> {
     const { name, options } = this.#host
     const waiting = await this.#countDelayQueues(channel)
     return waiting.reduce((sum, each) => sum + each) + (await queueStateOf(channel, options, intakeName(name))).ready
   }
 
-  /** Not those of the intake: it has the messages of other clients, too, whose order a `delivery-limit` would turn. */
+  /**
+   * Lists a group's messages in the delay queues. Does not browse the intake queue, because it also contains messages
+   * from other clients, and a `delivery-limit` policy would then reorder them.
+   */
   async list(group: string, limit: number): Promise<QueueMessage[]> {
     const { name, consuming, options } = this.#host
     const waiting = await withChannel(consuming, options, (channel) => this.#countDelayQueues(channel))
@@ -47,7 +59,7 @@ export class DelayedMessages {
     const found: QueueMessage[] = []
     const list: Visitor = async (messages) => {
       for (const raw of messages) {
-        // A retry waits for its group alone.
+        // A delayed retry belongs to a single group. Skip the retries of other groups.
         if (targetQueueOf(raw)?.startsWith(`${queuePrefix(name)}${group}:`) === false) continue
         const message = messageFrom(raw, partitionFor(raw, this.#host), this.#host, 0)
         found.push({ ...message, availableAt: Math.floor(dueAtOf(raw)) })
@@ -72,7 +84,10 @@ export class DelayedMessages {
     return moved.length > 0
   }
 
-  /** What waits in a partition belongs to its consumer, and stays. */
+  /**
+   * Cancels the delayed messages with these ids. A message that has already reached a partition belongs to that
+   * partition's consumer, and is not cancelled.
+   */
   async cancel(ids: readonly string[]): Promise<number> {
     const removed = await this.#remove(ids, async () => {})
     await this.#noteChange('cancelled', removed, null)
@@ -87,7 +102,10 @@ export class DelayedMessages {
       await host.noteChange(group, change, changed.filter((raw) => groupOf(raw) === group).map(read))
   }
 
-  /** `beforeRemove` is done with them while they are still there. */
+  /**
+   * Removes the delayed messages with these ids, and returns them. Waits for `beforeRemove` to finish before it removes
+   * the messages from their queue.
+   */
   async #remove(ids: readonly string[], beforeRemove: (messages: readonly ConsumeMessage[]) => Promise<void>): Promise<ConsumeMessage[]> {
     const removed: ConsumeMessage[] = []
     const missing = new Set(ids)
@@ -98,14 +116,17 @@ export class DelayedMessages {
       removed.push(...chosen)
       for (const raw of chosen) missing.delete(idOf(raw) ?? '')
     }
-    // In one turn: else another process could move a message to a queue that was looked at already.
+    // Hold the inspection lock across all queues. Otherwise, another process could move a message to a queue that has already
+    // been searched.
     const browseAll = async (lockChannel: Channel): Promise<void> => {
       const browseOptions = { ...browseWholeQueue, lockChannel }
       await this.#browseDelayQueues(take, browseOptions)
-      // Also when all are found: what was published twice under its id is there twice.
+      // Search the intake queue even if all ids have been found, because a message that was published twice with the same id has
+      // two copies.
       await this.#browseIntake({ ...browseOptions, prefetch: intakePrefetch }, take)
       if (missing.size === 0) return
-      // One that is missed would come: that is worse than an order that turns.
+      // Search the whole intake queue if it has more messages than the first pass could hold. This may reorder the queue, but
+      // missing a message would be worse, because the message would be delivered.
       const { ready } = await queueStateOf(lockChannel, this.#host.options, intakeName(this.#host.name))
       if (ready > intakePrefetch) await this.#browseIntake(browseOptions, take)
     }
@@ -124,12 +145,16 @@ export class DelayedMessages {
     return withChannel(consuming, options, (channel) => countIntake(this.#host, channel))
   }
 
-  /** Messages go from longer waits to shorter ones, so these are looked at last. */
+  /** Browses the delay queues from the longest delay to the shortest, because messages move in that direction. */
   async #browseDelayQueues(visit: Visitor, browseOptions: BrowseOptions): Promise<void> {
     for (const ms of delayStepsMs.toReversed()) await browse(this.#host, delayQueueName(this.#host.name, ms), visit, browseOptions)
   }
 
-  /** Without a consumer of the topic, messages stay there between two waits. To hold more than `intakePrefetch` of them is for a second look. */
+  /**
+   * Browses the delayed messages in the intake queue. While the topic has no consumer, messages stay in that queue
+   * between two delay queues. Only a second pass should hold more than `intakePrefetch` messages, because doing so can
+   * reorder them.
+   */
   async #browseIntake(browseOptions: BrowseOptions, visit: Visitor): Promise<void> {
     const waiting: Visitor = (messages, remove) =>
       visit(

@@ -1,11 +1,11 @@
 /**
- * A message queue on RabbitMQ, 3.10 or newer, 4.x included.
+ * The RabbitMQ queue engine. Supports RabbitMQ 3.10 and newer, including 4.x.
  *
- * Two connections: one publishes, one consumes and asks. A broker that is short
- * of memory stops reading from those that publish; acknowledgements and consumers
- * must go on, since they are what frees memory.
+ * The engine uses two connections: one for publishing, and one for consuming and for queries. A broker that is low on
+ * memory stops reading from connections that publish. Consumers and acknowledgements must keep working, because they
+ * free the broker's memory.
  *
- * What RabbitMQ does not do is in the capabilities.
+ * `rabbitmqQueueCapabilities` lists the features that RabbitMQ lacks.
  */
 import { inspect } from 'node:util'
 import type { HeadraceError } from '../../std/errors/errors.ts'
@@ -32,7 +32,7 @@ import { declareTopic, reusesIdsName } from './topology.ts'
 import { checkNotUpgrading, upgradeTopic, warnOfOldQueues } from './upgrade.ts'
 import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
 
-/** How long a closing queue waits for the broker to have what it moves, in milliseconds. */
+/** How long `close` waits for the broker to confirm the messages that the engine is moving between queues, in milliseconds. */
 const closeFlushMs = 2_000
 
 export const rabbitmqQueueCapabilities: QueueCapabilities = withOldCapabilities({
@@ -43,22 +43,22 @@ export const rabbitmqQueueCapabilities: QueueCapabilities = withOldCapabilities(
   pauses: false,
 })
 
-/** How the client stands with the broker, for health checks and logs. */
+/** The state of the engine's connections to the broker, for health checks and logs. */
 export interface RabbitmqStatus {
   readonly connected: boolean
-  /** Why the broker takes no messages (a memory or disk alarm); null while it does. */
+  /** The reason why the broker is not accepting messages (a memory or disk alarm), or null if it is accepting them. */
   readonly blocked: string | null
-  /** Messages that were published and not yet confirmed. */
+  /** The number of messages that have been published but not yet confirmed by the broker. */
   readonly unconfirmed: number
-  /** How many may be, at the moment. */
+  /** The current limit on the number of unconfirmed messages. */
   readonly confirmWindow: number
-  /** Messages that wait for room in the window, for the connection, or for the end of an alarm. */
+  /** The number of messages that are waiting for capacity in the confirm window, for a connection, or for a broker alarm to clear. */
   readonly waiting: number
-  /** How often its connections were opened again. */
+  /** The number of times that the engine has reconnected to the broker. */
   readonly reconnects: number
-  /** Messages that were published again after a loss. */
+  /** The number of messages that were published again after their channel or connection was lost. */
   readonly republished: number
-  /** Why the connection is not there. */
+  /** The error that explains why a connection to the broker is down, or null if there is no such error. */
   readonly lastError: HeadraceError | null
 }
 
@@ -66,7 +66,10 @@ export interface RabbitmqQueueEngine extends QueueEngine {
   status(): RabbitmqStatus
 }
 
-/** A message queue on RabbitMQ: `createQueue({ engine: rabbitmqQueue({ url }) })`. Throws 'option-invalid' and 'option-unknown'; connects with the first call. */
+/**
+ * Creates a queue engine that stores messages in RabbitMQ: `createQueue({ engine: rabbitmqQueue({ url }) })`. The
+ * engine connects on first use. Throws 'option-invalid' and 'option-unknown'.
+ */
 export function rabbitmqQueue(options: RabbitmqQueueOptions = {}): RabbitmqQueueEngine {
   return new RabbitQueueEngine(options)
 }
@@ -132,7 +135,8 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
     await checkNotUpgrading(this, name, groups)
     const partitions = await findPartitions(this.consuming, this.options, name, groups)
     const isFirstFormat = await hasFirstFormat(this.consuming, this.options, name)
-    // Its groups lack queues, unless a program has declared them since.
+    // The groups of a topic from version 0.1.0 lack some queues, unless a newer version has declared the topic since. Create the
+    // missing queues.
     if (isFirstFormat) await declareTopic(this.consuming, this.options, { name, partitions, groups }, true)
     const reusesIds = await hasExchange(this.consuming, this.options, reusesIdsName(name))
     const topic = this.#topic(name, partitions, isFirstFormat)
@@ -154,12 +158,15 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
     return this.#lifetime.close(() => this.#close())
   }
 
-  /** A logged engine shows where it goes, never how it logs in. */
+  /** When the engine is logged, shows only the broker's address and never the credentials. */
   [inspect.custom](): string {
     return `RabbitmqQueue(${this.options.target.address})`
   }
 
-  /** While the broker was asked, another call may have made it, or the engine been closed. */
+  /**
+   * Returns the object for a topic, and creates it if necessary. While the caller was waiting for the broker, another
+   * call may have created the object, or the engine may have been closed.
+   */
   #topic(name: string, partitions: number, isFirstFormat: boolean): RabbitTopic {
     this.#lifetime.throwIfClosed()
     const topic = this.#topics.get(name) ?? new RabbitTopic(this, name, partitions, isFirstFormat)

@@ -1,6 +1,6 @@
 /**
- * What RabbitMQ and its client say, as errors of our table. Nothing of theirs
- * leaves this folder, not even as a cause; no message carries a password.
+ * Translates the errors of RabbitMQ and amqplib into Headrace errors. The original errors never leave this folder, not
+ * even as a `cause`. No error message contains a password.
  */
 import { tlsFailure } from '../../connections/tls.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -8,13 +8,13 @@ import { escapeForDisplay } from '../../std/text/escape.ts'
 import { errorMessage, fieldOf } from '../../std/errors/thrown.ts'
 import type { ResolvedOptions, BrokerTarget } from './options.ts'
 
-/** An error of the client may carry the reply code of the broker. */
+/** Returns the broker's AMQP reply code from an amqplib error, or null if the error has no such code. */
 export function replyCode(error: unknown): number | null {
   const code = fieldOf(error, 'code')
   return typeof code === 'number' ? code : null
 }
 
-/** Why a connection could not be opened. */
+/** Translates an error that occurred while opening a connection. */
 export function connectError(target: BrokerTarget, error: unknown): HeadraceError {
   if (HeadraceError.is(error)) return error
   const where = `RabbitMQ at ${target.address}`
@@ -28,7 +28,7 @@ export function connectError(target: BrokerTarget, error: unknown): HeadraceErro
       'engine-unavailable',
       `${where} allows no more channels: ${target.redact(brokerReasonOf(text))}. Raise that limit: each consumed partition uses two channels.`,
     )
-  // The client tells only that the broker closed the connection instead of opening the virtual host.
+  // If the broker refuses to open the virtual host, amqplib reports only that the connection was closed, without the reason.
   if (/Expected ConnectionOpenOk; got <ConnectionClose/.test(text) || /NOT[_-]ALLOWED/.test(text)) {
     const { vhost, username } = target
     return new HeadraceError(
@@ -46,7 +46,7 @@ export function connectError(target: BrokerTarget, error: unknown): HeadraceErro
   return new HeadraceError('engine-unavailable', `${where} cannot be reached: ${target.redact(text)}. Start it, or correct its address.`)
 }
 
-/** What ended a call on a channel. `action` names the call: 'declaring queue x'. */
+/** Translates the error of a call on a channel. `action` describes the call for the error message, for example 'declaring queue x'. */
 export function channelError(target: BrokerTarget, action: string, error: unknown): HeadraceError {
   if (HeadraceError.is(error)) return error
   const where = `RabbitMQ at ${target.address}`
@@ -71,13 +71,16 @@ export function channelError(target: BrokerTarget, action: string, error: unknow
   }
 }
 
-/** At the limit of a user or a node, the broker ends the connection. */
+/** Returns true if the channel limit of a user or a broker node was reached. The broker closes the connection in that case. */
 export const isChannelLimit = (error: unknown): boolean => errorMessage(error).includes('number of channels opened')
 
-/** The client counts the channels of a connection itself, against the `channel_max` of the broker. */
+/** Returns true if a connection has reached the broker's `channel_max`. amqplib counts the channels and enforces this limit itself. */
 export const isOutOfChannels = (error: unknown): boolean => errorMessage(error).includes('No channels left')
 
-/** The broker has closed a channel. No call hears of it when that was for a message held too long. */
+/**
+ * Emits a process warning if the broker has closed a channel because a message stayed unacknowledged for too long. No
+ * call would otherwise report this error.
+ */
 export function warnOfTimeout({ target, consumerTimeoutMs }: ResolvedOptions, error: unknown): void {
   const ms = /acknowledgement .* timed out\. Timeout value used: (\d+) ms/.exec(errorMessage(error))?.[1]
   if (ms === undefined) return
@@ -89,13 +92,16 @@ export function warnOfTimeout({ target, consumerTimeoutMs }: ResolvedOptions, er
   process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_CONSUMER_TIMEOUT' })
 }
 
-/** For what moves messages by itself, with no caller to tell. `action` says which ones find no room. */
+/**
+ * Emits a process warning that a target queue is full. Used by background tasks that move messages and have no caller
+ * to report to. `action` describes the messages that do not fit.
+ */
 export function warnOfFull({ target }: ResolvedOptions, action: string): void {
   const message = `RabbitMQ at ${target.address} has no room for ${action}. The messages stay on the broker. Consume or drop the messages that fill the target queue, or raise the max-length of its policy.`
   process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_QUEUE_FULL' })
 }
 
-/** The part that the broker wrote. */
+/** Extracts the broker's reason from the message of an amqplib error. */
 export function brokerReasonOf(text: string): string {
   return (/with message "(.*)"\.?$/.exec(text)?.[1] ?? text).replace(/\.$/, '')
 }

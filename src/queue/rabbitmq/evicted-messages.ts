@@ -1,11 +1,15 @@
 /**
- * Messages that a policy (`delivery-limit`) evicts from the dead letters or the intake.
- * Every look into a queue counts as a delivery, and neither has a place further on.
+ * Restores the messages that a `delivery-limit` policy evicts from a dead letter queue or from the intake queue. Every
+ * inspection of a queue counts as a delivery, and these two queues have no later queue that could take their evicted
+ * messages.
  *
- * So each evicts to a queue beside it, which evicts back to it. The broker lets a message
- * go round only when a client has rejected it on the way. That is all we do: it takes no
- * publishing, and the broker keeps the message until its queue has room. With a `max-length`
- * as well, both queues may fill up with messages for the other: then only a higher limit helps.
+ * Each of the two queues therefore evicts to a companion queue (`…:evicted`), which evicts back to the original queue.
+ * The broker allows such a cycle only if a client has rejected the message along the way, so this file rejects the
+ * messages in the companion queue. Rejecting requires no publishing, and the broker stores the message until the
+ * original queue has capacity.
+ *
+ * If a policy also sets `max-length`, both queues can fill up with messages that are destined for each other. The only
+ * remedy is then a higher limit.
  */
 import type { Channel, ConsumeMessage, Message } from 'amqplib'
 import { pause } from '../../std/async/backoff.ts'
@@ -17,25 +21,31 @@ import { warnOfFull } from './errors.ts'
 import type { ResolvedOptions } from './options.ts'
 import { evictedQueueName, hasEvictedQueue } from './topology.ts'
 
-/** The broker keeps the order of so many that are rejected at once. */
+/** The largest number of messages that can be rejected at once without the broker changing their order. */
 const rejectedMax = 32
-/** How long nothing may arrive before the rest is not waited for, in milliseconds, and how often that is looked at. */
+/**
+ * `restoreEvicted` stops waiting when no message has arrived for `quietMs`. It polls the queue every `pollMs`. Both are
+ * in milliseconds.
+ */
 const quietMs = 1_000
 const pollMs = 10
 
 export interface Eviction {
   readonly queue: string
-  /** As the broker says it: 'delivery_limit', 'expired', 'maxlen' or 'rejected'. */
+  /** The reason that the broker recorded for the eviction: 'delivery_limit', 'expired', 'maxlen' or 'rejected'. */
   readonly reason: string
-  /** Milliseconds since 1970, of a whole second. */
+  /** The time of the eviction, in milliseconds since 1970, with a resolution of one second. */
   readonly at: number
-  /** How often it has left that queue for that reason. */
+  /** How many times the message has been evicted from this queue for this reason. */
   readonly count: number
-  /** It has expired, and its sender had given it an `expiration`. */
+  /** True if the message expired and its sender had set the `expiration` property. */
   readonly isExpiredBySender: boolean
 }
 
-/** The newest first. Any client may have written the header. */
+/**
+ * Returns the evictions in a message's `x-death` header, newest first. Invalid entries are skipped, because any client
+ * can write this header.
+ */
 export function evictionsOf({ properties }: Message): Eviction[] {
   const deaths: unknown = properties.headers?.['x-death']
   if (!Array.isArray(deaths)) return []
@@ -53,7 +63,10 @@ export function evictionsOf({ properties }: Message): Eviction[] {
   })
 }
 
-/** Sends back what is evicted from a queue, until the channel ends. Returns how to ask for their number. */
+/**
+ * Sends evicted messages back to their original queue by rejecting them, until the channel closes. Returns a function
+ * that reports how many messages have been rejected.
+ */
 export async function rejectEvicted(channel: Channel, options: ResolvedOptions, queue: string): Promise<() => number> {
   let rejected = 0
   const reject = (raw: ConsumeMessage | null): void => {
@@ -63,7 +76,7 @@ export async function rejectEvicted(channel: Channel, options: ResolvedOptions, 
       channel.reject(raw, false)
       rejected += 1
     } catch {
-      // Without its channel the broker gives it to the next one.
+      // The channel is closed, so the broker will deliver the message to the next consumer.
     }
   }
   const calls = [channel.prefetch(rejectedMax), channel.consume(evictedQueueName(queue), reject)]
@@ -71,7 +84,7 @@ export async function rejectEvicted(channel: Channel, options: ResolvedOptions, 
   return () => rejected
 }
 
-/** How many messages of a queue wait to be brought back. */
+/** Returns the number of messages that were evicted from a queue and are waiting to be restored. */
 export async function countEvicted(connection: RabbitConnection, options: ResolvedOptions, queue: string): Promise<number> {
   try {
     return (await withChannel(connection, options, (channel) => queueStateOf(channel, options, evictedQueueName(queue)))).ready
@@ -81,10 +94,14 @@ export async function countEvicted(connection: RabbitConnection, options: Resolv
   }
 }
 
-/** A topic of an earlier release has no such queues. */
+/** True if the error says that a queue does not exist. A topic from an earlier release has no queues for evicted messages. */
 const isMissing = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'topic-unknown'
 
-/** Resolves when a queue has what was evicted from it, or no more comes. `expected` messages are known to belong there: those on their way show nowhere. */
+/**
+ * Moves evicted messages back to their queue. Resolves when all of them are back, or when no more arrive. `expected` is
+ * the number of messages that the queue is known to have. It is needed because a message that is in transit between two
+ * queues is counted in neither.
+ */
 export async function restoreEvicted(connection: RabbitConnection, options: ResolvedOptions, queue: string, expected = 0): Promise<void> {
   if (!hasEvictedQueue(queue)) return
   try {

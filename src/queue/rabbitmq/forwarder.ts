@@ -1,11 +1,13 @@
 /**
- * Sends messages on from a queue, and acknowledges each when its next queue has
- * it: a crash in between moves it twice, under its id.
+ * Forwards messages from one queue to other queues. A message is acknowledged only after its destination has confirmed
+ * it. A crash between the two steps forwards the message twice, with the same id.
  *
- * Those for one queue go in the order in which they were added. What a queue
- * does not take is sent again, and waits without holding up the others, until it is
- * all that the channel may hold. Meanwhile a delayed message may come to belong elsewhere:
- * it must go there, since its full queue may in turn wait for room in the intake.
+ * Messages for the same destination are sent in the order in which they were added. A message that its destination does
+ * not accept is retried. It does not block other destinations, unless the waiting messages use up the channel's whole
+ * prefetch.
+ *
+ * While a delayed message waits for a retry, its correct destination can change. The message must then be rerouted,
+ * because its full delay queue may itself be waiting for capacity in the intake queue.
  */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
@@ -15,21 +17,24 @@ import { warnOfFull } from './errors.ts'
 import type { Outgoing } from './publishing/publisher.ts'
 import type { BrokerContext } from './leases/lease-token.ts'
 
-/** Messages that go to one queue at once. */
+/** The maximum number of messages that are sent to one destination at once. */
 const batchMax = 512
 const retryBaseMs = 50
 const retryMaxMs = 5_000
-/** The same when the exchange refuses: each try reaches the groups that have room once more. */
+/**
+ * The longest pause between retries after an exchange has refused a message, in milliseconds. It is long because every
+ * attempt delivers another duplicate to the groups whose queues are not full.
+ */
 const refusedRetryMaxMs = 60_000
-/** Refusals in a row that are worth a warning. */
+/** The number of consecutive refusals after which a warning is emitted. */
 const refusalsBeforeWarning = 5
 
 export interface ForwardedMessage {
   readonly raw: ConsumeMessage
   readonly outgoing: Outgoing
-  /** Whether it has no reader any more when its queue is gone. */
+  /** True if the message may be dropped when its destination queue does not exist, because no consumer would ever read it. */
   readonly dropIfUnroutable: boolean
-  /** Of a message that goes to wait: gives it another place if this is no longer the right one, and answers so. */
+  /** Set for a delayed message. If the message's destination is outdated, this function routes the message again and returns true. */
   readonly reroute?: () => boolean
 }
 
@@ -39,7 +44,10 @@ export class Forwarder {
   readonly #lifetime: Lifetime
   readonly #backlogs = new Map<string, ForwardedMessage[]>()
 
-  /** `channel` is where the messages came from. When `lifetime` is over nothing more is sent; it keeps what is on its way. */
+  /**
+   * `channel` is the channel on which the messages were delivered. Nothing more is sent after `lifetime` has closed.
+   * The lifetime also tracks the sends that are in flight.
+   */
   constructor(host: BrokerContext, channel: Channel, lifetime: Lifetime) {
     this.#host = host
     this.#channel = channel
@@ -60,7 +68,7 @@ export class Forwarder {
   }
 
   async #run(destination: string, backlog: ForwardedMessage[]): Promise<void> {
-    // What was added in one go leaves together.
+    // Wait for one microtask, so that messages that were added synchronously are sent as one batch.
     await Promise.resolve()
     for (let batchSize = batchMax, failures = 0, refusals = 0; backlog.length > 0 && !this.#lifetime.isClosed; ) {
       const sent = backlog.slice(0, batchSize)
@@ -72,7 +80,8 @@ export class Forwarder {
         failures = 0
         continue
       }
-      // A full queue has room now and then: a later one must not take it first.
+      // Send one message at a time. A full queue occasionally has space again, and a later message must not take that space ahead
+      // of an earlier message.
       batchSize = 1
       const { exchange, routingKey } = (unsent[0] as ForwardedMessage).outgoing
       if (refusals === refusalsBeforeWarning)
@@ -80,11 +89,11 @@ export class Forwarder {
       await pause(backoffMs(failures++, retryBaseMs, isRefused && exchange !== '' ? refusedRetryMaxMs : retryMaxMs), this.#lifetime.signal)
       for (const message of backlog.splice(0)) if (message.reroute?.() !== true) backlog.push(message)
     }
-    // In one go with the last look at it: the next message begins another line.
+    // This must run synchronously after the loop's last check of the backlog, so that the next added message starts a new backlog.
     this.#backlogs.delete(destination)
   }
 
-  /** Those that must be sent again. */
+  /** Sends the messages and acknowledges the ones that were forwarded. Returns the messages that must be retried. */
   async #send(sent: readonly ForwardedMessage[]): Promise<{ readonly unsent: ForwardedMessage[]; readonly isRefused: boolean }> {
     const confirmations = await this.#host.publisher.send(sent.map(({ outgoing }) => outgoing)).catch(() => [])
     const unsent = sent.filter(({ raw, dropIfUnroutable }, index) => {
@@ -99,7 +108,7 @@ export class Forwarder {
     try {
       this.#channel.ack(raw)
     } catch {
-      // Without its channel the broker gives it to the next one.
+      // The channel is closed, so the broker will deliver the message to the next consumer.
     }
   }
 }

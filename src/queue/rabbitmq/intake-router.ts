@@ -1,12 +1,12 @@
 /**
- * Moves messages from the intake of a topic to where they belong: those of
- * clients that do not hash keys, and delayed ones.
+ * Routes messages from a topic's intake queue to their destination queues. The intake queue receives delayed messages,
+ * and messages from clients that do not compute the partition from the key.
  *
- * It runs in every process that holds a lease of the topic; the broker gives the
- * queue to one of them at a time.
+ * The router runs in every process that holds a lease on the topic. The broker delivers the intake queue to only one of
+ * these processes at a time.
  *
- * What cannot be a message is moved as it is, to the partition of its key if it
- * has one: the consumer there buries it with the reason.
+ * A malformed message is forwarded unchanged, to the partition of its key if it has a key. The consumer of that
+ * partition moves the message to the dead letters and records the reason.
  */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
@@ -35,13 +35,16 @@ export class IntakeRouter {
     this.#host = host
   }
 
-  /** Goes on until `stop`, over lost connections. */
+  /** Starts the router. It runs until `stop` is called, and resumes after a lost connection. */
   start(): void {
     if (!this.#isStarted) detach(this.#run())
     this.#isStarted = true
   }
 
-  /** Resolves when what was on its way is where it belongs: else the next process would send it again. */
+  /**
+   * Stops the router. Resolves when the messages in flight have reached their destinations, because the next process
+   * would otherwise forward them again.
+   */
   stop(): Promise<void> {
     return this.#lifetime.close()
   }
@@ -55,13 +58,13 @@ export class IntakeRouter {
         await lifetime.track(this.#serve(channel))
         failures = 0
       } catch {
-        // The leases tell of a broker that is away; here it is only waited for.
+        // The leases already report that the broker is unavailable, so the router only waits and retries.
       }
       await pause(backoffMs(failures, retryBaseMs, retryMaxMs), lifetime.signal)
     }
   }
 
-  /** Ends with its channel or its consumer, or by `stop`. */
+  /** Consumes the intake queue until the channel closes, the broker cancels the consumer, or `stop` is called. */
   async #serve(channel: Channel): Promise<void> {
     const { options, name } = this.#host
     const session = new Lifetime()
@@ -76,7 +79,8 @@ export class IntakeRouter {
     }
     const dueBuffer = new DueBuffer((due) => due.forEach(forward), session.signal)
     try {
-      // A topic of an earlier release that was found, not declared, has none.
+      // The queue for evicted messages may be missing if the topic is from an earlier release and was opened with `find` instead
+      // of `declare`.
       await declareEvicted(channel, options, intakeName(name))
       await rejectEvicted(channel, options, intakeName(name))
       await brokerCall(options, 'setting the prefetch', channel.prefetch(intakePrefetch))
@@ -99,7 +103,7 @@ export class IntakeRouter {
     }
   }
 
-  /** Where a message goes from here. `route` takes it as if it had just come. */
+  /** Determines the next destination of a message. `route` is called to route the message again as if it had just been delivered. */
   #nextHop(raw: ConsumeMessage, route: (raw: ConsumeMessage) => void): Omit<ForwardedMessage, 'raw'> {
     const { name } = this.#host
     const { content } = raw
@@ -120,7 +124,8 @@ export class IntakeRouter {
       return { outgoing: to('', delayQueue, {}), dropIfUnroutable: false, reroute }
     }
     const target = targetQueueOf(raw)
-    // A retry, for its group alone. The queues of a group go when nobody wants its messages any more.
+    // A message with a target queue is a retry for a single group. It may be dropped if that queue is missing, because a group's
+    // queues are deleted only when its messages are no longer needed.
     if (target?.startsWith(queuePrefix(name)) === true) return { outgoing: to('', target), dropIfUnroutable: true }
     return { outgoing: to(exchangeName(name), partitionName(partitionFor(raw, this.#host))), dropIfUnroutable: false }
   }

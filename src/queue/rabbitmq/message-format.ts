@@ -1,22 +1,21 @@
 /**
- * A message as it travels: a JSON body, AMQP's own properties, and headers.
+ * Defines how a message is represented in AMQP: as a JSON body, standard AMQP properties, and headers.
  *
  * | AMQP | message |
  * |---|---|
  * | property `message_id`; else header `id`, or `id` of the body | id |
  * | header `headrace:key` | key; '' when absent |
  * | header `headrace:published-at`, or property `timestamp` | publishedAt |
- * | header `headrace:priority` | a header of the message, too: where it goes without a key |
- * | headers `headrace:track`, `headrace:job` | headers of the message, too (`queue/job-identity.ts`) |
- * | header `headrace:available-at` | availableAt, when there is one |
+ * | header `headrace:priority` | also a message header; selects the partition of a message without a key |
+ * | headers `headrace:track`, `headrace:job` | also message headers (`queue/job-identity.ts`) |
+ * | header `headrace:available-at` | availableAt, if set |
  * | header `headrace:redriven` | redriven |
- * | headers `headrace:attempts`, `headrace:crashes` | how often it was tried |
- * | property `type`, where no header has that name | header `type` |
- * | every other header that is a text, a number or a boolean | header, as text |
+ * | headers `headrace:attempts`, `headrace:crashes` | attempts, crashes |
+ * | property `type`, if no header has that name | header `type` |
+ * | any other header that is a string, a number or a boolean | header, converted to a string |
  *
- * Names with a colon cannot be headers of a user. Anything may arrive here, from
- * any client: what cannot be a message gets a reason in `malformed`, never an
- * error.
+ * The names of user headers cannot contain a colon. Any client can publish arbitrary data to these queues, so reading
+ * an invalid message never throws. Instead, the message's `malformed` field explains the problem.
  */
 import type { Message, Options } from 'amqplib'
 import { headerBytesMax, messageIdCharactersMax, messageKeyBytesMax, type NewMessage, type QueueMessage } from '../contract.ts'
@@ -36,17 +35,17 @@ const availableHeader = `${headerPrefix}available-at`
 export const redrivenHeader = `${headerPrefix}redriven`
 export const attemptsHeader = `${headerPrefix}attempts`
 export const crashesHeader = `${headerPrefix}crashes`
-/** The position under which a message was delivered first, before it was redriven. */
+/** The header that stores the position at which a message was first delivered, before it was redriven. */
 export const firstPositionHeader = `${headerPrefix}first`
 
 const idPattern = /^[\x21-\x7e]+$/
 const headerPattern = /^[a-z][a-z0-9_.-]{0,63}$/
-/** Headers of ours that are those of the message, too. */
+/** The Headrace headers that consumers also see among the headers of a message. */
 const consumerVisibleHeaders = new Set([priorityHeader, trackHeader, jobHeader])
-/** What the broker itself adds. */
+/** Matches the names of the headers that the broker adds. */
 const brokerPattern = /^x-(death|first-death-.*|last-death-.*|delivery-count|acquired-count|opt-.*|routing-.*)$/
 
-/** The properties of a message of ours. */
+/** Returns the AMQP properties for a message that Headrace publishes. */
 export function propertiesOf({ id, key, headers, publishedAt, availableAt }: NewMessage): Properties {
   const all: Record<string, string> = { ...headers, [keyHeader]: key, [publishedHeader]: String(publishedAt) }
   if (availableAt !== null) all[availableHeader] = String(availableAt)
@@ -60,13 +59,18 @@ export function propertiesOf({ id, key, headers, publishedAt, availableAt }: New
   }
 }
 
-/** Bytes of headers that can be sent on: `amqplib` reads more than the 64 KiB that it writes. */
+/**
+ * The maximum size of the headers of a republished message, in bytes. `amqplib` can write only 64 KiB of headers,
+ * although it can read more.
+ */
 const sentHeaderBytesMax = 64_000
 
 /**
- * The properties of a message that came, to send it on as it is; headers of ours may
- * be set or (undefined) taken away. What cannot be sent for its headers gets others, for
- * which its consumer refuses it.
+ * Returns the AMQP properties for republishing a received message. `changes` sets Headrace headers, or removes them if
+ * the value is undefined.
+ *
+ * Headers that are too large to send are reduced. If that is not enough, they are replaced by headers that make the
+ * consumer treat the message as malformed.
  */
 export function republishProperties({ properties }: Message, changes: Readonly<Record<string, string | undefined>>): Properties {
   const headers: Record<string, unknown> = {}
@@ -82,10 +86,10 @@ export function republishProperties({ properties }: Message, changes: Readonly<R
   }
 }
 
-/** Tables in tables, of which each costs a call. */
+/** The maximum nesting depth of AMQP header tables. Each level of nesting costs a recursive call. */
 const depthMax = 100
 
-/** What AMQP needs for a value, at most. */
+/** Returns an upper bound for the size of a value in AMQP encoding, in bytes. */
 function bytesOf(value: unknown, depth = 0): number {
   if (typeof value === 'string') return 5 + Buffer.byteLength(value)
   if (typeof value !== 'object' || value === null) return 9
@@ -94,7 +98,10 @@ function bytesOf(value: unknown, depth = 0): number {
   return Object.entries(value).reduce((sum, [name, each]) => sum + 1 + Buffer.byteLength(name) + bytesOf(each, depth + 1), 5)
 }
 
-/** Without what is no header of a message; and without all others when that is not enough. */
+/**
+ * Removes the headers that Headrace never reads. If the rest is still too large, keeps only the key, the id and
+ * `changes`, and adds an oversized header that makes the message malformed.
+ */
 function truncateHeaders(
   headers: Readonly<Record<string, unknown>>,
   changes: Readonly<Record<string, string | undefined>>,
@@ -112,31 +119,31 @@ function truncateHeaders(
   return left
 }
 
-/** A text of the header, whatever its type there. */
+/** Returns the value of a header as a string. Returns undefined unless the value is a string, a number or a boolean. */
 export function headerText({ properties }: Message, name: string): string | undefined {
   const value: unknown = properties.headers?.[name]
   return typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean' ? String(value) : undefined
 }
 
-/** A whole number of a header, from 0. */
+/** Returns the value of a header if it is a non-negative integer, and undefined otherwise. */
 export function headerNumber(message: Message, name: string): number | undefined {
   const text = headerText(message, name)
   const value = text === undefined ? Number.NaN : Number(text)
   return Number.isSafeInteger(value) && value >= 0 ? value : undefined
 }
 
-/** The key of a message that came, when it has a usable one. */
+/** Returns the key of a received message: '' if the message has no key, and null if the key is invalid. */
 function keyOf(message: Message): string | null {
   const key = message.properties.headers?.[keyHeader] as unknown
   if (key === undefined) return ''
   return typeof key === 'string' && Buffer.byteLength(key) <= messageKeyBytesMax && isStorable(key) ? key : null
 }
 
-/** Where a message belongs. */
+/** Returns the partition to which a message belongs, based on its key or its priority. */
 export const partitionFor = (message: Message, topic: Partitioning): number =>
   partitionOfMessage(keyOf(message) ?? '', topic, { [priorityHeader]: headerText(message, priorityHeader) ?? '' })
 
-/** The message that came, with what is wrong with it. */
+/** Converts a received AMQP message to a `QueueMessage`. If the message is invalid, `malformed` describes the problem. */
 export function messageFrom(raw: Message, partition: number, topic: Partitioning, position: number): QueueMessage {
   const { properties, content } = raw
   const key = keyOf(raw)
@@ -169,7 +176,10 @@ export function messageFrom(raw: Message, partition: number, topic: Partitioning
   }
 }
 
-/** Tools on a command line set no message_id. */
+/**
+ * Returns the id of a message, or null if it has no valid id. Command-line tools do not set `message_id`, so the id can
+ * also come from the `id` header or from the body.
+ */
 export function idOf(raw: Message, body?: string): string | null {
   const { messageId } = raw.properties as { readonly messageId?: unknown }
   const id =
@@ -177,7 +187,7 @@ export function idOf(raw: Message, body?: string): string | null {
   return id !== undefined && id.length <= messageIdCharactersMax && idPattern.test(id) ? id : null
 }
 
-/** Its id and its job. */
+/** Returns the deduplication key of a message, which consists of its id and its job. */
 export const dedupeKeyOf = (raw: Message): string =>
   dedupeKey(idOf(raw) ?? '', jobOf({ headers: { [jobHeader]: headerText(raw, jobHeader) ?? '' } }))
 
@@ -197,7 +207,7 @@ function bodyFrom(content: Buffer, encoding: unknown): { readonly body: string; 
   const body = bytes.toString('utf8')
   try {
     checkUtf8(bytes, { name: 'The body' })
-    // No JSON has a zero character, so this throws, and says where it is.
+    // Valid JSON cannot contain a NUL character, so parsing throws an error that reports the character's position.
     if (body.includes('\0')) parseJson(body, { name: 'The body' })
   } catch (error) {
     return { body: body.replaceAll('\0', '\ufffd'), problem: errorMessage(error) }

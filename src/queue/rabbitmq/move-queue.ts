@@ -1,9 +1,9 @@
 /**
- * Moves all messages of a queue to the end of another, in order, and deletes it.
+ * Moves all messages of a source queue to the end of a destination queue, in order, and then deletes the source queue.
  *
- * A message is acknowledged when the other queue has it: a crash in between moves some
- * twice, under their ids. A quorum queue cannot be deleted "if empty", so its consumer stays
- * to the end, and moves what has arrived in the last moment, too.
+ * A message is acknowledged only after the destination has confirmed it. A crash between the two steps moves some
+ * messages twice, with the same ids. A quorum queue does not support "delete if empty". The consumer therefore stays
+ * active until the source queue is deleted, and also moves the messages that arrive at the last moment.
  */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -16,9 +16,9 @@ import type { BrokerContext } from './leases/lease-token.ts'
 import { bindQueue, exchangeName, hasEvictedQueue, type QueueSpec } from './topology.ts'
 import { republishProperties } from './message-format.ts'
 
-/** Messages that are sent at once; as many may come twice after a crash. */
+/** The maximum number of messages that are sent at once. Up to this many messages can be duplicated by a crash. */
 const batchMax = 256
-/** How often a broker that sends nothing is asked whether it is still there, in milliseconds. */
+/** The interval at which the broker is probed for liveness while it delivers no messages, in milliseconds. */
 const pollMs = 100
 
 export const queueInUseError = (queue: string, activity: 'consumes' | 'publishes to'): HeadraceError =>
@@ -27,7 +27,7 @@ export const queueInUseError = (queue: string, activity: 'consumes' | 'publishes
     `Another client ${activity} '${queue}'. Stop all consumers and publishers of its topic, and run the upgrade again.`,
   )
 
-/** Answers how many were moved. The channel holds no other messages. */
+/** Moves a queue's messages and returns how many were moved. The channel must not hold any other unacknowledged messages. */
 export async function moveQueue(host: BrokerContext, channel: Channel, topic: string, from: QueueSpec, to: QueueSpec): Promise<number> {
   const { options } = host
   const { name, routingKey } = from
@@ -35,7 +35,8 @@ export async function moveQueue(host: BrokerContext, channel: Channel, topic: st
   await move.begin()
   await move.catchUp()
   if (routingKey !== undefined) {
-    // One of the two is bound at every moment, for a publisher that nobody has thought of.
+    // Bind the destination before unbinding the source. One of the queues is then always bound, in case an overlooked publisher
+    // is still sending.
     await bindQueue(channel, options, topic, to)
     await brokerCall(options, `unbinding queue '${name}'`, channel.unbindQueue(name, exchangeName(topic), routingKey))
     await move.catchUp()
@@ -63,11 +64,12 @@ class QueueMove {
     this.#action = `moving the messages of '${from}'`
   }
 
-  /** Moves as many as the queue has now. */
+  /** Starts consuming, and moves as many messages as the source queue contains at this moment. */
   async begin(): Promise<void> {
     const { options } = this.#host
     const ready = await this.#countReady(0)
-    // As many as others have held, or a crash would turn the order (`inspection/browse.ts`).
+    // Use the same prefetch as the queue's earlier consumers. With a different prefetch, a crash would reorder the messages (see
+    // `inspection/browse.ts`).
     await brokerCall(options, this.#action, this.#channel.prefetch(hasEvictedQueue(this.#from) ? prefetchMax : options.prefetch))
     const deliver = (raw: ConsumeMessage | null): void => {
       if (raw === null) this.#isCancelled = true
@@ -78,7 +80,10 @@ class QueueMove {
     await this.#moveUntil(() => this.#moved >= ready)
   }
 
-  /** Moves what has come since, until the queue is seen empty twice in a row: a delivery may come behind the answer that no longer counts it. */
+  /**
+   * Moves the messages that have arrived in the meantime, until two consecutive checks find the source queue empty. One
+   * check is not enough, because a delivery can arrive after the count that already excludes it.
+   */
   async catchUp(): Promise<void> {
     const deadline = performance.now() + this.#host.options.timeoutMs
     const isEmpty = async (): Promise<boolean> => (await this.#countReady(1)) === 0 && this.#delivered.length === 0
@@ -142,7 +147,10 @@ class QueueMove {
   }
 }
 
-/** With the properties that only other programs read. The broker would refuse `userId` of another user, and route by `CC` once more. */
+/**
+ * Returns a copy of a message, including the properties that only other programs read. `userId` is removed because the
+ * broker refuses the id of another user. `CC` is removed because the broker would route by it again.
+ */
 function copyOf(raw: ConsumeMessage, queue: string): Outgoing {
   const { userId: _, ...all } = raw.properties
   return { exchange: '', routingKey: queue, content: raw.content, properties: { ...all, ...republishProperties(raw, { CC: undefined }) } }

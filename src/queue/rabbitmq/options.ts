@@ -1,4 +1,7 @@
-/** The options of `rabbitmqQueue(…)`: checked when the engine is made, and where the broker is, without a password in it. */
+/**
+ * Defines the options of `rabbitmqQueue(…)`, which are validated when the engine is created. Also parses the broker's
+ * URL into an object that can be printed without revealing the password.
+ */
 import type { ConnectionOptions } from 'node:tls'
 import { inspect } from 'node:util'
 import { type Tls, tlsOptions } from '../../connections/tls.ts'
@@ -8,32 +11,43 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { WindowBounds } from './publishing/confirm-window.ts'
 
 export interface RabbitmqQueueOptions {
-  /** `amqp://user:password@host:port/vhost`, or `amqps://` for TLS. Default: amqp://guest:guest@127.0.0.1:5672 */
+  /** The URL of the broker: `amqp://user:password@host:port/vhost`, or `amqps://` for TLS. Default: amqp://guest:guest@127.0.0.1:5672 */
   readonly url?: string | undefined
-  /** Certificates and the like for `amqps://`, as `tls.connect` takes them. They go before what the url says. */
+  /** Certificates and other `tls.connect` options for `amqps://`. They override the TLS settings in the URL. */
   readonly tls?: ConnectionOptions | undefined
-  /** Longest time for one call, reconnection included, in milliseconds. Default: 10000. */
+  /** The timeout for one call, including any reconnection, in milliseconds. Default: 10000. */
   readonly timeoutMs?: number | undefined
-  /** Longest time to connect once, in milliseconds. Default: 5000. */
+  /** The timeout for one connection attempt, in milliseconds. Default: 5000. */
   readonly connectTimeoutMs?: number | undefined
   /**
-   * How long a connection may be silent before either side gives it up, in
-   * seconds. A process that is busy for longer loses its connection and
-   * connects again; one that is dead keeps its partitions for up to twice as
-   * long. Default: 30.
+   * How long a connection may be without traffic before either side closes it, in seconds. A process that is blocked
+   * for longer loses its connection and reconnects. A dead process keeps its partitions for up to twice this time.
+   * Default: 30.
    */
   readonly heartbeatSeconds?: number | undefined
-  /** Messages that are published and not yet confirmed. Default: found from what the broker confirms, up to confirmWindowMax. */
+  /**
+   * A fixed limit on the number of messages that are published but not yet confirmed. By default, the limit adapts to
+   * the rate at which the broker confirms messages, up to `confirmWindowMax`.
+   */
   readonly confirmWindow?: number | undefined
-  /** Highest confirm window that is found, in messages. Default: 4096. */
+  /** The upper bound for the adaptive limit on published but unconfirmed messages. Default: 4096. */
   readonly confirmWindowMax?: number | undefined
-  /** Bytes of messages that are published and not yet confirmed. Default: 16777216. */
+  /** The maximum total size of the messages that are published but not yet confirmed, in bytes. Default: 16777216. */
   readonly confirmWindowBytes?: number | undefined
-  /** Messages that wait for room in the window; past it 'overloaded'. Default: 100000. */
+  /**
+   * The maximum number of messages that may wait for space in the confirm window. Further messages are refused with
+   * 'overloaded'. Default: 100000.
+   */
   readonly waitingMax?: number | undefined
-  /** Messages that a partition's consumer has before it acknowledges: AMQP counts no bytes, so bound their size too. Default: 5000. */
+  /**
+   * The maximum number of unacknowledged messages that the consumer of a partition holds. AMQP has no such limit in
+   * bytes, so you should also limit the size of your messages. Default: 5000.
+   */
   readonly prefetch?: number | undefined
-  /** The `consumer_timeout` of the broker, which it tells no client, in milliseconds. Messages that wait here are fetched anew before it. Default: 1800000. */
+  /**
+   * The broker's `consumer_timeout` setting, in milliseconds. Clients cannot query this setting. Messages that wait in
+   * a consumer are fetched again before the timeout expires. Default: 1800000.
+   */
   readonly consumerTimeoutMs?: number | undefined
 }
 
@@ -43,7 +57,7 @@ export interface ResolvedOptions {
   readonly timeoutMs: number
   readonly connectTimeoutMs: number
   readonly heartbeatSeconds: number
-  /** Both are the same where it is fixed. */
+  /** The bounds of the confirm window. `min` equals `max` if the window has a fixed size. */
   readonly confirmWindow: WindowBounds
   readonly confirmWindowBytes: number
   readonly waitingMax: number
@@ -51,14 +65,14 @@ export interface ResolvedOptions {
   readonly consumerTimeoutMs: number
 }
 
-/** Where a broker is and who we are there. Printing it shows no password. */
+/** The address of a broker and the credentials for it. Printing this object does not reveal the password. */
 export class BrokerTarget {
   readonly protocol: 'amqp' | 'amqps'
   readonly hostname: string
   readonly port: number
   readonly username: string
   readonly vhost: string
-  /** `?heartbeat=` of the url, in seconds. */
+  /** The value of the URL's `?heartbeat=` parameter, in seconds. */
   readonly heartbeatSeconds: number | undefined
   readonly #password: string
   readonly #tls: Tls | false | undefined
@@ -87,27 +101,27 @@ export class BrokerTarget {
     this.vhost = path === '' ? '/' : decodeUrlPart(path)
   }
 
-  /** Only for the client of AMQP. */
+  /** The password. Pass it only to the AMQP client. */
   get password(): string {
     return this.#password
   }
 
-  /** Whether the url neither asks for TLS nor forbids it. */
+  /** True if the URL neither enables nor disables TLS. */
   get isTlsUnspecified(): boolean {
     return this.#tls === undefined
   }
 
-  /** What the url says of TLS, with its certificates as they are now. Throws 'engine-refused'. */
+  /** Returns the TLS options from the URL, with the current contents of its certificate files. Throws 'engine-refused'. */
   tlsOptions(): ConnectionOptions {
     return this.#tls ? tlsOptions('RabbitMQ', this.#tls, {}) : {}
   }
 
-  /** For messages: host, port and vhost. */
+  /** The host, port and vhost, for use in error messages and warnings. */
   get address(): string {
     return `${this.hostname}:${this.port}${this.vhost === '/' ? '' : `/${this.vhost}`}`
   }
 
-  /** A text without the password, should the client or the broker have put it there. */
+  /** Returns the first line of a text with the password masked, in case the AMQP client or the broker included it. */
   redact(text: string): string {
     const line = (text.split('\n')[0] ?? '').trim().slice(0, 400)
     return this.#password.length < 4 || this.#password === this.username ? line : line.replaceAll(this.#password, '***')
@@ -125,17 +139,17 @@ const numberBounds = {
   confirmWindowMax: { default: 4_096, min: 1, max: 65_535 },
   confirmWindowBytes: { default: 16 * 1024 ** 2, min: 1_024, max: 2 ** 31 },
   waitingMax: { default: 100_000, min: 1, max: 10_000_000 },
-  // AMQP's count has 16 bits, and 0 would be without a bound.
+  // AMQP's prefetch count is a 16-bit number, and 0 would mean unlimited.
   prefetch: { default: 5_000, min: 1, max: 65_535 },
   consumerTimeoutMs: { default: 30 * 60_000, min: 1_000, max: 365 * 86_400_000 },
 } as const
 
-/** The smallest window that is found, in messages. */
+/** The lower bound of the adaptive confirm window, in messages. */
 const confirmWindowMin = 32
 
 const optionNames = ['url', 'tls', 'confirmWindow', ...Object.keys(numberBounds)]
 
-/** Throws 'option-invalid' and 'option-unknown'. */
+/** Validates the options and applies the defaults. Throws 'option-invalid' or 'option-unknown'. */
 export function resolveOptions(options: RabbitmqQueueOptions): ResolvedOptions {
   checkNames('rabbitmqQueue', options, optionNames)
   const { url = 'amqp://guest:guest@127.0.0.1:5672', tls = {} } = options

@@ -1,4 +1,4 @@
-/** A topic on RabbitMQ: its exchange, and the queues of its groups. */
+/** Implements a topic on RabbitMQ. A topic consists of an exchange and the queues of its consumer groups. */
 import type { ConsumeMessage } from 'amqplib'
 import { checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -51,9 +51,9 @@ import { againQueueName, deadLetterQueueName, leaseName, partitionQueueName, sch
 import { toDelayed } from './delay-queues.ts'
 import { propertiesOf } from './message-format.ts'
 
-/** The fields of the record of a schedule are notes whose names begin with this. */
+/** A schedule's record is stored in a lease token, with one attempt count per field. The keys of these counts start with this prefix. */
 const scheduleKeyPrefix = 'due'
-/** Between two questions for a schedule that another process has, in milliseconds. */
+/** The pause between two attempts to acquire a schedule that another process has locked, in milliseconds. */
 const scheduleRetryMs = 200
 
 export class RabbitTopic implements QueueTopic, LeaseHost {
@@ -66,7 +66,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   readonly publisher: Publisher
   readonly #groups = new Map<string, DeadLetters>()
   readonly #paused = new Set<string>()
-  /** By group, the last answer of `consumers`. */
+  /** The most recent result of `consumers`, for each group. */
   readonly #lastConsumerCounts = new Map<string, number>()
   readonly #leases = new Set<RabbitLease>()
   readonly #leaseQueues = new LeaseQueues(this)
@@ -75,7 +75,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   readonly #intakeRouter: IntakeRouter
   readonly #statuses: StatusLog
   readonly #lifetime = new Lifetime(queueClosed)
-  /** A declaration sets it: it stands nowhere on the broker. */
+  /** The message limit of a partition. It is not stored on the broker, so it is known only from a declaration in this process. */
   #messagesMax = messagesMaxLimit
   #sendChain: Promise<unknown> = Promise.resolve()
 
@@ -92,7 +92,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     this.#intakeRouter = new IntakeRouter(this)
   }
 
-  /** What a declaration says beside the number of partitions. */
+  /** Applies the settings of a topic declaration, except for the number of partitions. */
   applyDeclaration({
     groups,
     messagesMax = this.#messagesMax,
@@ -111,7 +111,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
       requested.set(partition, (requested.get(partition) ?? 0) + 1)
     }
     const reserved = this.#depthLimit.reserve(requested, this.#messagesMax)
-    // Calls are sent in the order in which they were made, however long one of them waits for the depth.
+    // Appends are published in call order, even if an earlier append has to wait for the broker to report the queue depth.
     const sent = this.#sendChain.then(async () => {
       const { taken, outgoing } = this.#selectWithinCapacity(messages, await reserved)
       return { taken, confirmed: this.publisher.send(outgoing) }
@@ -147,7 +147,8 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
           await token.release(token.base)
         }
       }
-      // Somebody else does it now; should they die in the middle, it is ours.
+      // Another process holds the schedule's lock. Keep retrying, so that this process takes over if the other one dies before it
+      // has finished.
       if (performance.now() > deadline) throw scheduleLockedError(schedule)
       await pause(scheduleRetryMs, this.#lifetime.signal)
     }
@@ -176,10 +177,11 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
 
   async consumers(group: string): Promise<number> {
     this.#deadLetters(group)
-    // Each of them has one consumer there, whatever it takes at the moment.
+    // Every consumer of the group has exactly one subscription to the group's `again` queue, whichever partitions it currently holds.
     const queue = againQueueName(this.name, group)
     const { consumers } = await probeQueue(this.consuming, this.options, queue)
-    // Who hears another number gives partitions back: somebody must be able to take them.
+    // A consumer releases partitions when the number of consumers changes. Report a changed number only if another consumer would
+    // be able to claim those partitions.
     const hasOrdered = [...this.#leases].some((lease) => lease.group === group && lease.partition >= 0)
     if (hasOrdered && consumers !== this.#lastConsumerCounts.get(group)) await this.#leaseQueues.checkClaimable()
     this.#lastConsumerCounts.set(group, consumers)
@@ -203,7 +205,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
         counts.push({
           partition,
           depth: ready + held + (partition === sharedPartition ? againState.ready : 0),
-          // Both are kept together, whatever their partition.
+          // Delayed messages and dead letters are not stored by partition, so both are counted under the shared partition.
           delayed: partition === sharedPartition ? await this.#delayed.count(channel) : 0,
           dead: partition === sharedPartition ? dead : 0,
           oldestPublishedAt: lease?.peek(partition, 1)[0]?.publishedAt ?? null,
@@ -255,7 +257,8 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
       const queues = allPartitions(this.partitions).map((partition) => partitionQueueName(this.name, group, partition))
       for (const queue of [...queues, againQueueName(this.name, group)])
         count += (await brokerCall(this.options, `purging '${queue}'`, channel.purgeQueue(queue))).messageCount
-      // After all queues: a lease that has room again is sent more, from any of its queues.
+      // Discard the prefetched messages only after all queues have been purged. Otherwise the broker would refill the lease from
+      // a queue that is not yet purged.
       for (const lease of this.#leases) if (lease.group === group) count += await lease.discardAll()
       return count
     })
@@ -263,7 +266,10 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     return purged
   }
 
-  /** The broker keeps the newest, whatever their age. */
+  /**
+   * Stores the status of a message. The retention time is ignored, because the broker retains the newest statuses
+   * regardless of their age.
+   */
   keepStatus(group: string, id: string, status: string, _retentionMs?: number, job?: string): Promise<void> {
     return this.#statuses.append(group, id, status, job)
   }
@@ -274,7 +280,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
 
   async standing(group: string, id: string, job?: string): Promise<Standing> {
     checkQueueName('group', group)
-    // Another process may have declared it.
+    // A group that is unknown here may have been declared by another process.
     if (!this.#groups.has(group) && !(await hasQueue(this.consuming, this.options, deadLetterQueueName(this.name, group))))
       throw groupUnknown(this.name, group)
     return (await this.#statuses.read()).queueStatus(group, id, job)
@@ -292,7 +298,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     return this.#statuses.watch(id, wake)
   }
 
-  /** In this process only. */
+  /** Pauses or resumes a group. This affects only the consumers in this process. */
   async setPaused(group: string, paused: boolean): Promise<void> {
     this.#deadLetters(group)
     if (paused) this.#paused.add(group)
@@ -321,7 +327,10 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     this.#leases.delete(lease)
   }
 
-  /** Ends the leases of this process, and the intake when what it has sent is there. */
+  /**
+   * Terminates the leases of this process. Then stops the intake router, and waits until the messages that it has
+   * forwarded are confirmed.
+   */
   close(): Promise<void> {
     return this.#lifetime.close(() => {
       for (const lease of this.#leases) lease.markLost()
@@ -330,9 +339,9 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   }
 
   /**
-   * Those that have room, in the order of publishing: one of each partition in
-   * turn. The broker holds a channel up that sends many messages in a row to one
-   * quorum queue (quorum_commands_soft_limit, 32).
+   * Returns the messages that fit into their partitions, in the order in which to publish them. The order is
+   * round-robin over the partitions, because the broker throttles a channel that sends many consecutive messages to one
+   * quorum queue (`quorum_commands_soft_limit`, 32).
    */
   #selectWithinCapacity(
     messages: readonly NewMessage[],
@@ -372,7 +381,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     return deadLetters
   }
 
-  /** Messages without a key have one for each consumer of this process. */
+  /** Returns this process's leases on a partition. For messages without a key, there is one lease for each consumer in this process. */
   #leasesOf(group: string, partition: number): RabbitLease[] {
     const leased = Math.max(partition, sharedPartition)
     return [...this.#leases].filter((lease) => lease.group === group && lease.partition === leased)

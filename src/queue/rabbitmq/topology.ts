@@ -1,32 +1,32 @@
 /**
- * The queues and exchanges of a topic, their names and arguments. All are
- * durable; all but the stream are quorum queues. Only `upgrade.ts` ever deletes a queue.
+ * Defines the names and arguments of a topic's queues and exchanges. All of them are durable, and all queues except the
+ * status stream are quorum queues. Queues are deleted only by `upgrade.ts`.
  *
- * | name | what |
+ * | name | purpose |
  * |---|---|
- * | `headrace:T` (exchange, direct) | takes messages; the routing key is the name of the partition |
- * | `headrace:T` (queue) | holds nothing: its x-max-length is the number of partitions, which makes the broker refuse another. Its consumer has the turn to look (`inspection/inspection-lock.ts`) |
- * | `headrace:T:declared` (exchange) | takes nothing: it is made last, so where it is a declaration has ended, with all of its groups |
- * | `headrace:T:first-format` (exchange) | takes nothing: the topic was made in the first format, and keeps its hash of keys |
- * | `headrace:T:reuses-ids` (exchange) | takes nothing: the topic was declared with `reusesIds` |
- * | `headrace:T:in` | the intake: any client sends here, and the key is hashed for it |
- * | `headrace:T:wait:MS` | delayed messages; after so many milliseconds each goes to the intake (`delay-queues.ts`) |
- * | `headrace:T:G:N` | the messages of partition N for group G, with a single active consumer |
- * | `headrace:T:G:N:lease` | the lease of that partition (`leases/lease-token.ts`) |
- * | `headrace:T:G:shared`, `…:shared-high`, `…:shared-low` | the messages without a key for group G, for all of its consumers |
- * | `headrace:T:G:again` | those of them that died with their process more than once: each consumer has one at a time |
- * | `headrace:T:G:dead` | the dead letters of group G |
- * | `headrace:T:in:evicted`, `headrace:T:G:dead:evicted` | what a policy has taken out of these two, on its way back (`evicted-messages.ts`) |
- * | `headrace:T:status` | a stream: how messages stand that somebody follows (`status/status-log.ts`) |
+ * | `headrace:T` (exchange, direct) | Accepts messages. The routing key is the name of the partition. |
+ * | `headrace:T` (queue) | Always empty. Its x-max-length is the number of partitions, so the broker refuses a declaration with a different number. Its consumer holds the inspection lock (`inspection/inspection-lock.ts`). |
+ * | `headrace:T:declared` (exchange) | A marker. It is created last, so it proves that a declaration has finished, with all of its groups. |
+ * | `headrace:T:first-format` (exchange) | A marker. The topic was created in the first release's format, and keeps that format's key hash. |
+ * | `headrace:T:reuses-ids` (exchange) | A marker. The topic was declared with `reusesIds`. |
+ * | `headrace:T:in` | The intake queue. Any client can publish here, and Headrace computes the partition from the key. |
+ * | `headrace:T:wait:MS` | Delayed messages. Each message moves to the intake queue after MS milliseconds (`delay-queues.ts`). |
+ * | `headrace:T:G:N` | The messages of partition N for group G, with a single active consumer. |
+ * | `headrace:T:G:N:lease` | The lease on partition N for group G (`leases/lease-token.ts`). |
+ * | `headrace:T:G:shared`, `…:shared-high`, `…:shared-low` | Messages without a key for group G, shared by all of its consumers. |
+ * | `headrace:T:G:again` | Messages without a key that were interrupted by more than one crash. Each consumer holds one at a time. |
+ * | `headrace:T:G:dead` | The dead letters of group G. |
+ * | `headrace:T:in:evicted`, `headrace:T:G:dead:evicted` | Messages that a policy evicted from the intake queue or the dead letters, until they are restored (`evicted-messages.ts`). |
+ * | `headrace:T:status` | A stream with the statuses of tracked messages (`status/status-log.ts`). |
  *
- * `headrace:schedule:S` keeps when the schedule S was last due, as a lease keeps tries.
+ * The queue `headrace:schedule:S` stores when schedule S was last due, in the same way as a lease queue stores attempt
+ * counts.
  *
- * Policies of the operator join the arguments of a queue, and the lower limit wins. So
- * every queue with messages of the user is *guarded*: when it is full it refuses, and
- * what it evicts goes to another queue. Those of earlier releases are not, and are
- * used as they are.
+ * The broker merges the operator's policies with a queue's arguments, and the lower limit wins. Every queue that holds
+ * user messages is therefore *guarded*: it refuses new messages when it is full, and its evicted messages go to another
+ * queue. Queues from earlier releases are not guarded, and are used unchanged.
  *
- * Names of topics and groups have no colon.
+ * Topic and group names cannot contain a colon.
  */
 import type { Channel } from 'amqplib'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -39,8 +39,8 @@ import { brokerReasonOf, replyCode } from './errors.ts'
 import type { ResolvedOptions } from './options.ts'
 
 /**
- * How often a message may come back before the broker throws it away: never in
- * practice. Each end of a consumer counts, and RabbitMQ 4 would stop at 20.
+ * How many times a message may be redelivered before the broker discards it. The value is effectively unlimited. Every
+ * stop of a consumer counts as a redelivery, and the default limit in RabbitMQ 4 is only 20.
  */
 const deliveriesMax = 2_000_000_000
 
@@ -50,7 +50,10 @@ export const declaredName = (topic: string): string => `headrace:${topic}:declar
 export const firstFormatName = (topic: string): string => `headrace:${topic}:first-format`
 export const reusesIdsName = (topic: string): string => `headrace:${topic}:reuses-ids`
 export const intakeName = (topic: string): string => `headrace:${topic}:in`
-/** What the names of its other queues begin with; those of a group go on with its name and a colon. */
+/**
+ * The prefix of the names of a topic's queues, except for the queue that stores the number of partitions. In the name
+ * of a group's queue, the prefix is followed by the group name and a colon.
+ */
 export const queuePrefix = (topic: string): string => `headrace:${topic}:`
 export const partitionQueueName = (topic: string, group: string, partition: number): string =>
   `headrace:${topic}:${group}:${partitionName(partition)}`
@@ -61,18 +64,24 @@ export const leaseName = (topic: string, group: string, partition: number): stri
 export const statusStreamName = (topic: string): string => `headrace:${topic}:status`
 export const deadLetterQueueName = (topic: string, group: string): string => `headrace:${topic}:${group}:dead`
 export const evictedQueueName = (queue: string): string => `${queue}:evicted`
-/** Whether a queue has one of `evictedQueueName` beside it. */
+/** True if the queue has a companion queue for its evicted messages (see `evictedQueueName`). */
 export const hasEvictedQueue = (queue: string): boolean => /:(in|dead)$/.test(queue)
 
-/** Messages of the intake that one process holds. Who looks into it holds as many, or the order could turn. */
+/**
+ * The number of messages that one process prefetches from the intake queue. An inspection of the intake queue must use
+ * the same prefetch, or the messages could be reordered.
+ */
 export const intakePrefetch = 1_000
 
-/** How long messages stay in the queues for delayed ones, in milliseconds. */
+/** How long a message stays in each of the delay queues, in milliseconds. */
 export const delayStepsMs = [100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000, 1_000_000_000]
 
 const singleActiveConsumer = { 'x-single-active-consumer': true }
 
-/** The broker moves with confirms only from a queue that refuses what is too much. */
+/**
+ * The arguments of a guarded queue. The broker moves evicted messages with confirms (at least once) only if the queue
+ * refuses new messages when it is full.
+ */
 const guardArguments = (evictsTo: string): Record<string, string> => ({
   'x-overflow': 'reject-publish',
   'x-dead-letter-strategy': 'at-least-once',
@@ -80,12 +89,12 @@ const guardArguments = (evictsTo: string): Record<string, string> => ({
   'x-dead-letter-routing-key': evictsTo,
 })
 
-/** A queue that holds messages of the user until somebody takes them. */
+/** Describes a queue that stores user messages until they are consumed. */
 export interface QueueSpec {
   readonly name: string
   readonly evictsTo: string
   readonly isOrdered: boolean
-  /** Under which it is bound to the exchange of its topic. */
+  /** The routing key with which the queue is bound to its topic's exchange. */
   readonly routingKey?: string
 }
 
@@ -95,7 +104,7 @@ export const intakeOf = (topic: string): QueueSpec => ({
   isOrdered: true,
 })
 
-/** In the order in which they are made. */
+/** Returns the queues of a consumer group, in the order in which they are created. */
 export function queuesOf(topic: string, group: string, partitions: number): QueueSpec[] {
   const dead = deadLetterQueueName(topic, group)
   return [
@@ -106,14 +115,16 @@ export function queuesOf(topic: string, group: string, partitions: number): Queu
       isOrdered: partition >= 0,
       routingKey: partitionName(partition),
     })),
-    // The last one: nobody consumes it in the moment in which another process makes it, and its leader is not there yet.
+    // The dead letter queue is created last. A new queue briefly has no leader, and this is the one queue that other processes do
+    // not start consuming at that moment.
     { name: dead, evictsTo: evictedQueueName(dead), isOrdered: false },
   ]
 }
 
 /**
- * Makes what is missing of a topic, and answers whether all of its queues are guarded.
- * The order tells the formats apart, whenever it is cut off: see `hasFirstFormat`.
+ * Creates the missing queues and exchanges of a topic, and returns true if all of its queues are guarded (see the top
+ * of this file). The order of creation lets `hasFirstFormat` detect the topic's format, even if the declaration is
+ * interrupted at any point.
  */
 export function declareTopic(
   connection: RabbitConnection,
@@ -132,7 +143,8 @@ export function declareTopic(
       await declareQueue(channel, options, delayQueueName(name, ms), { 'x-message-ttl': ms, ...guardArguments(intakeName(name)) })
     let areGuarded = true
     for (const queues of [[intakeOf(name)], ...groups.map((group) => queuesOf(name, group, partitions))]) {
-      // Each wrong guess is an error in the log of the broker, and the queues of a group are mostly alike.
+      // Guess that each queue is of the same kind as the previous one, as the queues of a group usually are. Every wrong guess
+      // writes an error to the broker's log.
       let isGuarded = true
       for (const queue of queues) {
         isGuarded = await declareGuardedOrLegacy(connection, options, queue, isGuarded)
@@ -145,7 +157,10 @@ export function declareTopic(
   })
 }
 
-/** Answers whether a queue is guarded. One that is missing is made as `guess` says. */
+/**
+ * Declares a queue, and returns true if it is guarded or false if it is an unguarded queue from an earlier release. A
+ * missing queue is created as guarded if `guess` is true.
+ */
 export async function declareGuardedOrLegacy(
   connection: RabbitConnection,
   options: ResolvedOptions,
@@ -162,7 +177,7 @@ export async function declareGuardedOrLegacy(
   } catch (first) {
     if (!isMismatch(first)) throw first
     return declareAs(!guess).catch((second: unknown) => {
-      // It is neither: the error says how a guarded one looks.
+      // If the existing queue matches neither kind, throw the error that describes the arguments of a guarded queue.
       throw guess && isMismatch(second) ? first : second
     })
   }
@@ -190,16 +205,19 @@ export const declareExchange = (channel: Channel, options: ResolvedOptions, exch
     channel.assertExchange(exchange, 'direct', { durable: true }),
   )
 
-/** Throws 'topic-differs', with the number that it has, when it has another number of partitions. */
+/**
+ * Declares the queue that stores a topic's number of partitions. If the topic already has a different number, throws
+ * 'topic-differs' with that number.
+ */
 export const declareDefinition = (channel: Channel, options: ResolvedOptions, topic: string, partitions: number): Promise<void> =>
   declareQueue(channel, options, definitionName(topic), { 'x-max-length': partitions }, (current) =>
     partitionsDiffer(topic, current, partitions),
   )
 
-/** How much the broker keeps of the statuses of a topic. */
+/** The number of bytes that the broker retains in a topic's status stream. */
 export const statusLogBytes = 16 * 1024 ** 2
 
-/** Makes the stream of a topic. It is shortened by whole segments. */
+/** Creates the status stream of a topic. The broker truncates the stream in whole segments. */
 export async function declareStatuses(channel: Channel, options: ResolvedOptions, topic: string): Promise<void> {
   const limits = { 'x-max-length-bytes': statusLogBytes, 'x-stream-max-segment-size-bytes': statusLogBytes / 4 }
   const work = channel.assertQueue(statusStreamName(topic), { durable: true, arguments: { 'x-queue-type': 'stream', ...limits } })

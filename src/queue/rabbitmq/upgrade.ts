@@ -1,21 +1,22 @@
 /**
- * Replaces the queues of an earlier release by guarded ones (`topology.ts`). The arguments
- * of a queue cannot change, and other programs know its name. So its messages move to
- * `NAME:moving`, it is made anew, and they move back.
+ * Replaces the queues of an earlier release with guarded queues (see `topology.ts`). A queue's arguments cannot be
+ * changed, and its name must stay the same because other programs use it. The upgrade therefore moves the messages to
+ * `NAME:moving`, recreates the queue, and moves the messages back.
  *
- * No start does this by itself: a publisher cannot be seen or held up, and what it sends to
- * a queue that is gone for a moment is lost.
+ * The upgrade never runs automatically at startup. Publishers cannot be listed or paused, and a message that is
+ * published while its queue is briefly missing is lost.
  *
- * The broker shows how far an upgrade has come, so one that was cut off goes on:
+ * The queues on the broker show the progress of an upgrade, so an interrupted upgrade can resume:
  *
- * | the queue | `…:moving` | what is left to do |
+ * | the queue | `…:moving` | remaining work |
  * |---|---|---|
- * | old | missing, or has its first messages | both ways |
- * | missing or guarded | has its last messages | the way back |
- * | guarded | missing | nothing |
+ * | old | missing, or has the queue's first messages | move the messages out, then back |
+ * | missing or guarded | has the queue's last messages | move the messages back |
+ * | guarded | missing | none |
  *
- * Meanwhile an exchange `…:upgrading` marks the group, or the topic for its intake, and
- * nobody can open it: a consumer would begin in the middle.
+ * During the upgrade, an exchange named `…:upgrading` marks each group, and another one marks the topic because of its
+ * intake queue. A marked group or topic cannot be opened, because a consumer would start in the middle of the message
+ * sequence.
  */
 import type { Channel } from 'amqplib'
 import { pause } from '../../std/async/backoff.ts'
@@ -43,7 +44,7 @@ import {
   delayStepsMs,
 } from './topology.ts'
 
-/** How long queues are watched for a publisher before anything is changed, in milliseconds. */
+/** How long the upgrade watches the queues for active publishers before it changes anything, in milliseconds. */
 const watchMs = 1_000
 
 const markName = (topic: string, group: string | null): string => `${queuePrefix(topic)}${group === null ? '' : `${group}:`}upgrading`
@@ -56,7 +57,7 @@ export function warnOfOldQueues({ options }: BrokerContext, topic: string, group
   process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_OLD_QUEUES' })
 }
 
-/** Throws while the messages of a topic are on their way to new queues. */
+/** Throws 'engine-unavailable' if an upgrade of the topic or of one of the groups has started and not finished. */
 export async function checkNotUpgrading({ consuming, options }: BrokerContext, topic: string, groups: readonly string[]): Promise<void> {
   for (const group of groups) checkQueueName('group', group)
   for (const group of [null, ...groups])
@@ -76,10 +77,10 @@ export async function upgradeTopic(host: BrokerContext, topic: string, groups: r
     const mark = markName(topic, group)
     if (!(await hasQueue(consuming, options, deadLetterQueueName(topic, group))) && !(await hasExchange(consuming, options, mark)))
       throw groupUnknown(topic, group)
-    // The dead letters first: the others evict to them.
+    // Upgrade the dead letter queue first, because the group's other queues evict their messages to it.
     byMark.set(mark, queuesOf(topic, group, partitions).reverse())
   }
-  // All that deletes is done on the channel that has the lock, and ends with it.
+  // All deletions run on the channel that holds the upgrade lock, so they stop if the lock is lost with that channel.
   return withChannel(consuming, options, async (channel) => {
     await acquireUpgradeLock(host, channel, topic)
     const all = [...byMark.values()].flat()
@@ -87,7 +88,7 @@ export async function upgradeTopic(host: BrokerContext, topic: string, groups: r
     for (const queue of all) {
       const isOld = !(await declareGuardedOrLegacy(consuming, options, queue))
       if (isOld || (await hasQueue(consuming, options, movingQueueOf(queue).name))) pending.push({ queue, isOld })
-      // The first release had fewer, so it may be new.
+      // The first release had fewer queues, so this queue may just have been created and still needs its binding.
       else await bindQueue(channel, options, topic, queue)
     }
     if (pending.length > 0) {
@@ -112,11 +113,15 @@ export async function upgradeTopic(host: BrokerContext, topic: string, groups: r
   })
 }
 
-/** A message that entered the intake just before its deletion would be only in our memory. The wait of one that is held does not end. */
+/**
+ * Runs `run` while holding the messages of the delay queues unacknowledged, which keeps them from expiring into the
+ * intake queue. A message that entered the intake queue just before its deletion would exist only in this process's
+ * memory.
+ */
 function withDelayQueuesHeld<T>({ consuming, options }: BrokerContext, topic: string, run: () => Promise<T>): Promise<T> {
   return withChannel(consuming, options, async (channel) => {
     await brokerCall(options, 'setting the prefetch', channel.prefetch(prefetchMax))
-    // The first release had none.
+    // A topic from the first release has no delay queues.
     for (const queue of delayStepsMs.map((ms) => delayQueueName(topic, ms)))
       if (await hasQueue(consuming, options, queue))
         await brokerCall(
@@ -128,7 +133,10 @@ function withDelayQueuesHeld<T>({ consuming, options }: BrokerContext, topic: st
   })
 }
 
-/** A queue that has one consumer, and goes with it. */
+/**
+ * Acquires the upgrade lock of a topic. The lock is a queue with one exclusive consumer, and the broker deletes the
+ * queue when that consumer ends.
+ */
 async function acquireUpgradeLock({ options }: BrokerContext, channel: Channel, topic: string): Promise<void> {
   const queue = markName(topic, null)
   const rejectIfLocked = (code: number) => (error: unknown) => {
@@ -152,7 +160,7 @@ async function checkUnused({ options }: BrokerContext, channel: Channel, queues:
   for (const [index, { name, routingKey }] of queues.entries()) {
     const { ready, consumers } = await queueStateOf(channel, options, name)
     if (consumers > 0) throw queueInUseError(name, 'consumes')
-    // The broker itself adds to the intake, when delayed messages have waited.
+    // Growth of the intake queue does not indicate a publisher, because the broker itself moves delayed messages there.
     if (routingKey !== undefined && ready > (before[index] as number)) throw queueInUseError(name, 'publishes to')
   }
 }

@@ -1,12 +1,15 @@
-/** What an engine keeps of a schedule. What the fields mean is in `schedule-record.ts`. */
+/** Defines the record that a queue engine stores for each schedule. `schedule-record.ts` explains the meaning of its fields. */
 
-/** Whole numbers by field. A field that is missing counts as 0. */
+/** The stored state of a schedule: an integer for each field name. A missing field counts as 0. */
 export type ScheduleRecord = Readonly<Record<string, number>>
 
-/** Whether the message of a schedule is appended, and the fields that change. It may be asked several times. */
+/**
+ * Decides from a schedule's stored record whether to append the schedule's message, and which fields to change. The
+ * engine may call a rule several times.
+ */
 export type ScheduleRule = (record: ScheduleRecord) => { readonly appends: boolean; readonly changes: ScheduleRecord }
 
-/** Past it the span is forgotten that was not used for the longest time. */
+/** The maximum number of time spans in a schedule's record. Beyond this number, the least recently used span is dropped. */
 export const spansMax = 16
 
 export const latestField = ''
@@ -16,10 +19,16 @@ export const slots = Array.from({ length: spansMax }, (_, slot) => ({
   to: ` ${slot} to`,
 }))
 
-/** An engine keeps each field under the name of the schedule followed by the field. No name has a space. */
+/**
+ * All field names of a schedule's record. An engine stores each field under the schedule name followed by the field
+ * name. These keys cannot collide, because schedule names contain no spaces.
+ */
 export const scheduleFields: readonly string[] = [latestField, ...slots.flatMap((slot) => Object.values(slot))]
 
-/** The rule of a caller that gives none, which is that of the earlier releases. */
+/**
+ * The default rule, which is also the rule of earlier releases. It appends the message if a latest time is already
+ * stored and `at` is later than that time.
+ */
 export const afterLatest =
   (at: number): ScheduleRule =>
   ({ [latestField]: latest = 0 }) => ({ appends: latest !== 0 && latest < at, changes: latest < at ? { [latestField]: at } : {} })

@@ -1,30 +1,39 @@
 /**
- * What is kept of a schedule, and the rules that decide whether a time is published.
+ * Defines the stored record of a schedule, and the rules that decide whether to publish the message for a scheduled
+ * time.
  *
- * No clock is known to be right. So the record has the *spans* of times that were
- * published, and not only the latest time: a clock that is ahead begins a span of its
- * own, and the times before that span stay open. The span that was used last stands
- * first, and its definition is the one in force. A definition begins with an empty span.
+ * No process's clock can be trusted. The record therefore stores the *spans* of scheduled times that have been
+ * published, and not only the latest time. A process whose clock is ahead starts a separate span, so the times before
+ * that span can still be published.
  *
- * Nodes of earlier releases know one field, the latest time. It is kept for them, and
- * where it differs from what the spans say, such a node has published.
+ * A *definition* is a cron expression with its time zone. The most recently used span comes first in the record, and
+ * its definition is the active one. A new definition starts with an empty span.
+ *
+ * Nodes of earlier releases use only one field, the latest published time. That field is still maintained for them. If
+ * it disagrees with the spans, a node of an earlier release has published.
  */
 import { latestField, type ScheduleRecord, type ScheduleRule, slots, spansMax } from './schedule-contract.ts'
 import type { ScheduleTimes } from './schedule-times.ts'
 
-/** The times of a definition after `from` and up to `to` are published. */
+/** Records that all scheduled times of one definition have been published, from `from` (exclusive) to `to` (inclusive). */
 interface Span {
   readonly definition: number
   readonly from: number
   readonly to: number
 }
 
-/** How far clocks may differ between processes that have different definitions or releases. */
+/**
+ * The maximum clock skew that is tolerated between processes with different schedule definitions or different releases,
+ * in milliseconds.
+ */
 const clockSkewMaxMs = 10 * 60_000
-/** The definition of what an earlier release has published. */
+/** The `definition` value of a span that an earlier release published. Earlier releases did not store the definition. */
 const unknownDefinition = -1
 
-/** A process has seen the time `at` come. */
+/**
+ * The rule for a running process whose clock has reached the scheduled time `at`. The message is appended unless the
+ * record is empty or shows that time as published.
+ */
 export const dueRule =
   (times: ScheduleTimes, at: number): ScheduleRule =>
   (record) => {
@@ -33,7 +42,10 @@ export const dueRule =
     return { appends, changes: changesTo(record, withPublished(spans, times, at)) }
   }
 
-/** A process starts. It makes good the last time, if that was missed while this definition was in force. */
+/**
+ * The rule for a process that is starting. It publishes the most recent scheduled time, if that time was missed while
+ * the same definition was active.
+ */
 export const startRule =
   (times: ScheduleTimes, now: number): ScheduleRule =>
   (record) => {
@@ -44,14 +56,18 @@ export const startRule =
   }
 
 function isMissed(spans: readonly Span[], times: ScheduleTimes, at: number, now: number): boolean {
-  // A release kept no definition: it is taken for this one if its latest time fits.
+  // Earlier releases stored no definition. Their span is assumed to have the current definition if its latest time is one of that
+  // definition's scheduled times.
   const isOwn = ({ definition, to }: Span): boolean =>
     definition === unknownDefinition ? (times.upTo(to) ?? to) === to : definition === times.definition
   const wasInForce = spans[0] !== undefined && isOwn(spans[0]) && spans.some((span) => span.to < at && isOwn(span))
   return wasInForce && !spans.some((span) => at <= span.to && startOf(span, times) <= now + clockSkewMaxMs)
 }
 
-/** Of another definition only the end of a span counts: nothing tells which times it has had. */
+/**
+ * Returns the start of the part of a span that counts as published. For a span with another definition, only the last
+ * `clockSkewMaxMs` count, because the scheduled times of that definition are unknown.
+ */
 const startOf = ({ definition, from, to }: Span, times: ScheduleTimes): number =>
   definition === times.definition ? from : Math.max(from, to - clockSkewMaxMs)
 
@@ -64,7 +80,7 @@ function withPublished(spans: readonly Span[], { definition, upTo }: ScheduleTim
   ]
 }
 
-/** Leaves `at` open: a process that runs may be about to publish it. */
+/** Makes the definition the active one without marking `at` as published, because a running process may be about to publish that time. */
 function withBegun(spans: readonly Span[], { definition }: ScheduleTimes, at: number): Span[] {
   const existing = spans.find((span) => span.definition === definition && span.from <= at && at <= span.to)
   return [existing ?? { definition, from: at, to: at }, ...spans.filter((span) => span !== existing)]

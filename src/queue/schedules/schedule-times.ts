@@ -1,22 +1,25 @@
-/** The times of a cron expression, in milliseconds since 1970. They depend on no state, so all processes agree on them. */
+/**
+ * The scheduled times of a cron expression, in milliseconds since 1970. They do not depend on any state, so all
+ * processes compute the same times.
+ */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { hash32 } from '../../std/hash.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
 
 export interface ScheduleTimes {
-  /** Tells this expression and time zone from others; above 0. It is stored, so its formula never changes. */
+  /** A positive hash that identifies the cron expression and the time zone. The hash is persisted, so its formula must never change. */
   readonly definition: number
-  /** The first time after a moment. */
+  /** Returns the first scheduled time after `moment`, or null if there is none. */
   after(moment: number): number | null
-  /** The last time at or before a moment. */
+  /** Returns the last scheduled time at or before `moment`, or null if there is none. */
   upTo(moment: number): number | null
 }
 
-/** Throws 'option-invalid'. */
+/** Parses a cron expression. Throws 'option-invalid' if the expression or the time zone is invalid. */
 export async function scheduleTimes(name: string, expression: string, timezone = 'UTC'): Promise<ScheduleTimes> {
   const { Cron } = await import('croner')
   try {
-    // When the clocks change, times of day without a `*` are neither repeated nor skipped.
+    // When daylight saving time starts or ends, a time of day that is specified without a `*` is neither repeated nor skipped.
     const cron = new Cron(expression, { timezone, paused: true, fixedTimeRule: 'no-wildcard' })
     cron.nextRun()
     return {

@@ -1,11 +1,10 @@
 /**
- * Schedules: a message for each time at which a cron expression is due.
+ * Runs schedules. A schedule publishes one message at each time that matches its cron expression.
  *
- * Every process that knows a schedule looks at its clock, and asks the engine to
- * append the message for that time. The engine does so for the first of them
- * (`appendDue`), and writes down the time with the message (`schedule-record.ts`). So
- * it happens once over all processes, and whoever starts after a time that everybody
- * missed makes good the last one.
+ * Every process that has the schedule watches its own clock, and requests that the engine append the message for each
+ * scheduled time. The engine accepts only the first request (`appendDue`), and records the time together with the
+ * message (see `schedule-record.ts`). Each time is therefore published once across all processes. If all processes
+ * missed some times, the next process to start publishes the last of those times.
  */
 import { pause } from '../../std/async/backoff.ts'
 import { checkNames } from '../../std/options/bounds.ts'
@@ -21,27 +20,33 @@ import { type ScheduleTimes, scheduleTimes } from './schedule-times.ts'
 
 export interface Schedule extends Pick<PublishOptions, 'key' | 'priority' | 'headers'> {
   readonly topic: string
-  /** Minute, hour, day of the month, month, day of the week; with six fields the first are seconds. */
+  /**
+   * A cron expression with the fields minute, hour, day of the month, month and day of the week. If there are six
+   * fields, the first field is the second.
+   */
   readonly cron: string
-  /** Such as 'Europe/Berlin'. Default: UTC. */
+  /** The time zone of the cron expression, such as 'Europe/Berlin'. Default: UTC. */
   readonly timezone?: string | undefined
   readonly message: unknown
 }
 
 export interface SchedulesOptions {
-  /** Appends the message of a schedule for a time, if the rule says so. */
+  /** Appends a schedule's message for the time `at`, if `rule` allows it. */
   append(name: string, at: Date, schedule: Schedule, rule: ScheduleRule): Promise<void>
   onError(error: HeadraceError): void
 }
 
 const retryBaseMs = 100
 const retryMaxMs = 10_000
-/** How often the first call to the engine is tried. */
+/** The maximum number of attempts for a schedule's first call to the engine. */
 const startAttemptsMax = 5
-/** How often a schedule looks at the clock, in milliseconds: a timer knows nothing of a clock that is set, or of a machine that sleeps. */
+/**
+ * The interval at which a schedule checks the wall clock, in milliseconds. A single long timer would not notice that
+ * the clock was changed or that the machine was suspended.
+ */
 const clockPollMs = 1_000
 
-/** A definition that runs, and the number of the call that gave it. */
+/** A running schedule, with the sequence number of the `add` call that defined it. */
 interface RunningSchedule {
   readonly call: number
   readonly lifetime: Lifetime
@@ -57,7 +62,10 @@ export class Schedules {
     this.#options = options
   }
 
-  /** Begins, or goes on with another definition: that of the latest call. Resolves when the engine knows the schedule. */
+  /**
+   * Starts a schedule, or replaces the definition of a running schedule. The definition from the latest call wins.
+   * Resolves when the engine has recorded the schedule.
+   */
   add(name: string, schedule: Schedule): Promise<void> {
     return this.#lifetime.call(async () => {
       const call = ++this.#calls
@@ -79,7 +87,10 @@ export class Schedules {
     })
   }
 
-  /** Resolves when what is being appended is written down, too: else the next process would append it again. */
+  /**
+   * Stops all schedules. Resolves when the appends in flight have also been recorded, because the next process would
+   * otherwise append those messages again.
+   */
   close(): Promise<void> {
     for (const { lifetime } of this.#running.values()) lifetime.end()
     return this.#lifetime.close()
@@ -90,14 +101,16 @@ export class Schedules {
       const next = times.after(from)
       if (next === null) return
       let now = Date.now()
-      // A clock that is set back may have an earlier time before it.
+      // Stop waiting if the clock is set back, because an earlier scheduled time may then be the next one.
       for (; from <= now && now < next && !lifetime.isClosed; now = Date.now())
         await pause(Math.min(next - now, clockPollMs), lifetime.signal)
       if (lifetime.isClosed || now < next) continue
-      // The last of the times that have passed: if the clock has jumped by mistake, the first is still to come.
+      // If several scheduled times have passed, publish only the last one. If the clock has jumped ahead by mistake, the first
+      // one is really still in the future.
       const at = times.upTo(now) ?? next
       const append = (): Promise<void> => this.#options.append(name, new Date(at), schedule, dueRule(times, at))
-      // Any error may pass here, and each is told: somebody may declare the topic again. Only an end gets through.
+      // Report and retry every error, because any error can be transient here. For example, a missing topic may be declared
+      // again. The retries end only when the schedule is stopped or the queue is closed.
       await this.#retry(append, lifetime, () => true).catch(() => lifetime.end())
     }
   }

@@ -1,17 +1,17 @@
 /**
- * A message queue in a SQLite file, for the processes of one machine. Not on a
- * network file system.
+ * A message queue in a SQLite file, shared by the processes of one machine. The file must not be on a network file
+ * system.
  *
- * Calls are committed in groups. A group that keeps messages commits with `synchronous=FULL`;
- * one that only moves on (leases, acknowledgements) with NORMAL, since what a
- * power cut takes from those is delivered again.
+ * The engine uses group commit. Each write is a *step*, and several steps share one transaction, the *commit group*. A
+ * commit group that stores messages uses `synchronous=FULL`. A commit group that only records progress (leases,
+ * acknowledgements) uses NORMAL, because losing that progress in a power failure only causes messages to be
+ * redelivered.
  *
- * It runs on the caller's thread. A worker would free the event loop during the
- * fsync (about 0.2 ms a group), and cost a message to it and back for each
- * batch, which is what a batch costs here.
+ * The engine runs on the caller's thread. A worker thread would free the event loop during the fsync (about 0.2 ms per
+ * commit group). But every batch would need a round trip to the worker, which costs as much as the batch itself.
  *
- * Messages of other processes are noticed by `pragma data_version`, asked every
- * `pollMs` while somebody waits; those of this process at once.
+ * While a caller is waiting, the engine polls `pragma data_version` every `pollMs` to detect messages from other
+ * processes. Messages from this process are detected immediately.
  */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
@@ -36,13 +36,19 @@ import { SqliteTopic } from './topic.ts'
 import { withOldCapabilities } from '../../deprecated/queue/capabilities.ts'
 
 export interface SqliteQueueOptions {
-  /** Path of the file; it is made when it is missing, its folder is not. Use a file of its own. */
+  /**
+   * The path of the SQLite file. A missing file is created, but its directory must exist. Use a file that contains
+   * nothing but the queue.
+   */
   readonly file: string
-  /** Longest time for one call, in milliseconds: how long it tries while other processes write. Default: 5000. */
+  /**
+   * The timeout for one call, in milliseconds. A call retries for this long while other processes are writing to the
+   * file. Default: 5000.
+   */
   readonly timeoutMs?: number | undefined
-  /** How often a consumer that waits looks for messages of other processes, in milliseconds. Default: 2. */
+  /** The interval at which a waiting consumer polls for messages from other processes, in milliseconds. Default: 2. */
   readonly pollMs?: number | undefined
-  /** Memory for pages of the file, in KiB. Default: 16384. */
+  /** The size of SQLite's page cache, in KiB. Default: 16384. */
   readonly cacheKiB?: number | undefined
 }
 
@@ -54,10 +60,10 @@ export const sqliteQueueCapabilities: QueueCapabilities = withOldCapabilities({
   pauses: true,
 })
 
-/** Calls in one group. */
+/** The maximum number of calls that are committed in one transaction. */
 const groupCallsMax = 4_096
 
-/** A message queue in a SQLite file: `createQueue({ engine: sqliteQueue({ file }) })`. */
+/** Creates a message queue engine that stores its messages in a SQLite file: `createQueue({ engine: sqliteQueue({ file }) })`. */
 export function sqliteQueue(options: SqliteQueueOptions): QueueEngine {
   return new SqliteQueueEngine(options)
 }
@@ -70,7 +76,7 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
   readonly #groups: GroupCommit<WakeScope>
   readonly #pollMs: number
   readonly #version: StatementSyncInstance
-  /** Who waits, and for what. */
+  /** Maps the callback of each waiting caller to the key of the partition or status that the caller watches. */
   readonly #watchers = new Map<() => void, string>()
   readonly #lifetime = new Lifetime(queueClosed)
   #stopPolling: (() => void) | null = null
@@ -117,17 +123,20 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
     })
   }
 
-  /** Runs a step in the next group. `durable`: it resolves when it is on disk, and wakes those who wait for what it touches. */
+  /**
+   * Runs a write in the next group commit. If `durable` is true, the call resolves only when the write is on disk.
+   * After the commit, the watchers that `touches` selects are woken.
+   */
   step<T>(durable: boolean, run: () => T, touches: WakeScope = durable ? 'all' : 'none'): Promise<T> {
     return this.#groups.call(run, durable, touches)
   }
 
-  /** Reads what is committed. */
+  /** Runs a read that sees only committed data. */
   read<T>(run: () => T): T {
     return this.#file.read(run)
   }
 
-  /** Calls back when something may have happened there, or the engine is closed; returns the way to stop. */
+  /** Calls `wake` when the data for `watchKey` may have changed, or when the engine closes. Returns a function that stops watching. */
   watch(wake: () => void, watchKey: string): () => void {
     this.#watchers.set(wake, watchKey)
     this.#stopPolling ??= this.#lifetime.every(this.#pollMs, 'busy', () => this.#poll())
@@ -145,13 +154,16 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
       if (version === this.#seenVersion) return
       this.#seenVersion = version
     } catch {
-      // Another process holds the file for a moment; next time.
+      // Another process has briefly locked the file. The next poll retries.
       return
     }
     for (const wake of this.#watchers.keys()) wake()
   }
 
-  /** Who is woken looks at its partition, which costs more than the append of a message: only those that it concerns. */
+  /**
+   * Wakes only the watchers that the committed calls affect. A woken watcher queries its partition, which costs more
+   * than appending a message.
+   */
   #wakeFor(group: readonly { readonly note: WakeScope }[]): void {
     const watchKeys = new Set<string>()
     let all = false

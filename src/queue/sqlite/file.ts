@@ -1,4 +1,4 @@
-/** Opens a queue file, and makes or upgrades its tables in one transaction. */
+/** Opens a SQLite queue file, and creates or upgrades its tables in one transaction. */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { openToRead, type SetUp } from '../../connections/sqlite/file.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
@@ -9,7 +9,7 @@ import { sqliteVersion, stepsSetUp } from '../../connections/sqlite/migration-st
 import { lastVersion } from '../../connections/migration-steps.ts'
 import { queueTables } from './tables.ts'
 
-/** `timeoutMs`: how long an upgrade waits for another process. */
+/** Opens a queue file for writing. `timeoutMs` is how long a schema upgrade waits for another process that has locked the file. */
 export function openQueueFile(file: string, lifetime: Lifetime, cacheKiB: number, timeoutMs: number): SqliteWriter {
   const steps = stepsSetUp(queueTables, file)
   let upgrades = false
@@ -34,7 +34,7 @@ export function openQueueFile(file: string, lifetime: Lifetime, cacheKiB: number
   }
 }
 
-/** Whether opening the file would upgrade it. */
+/** Returns true if opening the file would upgrade its tables. */
 export function needsUpgrade(file: string): boolean {
   const database = openToRead(file)
   try {
@@ -45,7 +45,7 @@ export function needsUpgrade(file: string): boolean {
   }
 }
 
-/** A new file has no tables. */
+/** True if the file has queue tables of an older version. A new file has no tables, and does not count as outdated. */
 const isOutdated = (database: DatabaseSyncInstance): boolean =>
   database.prepare("select 1 from sqlite_master where name = 'topic'").get() !== undefined &&
   sqliteVersion(database, queueTables) < lastVersion(queueTables)

@@ -1,9 +1,9 @@
 /**
  * A lease on one partition of a queue in a SQLite file.
  *
- * The file decides: every call that changes something checks, in its own
- * transaction, that nobody has taken the partition since. A lease that has run
- * out is good until somebody else asks for the partition.
+ * The file is the authority on which consumer holds the lease. Every write checks, within its transaction, that no
+ * other consumer has taken over the partition. An expired lease remains valid until another consumer requests the
+ * partition.
  */
 import { checkInteger } from '../../std/options/bounds.ts'
 import { Wakeup } from '../../std/async/wakeup.ts'
@@ -24,10 +24,13 @@ import type { QueueStore } from './store.ts'
 import type { LeasedPartition } from './stored-leases.ts'
 import type { TopicRow } from './rows.ts'
 
-/** Partitions whose waiting consumers a step concerns, or messages whose status does. */
+/**
+ * Selects the watchers to wake after a write. A set contains the watch keys of the affected partitions, or of the
+ * messages whose status changed.
+ */
 export type WakeScope = ReadonlySet<string> | 'all' | 'none'
 
-/** The engine, as its topics and leases see it. */
+/** The part of the engine's interface that its topics and leases use. */
 export interface LeaseHost {
   readonly store: QueueStore
   readonly closed: boolean
@@ -36,10 +39,13 @@ export interface LeaseHost {
   watch(wake: () => void, place: string): () => void
 }
 
-/** A partition, for those who wait for its messages: they wait for all without a key together. */
+/** Returns the key under which consumers wait for a partition's messages. All partitions for messages without a key share one watch key. */
 export const partitionWatchKey = (topic: number, partition: number): string => `${topic}/${Math.max(partition, sharedPartition)}`
 
-/** How long the wait for a delayed message trusts that the clock is not set and the machine does not sleep, in milliseconds. */
+/**
+ * The longest wait for a delayed message before the wall clock is checked again, in milliseconds. The clock may have
+ * been changed, or the machine may have been suspended.
+ */
 const clockRecheckMs = 3_000
 
 export class SqliteLease implements QueueLease {
@@ -51,7 +57,7 @@ export class SqliteLease implements QueueLease {
   readonly #ttlMs: number
   readonly #lost = new AbortController()
   #lastTakenPosition = 0
-  /** Takes that gave something. */
+  /** The number of `take` calls that returned messages. */
   #takeCount = 0
   #isEnded = false
 
@@ -74,7 +80,7 @@ export class SqliteLease implements QueueLease {
     const ended = (): boolean => signal?.aborted === true || this.#engine.closed
     for (;;) {
       const wakeup = new Wakeup()
-      // From before the look, so that nothing that comes meanwhile is missed.
+      // Start watching before the query, so that a message that arrives during the query is not missed.
       const stop = this.#engine.watch(() => wakeup.wake(), this.#watchKey)
       try {
         const messages = await this.#takeNext(messagesMax, bytesMax)
@@ -112,7 +118,8 @@ export class SqliteLease implements QueueLease {
 
   async extend(): Promise<boolean> {
     if (this.#isEnded) return false
-    // It may free messages of a consumer that died, or find the lease lost.
+    // An extension may need to wake waiting consumers, because it can free the messages of a dead consumer or discover that the
+    // lease is lost.
     const touched = new Set<string>()
     const extend = (): boolean => {
       const isExtended = this.#engine.store.leases.extend(this.#lease, this.#ttlMs)
@@ -134,7 +141,7 @@ export class SqliteLease implements QueueLease {
     return partitionWatchKey(this.#lease.topic.n, this.partition)
   }
 
-  /** Looks first: who finds nothing writes nothing. */
+  /** Takes the next messages. A read-only check runs first, so that polling an empty partition writes nothing. */
   async #takeNext(messagesMax: number, bytesMax: number): Promise<QueueMessage[]> {
     const { store } = this.#engine
     const { topic, group, partition } = this.#lease
@@ -147,7 +154,7 @@ export class SqliteLease implements QueueLease {
     })
     if (!hasWork) return []
     const messages = await this.#step(() => {
-      // The group may have been paused since the look.
+      // The group may have been paused since the read-only check.
       if (store.isPaused(topic, group)) return []
       for (const place of places) {
         while (isDue(place)) store.promote(place, Date.now())
@@ -161,13 +168,16 @@ export class SqliteLease implements QueueLease {
     return messages
   }
 
-  /** The partitions that a take looks into, one after the other. */
+  /** Returns the partitions that `take` checks for messages, in the order in which it checks them. */
   #partitionsToTake(): readonly LeasedPartition[] {
     const partitions = this.partition === sharedPartition ? takeOrder(this.#takeCount) : [this.partition]
     return partitions.map((partition) => ({ ...this.#lease, partition }))
   }
 
-  /** When the next delayed message can be taken; Infinity for never. */
+  /**
+   * Returns the time at which the next delayed message can be taken. Returns Infinity if there is no such message or
+   * the group is paused.
+   */
   #dueAt(): number {
     const { store } = this.#engine
     const { topic, group } = this.#lease
@@ -177,8 +187,8 @@ export class SqliteLease implements QueueLease {
   }
 
   /**
-   * Nothing here waits for the disk: a power cut takes back a whole step, and
-   * those after it, and the messages are as they were before.
+   * Runs a write after checking that the lease is still held. The write does not wait for an fsync. A power failure can
+   * only undo whole writes, together with all later ones, which leaves the messages in an earlier consistent state.
    */
   async #step<T>(run: (store: QueueStore) => T, wakeScope?: WakeScope): Promise<T> {
     const { topic, group, partition } = this.#lease

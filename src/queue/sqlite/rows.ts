@@ -1,4 +1,4 @@
-/** Messages as rows of a queue file. */
+/** Defines the row types of a SQLite queue file, and converts rows to messages. */
 import type { MessageHeaders, QueueMessage } from '../contract.ts'
 
 export interface TopicRow {
@@ -7,7 +7,7 @@ export interface TopicRow {
   readonly partitions: number
   readonly messages_max: number
   readonly reuses_ids: number
-  /** Only a file that was upgraded has this column. */
+  /** This column exists only in a file that was upgraded from the first release's format. */
   readonly is_first_format?: number
 }
 

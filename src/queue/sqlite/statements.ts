@@ -1,8 +1,8 @@
 /**
- * The statements on a queue file: prepared once, run by `store.ts` and `stored-leases.ts`.
+ * The SQL statements for a queue file. They are prepared once, and executed by `store.ts` and `stored-leases.ts`.
  *
- * A statement that the primary key does not answer names its index: the planner would read all
- * messages of the topic instead (`statements.test.ts`).
+ * A statement that cannot use the primary key names its index explicitly. Otherwise the query planner would scan all
+ * messages of the topic (see `statements.test.ts`).
  */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
 import { hasHeaderSql, jobHeader } from '../job-identity.ts'
@@ -47,11 +47,14 @@ export const queueStatements = {
   members: `select count(*) as n from member where topic = ?1 and name = ?2 and ${isLive}`,
   expiredMembers: `select epoch from member where topic = ?1 and name = ?2 and not (${isLive})`,
   leave: 'delete from member where topic = ?1 and name = ?2 and epoch = ?3',
-  /** ?5: whether the member died with them. */
+  /**
+   * Frees the messages that a lease on the shared partition holds. ?5 is 1 if the lease's consumer died, which marks
+   * the messages as interrupted.
+   */
   releaseMessages: `update message set holder = null, interrupted = max(interrupted, ?5) where ${inPartition} and holder = ?4 and position between 1 and (
     select iif(is_bounded, reached, next) from place join member using (topic, name) where ${inPartition} and member.epoch = ?4)`,
 
-  /** A row when more than ?4 groups have the id. */
+  /** Returns a row if more than ?4 groups have a message with this id in the partition. */
   isThere: 'select 1 from message indexed by message_id where topic = ?1 and id = ?2 and partition = ?3 limit 1 offset ?4',
   lowest: `select min(position) as position from message where ${inPartition}`,
   put: `insert into message (topic, partition, name, position, ${fields}, due, redriven, origin)
@@ -60,7 +63,8 @@ export const queueStatements = {
   due: `select position from ${unsequenced} and due <= ?4 ${dueOrder} limit ?5`,
   move: `update message set position = ?5, due = ?6, origin = case when origin < 1 then ?5 else origin end where ${inPartition} and position = ?4`,
   delayed: `select ${readColumns}, due from ${unsequenced} and due > ?4 ${dueOrder} limit ?5`,
-  // Each of these two is one statement, so it sees one moment while another process places what is due by ?4.
+  // `peek` and `counts` are each a single statement. They therefore see a consistent snapshot, even while another process assigns
+  // positions to the delayed messages that are due by time ?4.
   peek: `select * from (select ${readColumns}, null as next from message where ${inPartition} and position > 0 order by position limit ?5)
     union all select * from (select ${readColumns}, (select next from place where ${inPartition}) from ${unsequenced} and due <= ?4 ${dueOrder} limit ?5) limit ?5`,
   counts: `select *, (select count(*) from ${unsequenced} and due <= ?4) as ready, (select count(*) from dead indexed by dead_origin where ${inPartition}) as dead,
@@ -72,7 +76,10 @@ export const queueStatements = {
   free: `select ${readColumns} from message where ${inPartition} and position > 0 and holder is null order by position limit ?4`,
   claim: `update message set holder = ?5 where ${inPartition} and position = ?4`,
   record: `update message set attempts = ?5, crashes = ?6, interrupted = 0 where ${inPartition} and position = ?4`,
-  /** ?6: the lease, in the shared partition. */
+  /**
+   * Deletes the messages at positions ?4 to ?5. In the shared partition, only the messages that the lease with epoch ?6
+   * holds are deleted.
+   */
   remove: `delete from message where ${inPartition} and position between ?4 and ?5 and (partition >= 0 or holder = ?6)`,
   drop: `delete from message where ${inPartition} and position = ?4`,
   purgeEnd: `select coalesce(max(position), 0) as upTo from (select position from message where ${inPartition} and position between 1 and ?4 order by position limit ?5)`,
@@ -84,11 +91,17 @@ export const queueStatements = {
   status: 'select status from status where topic = ?1 and name = ?2 and id = ?3',
   keepStatus: `insert into status (topic, name, id, status, until) values (?1, ?2, ?3, ?4, ?5)
     on conflict do update set status = excluded.status, until = excluded.until`,
-  /** Beside max(), SQLite gives the other columns of that row. */
+  /**
+   * Returns the status and the newest message for an id. In a query with max(), SQLite takes the other columns from the
+   * row that has the maximum.
+   */
   standing: `select (select status from status where topic = ?1 and name = ?2 and id = ?3) as status, m.* from topic_group g, (
     select headers, max(published_at) as published_at, redriven from message indexed by message_id where topic = ?1 and name = ?2 and id = ?3) m
     where g.topic = ?1 and g.name = ?2`,
-  /** Of the messages from position ?4 to ?5, until ?6. A result stays, unless it is that of another job. */
+  /**
+   * Stores the status 'cancelled' for the tracked messages at positions ?4 to ?5, with the expiry time ?6. An existing
+   * 'done' status is kept, unless it belongs to another job.
+   */
   keepCancelled: `insert into status (topic, name, id, status, until) select topic, name, id, ${cancelledSql(job)}, ?6 from message
     where ${inPartition} and position between ?4 and ?5 and ${hasHeaderSql('headers', trackHeader)}
     on conflict do update set status = excluded.status, until = excluded.until

@@ -1,8 +1,9 @@
 /**
- * The queue in a SQLite file, as synchronous steps. Each runs inside a
- * transaction that its caller begins and commits (`engine.ts`). A step that
- * throws one of our errors has done nothing of its call. Each group has its own copy of
- * a message until it is acknowledged.
+ * The operations of the SQLite queue, as synchronous functions. Each operation runs inside a transaction that its
+ * caller begins and commits (see `engine.ts`). An operation that throws a `HeadraceError` has made none of the
+ * requested changes.
+ *
+ * Each consumer group has a separate copy of a message, until that group acknowledges the message.
  */
 import type { SqliteWriter } from '../../connections/sqlite/writer.ts'
 import {
@@ -32,30 +33,36 @@ import { type DeadRow, messageOf, type MessageRow, type PlaceRow, type TopicRow 
 import { type QueueStatements, queueStatements } from './statements.ts'
 import { isHeld, type LeasedPartition, readPlace, StoredLeases } from './stored-leases.ts'
 
-/** Where messages are put into a partition of a group. */
+/** The state that is needed to append messages to one partition of one consumer group. */
 interface PartitionTail {
   readonly topic: TopicRow
   readonly group: string
   readonly partition: number
-  /** Messages that it holds, delayed ones included. */
+  /** The number of messages in the partition, including delayed messages. */
   readonly held: number
   next: number
-  /** Delayed messages stand before all others, at positions below zero; this is the first of them, or 0. */
+  /**
+   * The lowest position of a delayed message, or 0 if there is none. Delayed messages are stored at negative positions,
+   * before all other messages.
+   */
   first: number
   added: number
   delayed: number
 }
 
 interface CountsRow extends PlaceRow {
-  /** Delayed messages that are due. */
+  /** The number of delayed messages whose delay has ended. */
   readonly ready: number
   readonly dead: number
   readonly oldest: number | null
 }
 
-/** Old statuses that are dropped when one is written: more than come. */
+/**
+ * The maximum number of expired statuses that are deleted whenever a status is written. It is greater than 1, so that
+ * statuses are deleted faster than they are added.
+ */
 const droppedMax = 10
-/** Delayed messages that one step moves to their place in the order. */
+/** The maximum number of delayed messages that one call of `promote` moves into the partition's order. */
 const promotedMax = 1_000
 
 export class QueueStore {
@@ -92,7 +99,7 @@ export class QueueStore {
     return (this.#sql.groups.all(topic.n) as { name: string }[]).map(({ name }) => name)
   }
 
-  /** Throws 'topic-unknown'. */
+  /** Returns true if the group is paused. Throws 'topic-unknown' if the group does not exist. */
   isPaused(topic: TopicRow, group: string): boolean {
     const row = this.#sql.group.get(topic.n, group) as { paused: number } | undefined
     if (row === undefined) throw groupUnknown(topic.name, group)
@@ -115,7 +122,8 @@ export class QueueStore {
         tail = { tails: places, capacity: topic.messages_max - Math.max(...places.map(({ held }) => held)) }
         tailsByPartition.set(partition, tail)
       }
-      // A job goes to each group that is through with the last one.
+      // A plain message is a duplicate if any group still has its id. A job (a message on a topic that reuses ids) is a duplicate
+      // only if all groups do, and otherwise goes to each group that has finished the previous job.
       if (this.#sql.isThere.get(topic.n, id, partition, jobOf(message) === '' ? 0 : groups.length - 1) !== undefined) return 'duplicate'
       if (tail.capacity <= 0) return 'full'
       tail.capacity -= 1
@@ -133,12 +141,12 @@ export class QueueStore {
     for (const [field, value] of Object.entries(changes)) this.#sql.setScheduleField.run(schedule + field, value)
   }
 
-  /** When the next delayed message is due; Infinity when there is none. */
+  /** Returns the time at which the next delayed message is due, or Infinity if there is no delayed message. */
   nextDue({ topic, group, partition }: LeasedPartition): number {
     return (this.#sql.nextDue.get(topic.n, partition, group) as { at: number | null }).at ?? Number.POSITIVE_INFINITY
   }
 
-  /** Gives delayed messages that are due their place in the order. False when there was none. */
+  /** Moves the delayed messages whose delay has ended to the end of the partition. Returns false if there were no such messages. */
   promote({ topic, group, partition }: Omit<LeasedPartition, 'epoch'>, now: number): boolean {
     const due = this.#sql.due.all(topic.n, partition, group, now, promotedMax) as { position: number }[]
     if (due.length === 0) return false
@@ -153,13 +161,16 @@ export class QueueStore {
     return this.leases.countShared(topic, group)
   }
 
-  /** Whether a lease that has taken all up to `after` would get something. */
+  /** Returns true if a message is available for a lease that has already taken all messages up to position `after`. */
   hasNext({ topic, group, partition }: LeasedPartition, after: number): boolean {
     if (partition < 0) return this.#sql.free.get(topic.n, partition, group, 1) !== undefined
     return this.#sql.next.get(topic.n, partition, group, after, 1) !== undefined
   }
 
-  /** Gives messages out: from now on they come again as interrupted when the lease ends without a word. */
+  /**
+   * Returns the next messages and records that the lease has taken them. If the lease then ends without being released,
+   * these messages are redelivered as interrupted.
+   */
   take({ topic, group, partition, epoch }: LeasedPartition, after: number, messagesMax: number, bytesMax: number): QueueMessage[] {
     const isShared = partition < 0
     const rows = isShared
@@ -207,7 +218,10 @@ export class QueueStore {
     this.acknowledge(lease, [{ partition, position }])
   }
 
-  /** The next messages of a group that nobody has acknowledged. Those that are due stand where they will. */
+  /**
+   * Returns the next unacknowledged messages of a group. Delayed messages that are due are shown at the positions that
+   * they will be assigned.
+   */
   peek(topic: TopicRow, group: string, partition: number, limit: number, now: number): QueueMessage[] {
     this.isPaused(topic, group)
     const rows = this.#sql.peek.all(topic.n, partition, group, now, limit) as (MessageRow & { readonly next: number | null })[]
@@ -257,7 +271,10 @@ export class QueueStore {
     return queueStatusFromRow(row)
   }
 
-  /** Of a job that was purged, only the result counts, and only while no newer job has a status. */
+  /**
+   * Returns true if a status may be stored for a job. A job that is still queued may store any status. A purged job may
+   * store only its result, and only while no newer job has a status.
+   */
   mayReport(topic: TopicRow, group: string, id: string, job: string, status: string): boolean {
     if (this.#sql.hasJob.get(topic.n, group, id, job) !== undefined) return true
     return status.startsWith(donePrefix) && this.status(topic, group, id) === cancelledText(job)
@@ -300,7 +317,7 @@ export class QueueStore {
     return names.reduce((dropped, name) => dropped + Number(this.#sql.dropDead.run(topic.n, group, Number(name)).changes), 0)
   }
 
-  /** A step of `purgeInSteps`. */
+  /** Deletes one chunk of a partition's messages for `purgeInSteps`. Returns the number of deleted messages. */
   purge(topic: TopicRow, group: string, partition: number, last: number, now: number): number {
     this.promote({ topic, group, partition }, now)
     const { upTo } = this.#sql.purgeEnd.get(topic.n, partition, group, last, purgeStepMessagesMax) as { upTo: number }
@@ -334,7 +351,10 @@ export class QueueStore {
     if (written > 0) this.#sql.dropStatus.run(now, written + droppedMax)
   }
 
-  /** With `now`, behind all that is due by then. */
+  /**
+   * Returns the state for appending to a partition. If `now` is given, the delayed messages that are due by then are
+   * promoted first, so that new messages follow them.
+   */
   #tailOf(topic: TopicRow, group: string, partition: number, now?: number): PartitionTail {
     let place = readPlace(this.#sql, topic, group, partition)
     while (now !== undefined && place.delayed > 0 && this.promote({ topic, group, partition }, now))
@@ -354,7 +374,8 @@ export class QueueStore {
     const position = due === null ? tail.next : tail.first - 1
     const { redriven, origin } = redrive ?? { redriven: 0, origin: position }
     const fields = [id, key, JSON.stringify(headers), body, publishedAt, availableAt] as const
-    // A letter that is redriven may wait already: its publisher has sent it again.
+    // The insert does nothing if the id is already queued. This can happen to a redriven dead letter whose publisher has sent the
+    // message again.
     if (!this.#sql.put.run(tail.topic.n, tail.partition, tail.group, position, ...fields, due, redriven, origin).changes) return
     if (due === null) {
       tail.next += 1

@@ -1,16 +1,20 @@
 /**
- * Who holds the partitions of a queue file, as synchronous steps like those of `store.ts`.
+ * Stores which consumers hold the partitions of a queue file. As in `store.ts`, the operations are synchronous and run
+ * inside the caller's transaction.
  *
- * Leases run on the monotonic clock of the machine, which all its processes
- * share and nobody can set; one that begins in the future is from before the
- * machine was started again. Epochs go on from the wall clock, in microseconds.
+ * Lease times use the machine's monotonic clock, which all processes share and which cannot be set. A lease that
+ * appears to start in the future was granted before the last reboot. Epochs are derived from the wall clock, in
+ * microseconds.
  */
 import { groupUnknown, type LeaseOptions, sharedPartition } from '../contract.ts'
 import { keylessPartitions } from '../partition.ts'
 import type { PlaceRow, TopicRow } from './rows.ts'
 import type { QueueStatements } from './statements.ts'
 
-/** A lease as the file knows it, or a partition that it is for: good while nobody has taken the partition since. */
+/**
+ * Identifies a stored lease, or one of the partitions that the lease covers. The lease is valid until another consumer
+ * takes over the partition.
+ */
 export interface LeasedPartition {
   readonly topic: TopicRow
   readonly group: string
@@ -25,7 +29,7 @@ export class StoredLeases {
     this.#sql = sql
   }
 
-  /** The epoch of a new lease; null while somebody else has the partition. */
+  /** Grants a lease and returns its epoch. Returns null if another consumer holds the partition. */
   grant(topic: TopicRow, { group, partition, ttlMs }: LeaseOptions): number | null {
     const place = readPlace(this.#sql, topic, group, partition)
     const now = nowUs()
@@ -33,7 +37,8 @@ export class StoredLeases {
     if (partition === sharedPartition) this.#sql.join.run(topic.n, group, epoch, now, ttlMs * 1_000)
     else {
       if (isHeld(place, now)) return null
-      // It was not released: its holder died, or stands still.
+      // The previous lease expired without being released, so its holder has died or is paused. Mark the messages that it had
+      // taken as interrupted.
       if (place.held === 1) this.#sql.interrupt.run(topic.n, partition, group, place.taken)
     }
     this.#sql.hold.run(topic.n, partition, group, epoch, now, ttlMs * 1_000)
@@ -50,7 +55,11 @@ export class StoredLeases {
     return place.epoch === epoch && place.held === 1
   }
 
-  /** A lease that has run out is good until somebody else asks; one of the shared partition, until another of its holders looks. */
+  /**
+   * Extends a lease, and returns false if the lease is lost. An expired lease on an ordered partition remains valid
+   * until another consumer requests the partition. An expired lease on the shared partition remains valid until another
+   * consumer of the group extends its own lease.
+   */
   extend({ topic, group, partition, epoch }: LeasedPartition, ttlMs: number): boolean {
     if (partition !== sharedPartition)
       return Number(this.#sql.extend.run(topic.n, partition, group, epoch, nowUs(), ttlMs * 1_000).changes) === 1
@@ -68,20 +77,23 @@ export class StoredLeases {
     this.#sql.leave.run(topic.n, group, epoch)
   }
 
-  /** The live leases of the shared partition. */
+  /** Returns the number of unexpired leases on the shared partition. */
   countShared(topic: TopicRow, group: string): number {
     return (this.#sql.members.get(topic.n, group, nowUs()) as { n: number }).n
   }
 }
 
-/** How a group stands in a partition. Throws 'topic-unknown'. */
+/**
+ * Returns the counters and the lease state of one partition for one group. Throws 'topic-unknown' if the group or the
+ * partition does not exist.
+ */
 export function readPlace(sql: QueueStatements, topic: TopicRow, group: string, partition: number): PlaceRow {
   const place = sql.place.get(topic.n, partition, group) as PlaceRow | undefined
   if (place === undefined) throw groupUnknown(topic.name, group)
   return place
 }
 
-/** Whether a partition with keys has a live lease. */
+/** Returns true if an ordered partition has a lease that is neither released nor expired. */
 export function isHeld({ held, from_us, ttl_us }: PlaceRow, now = nowUs()): boolean {
   return held === 1 && from_us <= now && from_us + ttl_us > now
 }

@@ -1,4 +1,4 @@
-/** The tables of a queue file, as steps (`connections/migration-steps.ts`). */
+/** Defines the tables of a SQLite queue file as migration steps (see `connections/migration-steps.ts`). */
 import type { Tables } from '../../connections/migration-steps.ts'
 import { defaultGroup } from '../contract.ts'
 import { keylessPartitions } from '../partition.ts'
@@ -121,11 +121,13 @@ create index dead_id on dead (topic, id, partition, name);
 const fields = 'id, key, headers, body, published_at, available_at'
 
 /**
- * The first format has one message for all groups, and how far each group is: all up
- * to 'acked' is done, but for what is 'open'. Each group gets a copy of what it has not
- * done, at the same position. Leases end, and their epochs go on. Of two messages with
- * one id the later becomes a dead letter. A topic without groups has kept its messages for
- * its first group: it gets the default one.
+ * Upgrades a file from the first release's format. That format stores each message once for all groups, plus the
+ * progress of each group: all positions up to 'acked' are done, except the positions listed in 'open'.
+ *
+ * - Each group gets a copy of its unfinished messages, at the same positions.
+ * - All leases end, but their epochs are preserved.
+ * - If two messages have the same id, the later message becomes a dead letter.
+ * - A topic without groups was storing its messages for its first future group, so the topic gets the default group.
  */
 const upgradeSql = `
 insert into place (topic, name, partition, acked, epoch, held, from_us, ttl_us)
@@ -167,7 +169,7 @@ pragma user_version = 1;`
 export const queueTables: Tables = {
   name: 'the tables of the queue',
   fromFirstRelease: { found: '(select user_version = 2 from pragma_user_version)', sql: upgradeSql },
-  // The first release has taken version 2.
+  // Version 2 is skipped, because the first release used that number for its own format.
   steps: [
     { version: 1, sql: tablesOfVersion1 },
     { version: 3, sql: tablesOfVersion3 },

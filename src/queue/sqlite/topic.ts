@@ -1,4 +1,4 @@
-/** A topic of a queue in a SQLite file: each call is a read of the file, or a step of the engine's next group. */
+/** A topic of a SQLite queue. Each call either reads the file directly, or runs as a write in the engine's next group commit. */
 import { checkInteger } from '../../std/options/bounds.ts'
 import {
   type Appended,
@@ -50,7 +50,8 @@ export class SqliteTopic implements QueueTopic {
     checkInteger('partition', options.partition, sharedPartition, this.partitions - 1)
     checkInteger('ttlMs', options.ttlMs, leaseTtlMsMin, leaseTtlMsMax)
     const { leases } = this.#engine.store
-    // A consumer without its share asks again and again: that locks nothing and wakes nobody.
+    // Check with a read first. A consumer that has less than its share of the partitions requests them repeatedly, and a read
+    // takes no lock and wakes no watchers.
     if (this.#engine.read(() => leases.isTaken(this.#row, options))) return null
     const touched = new Set([partitionWatchKey(this.#row.n, options.partition)])
     const epoch = await this.#engine.step(false, () => leases.grant(this.#row, options), touched)
@@ -99,7 +100,7 @@ export class SqliteTopic implements QueueTopic {
 
   async purge(group: string): Promise<number> {
     const { store } = this.#engine
-    // As a step, it comes after the appends that were called before it.
+    // Read the counts as part of a group commit, so that they include all appends that were called earlier.
     const counts = await this.#engine.step(false, () => store.counts(this.#row, group, Date.now()))
     return purgeInSteps(counts, (partition, last) =>
       this.#engine.step(true, () => store.purge(this.#row, group, partition, last, Date.now())),
@@ -139,7 +140,10 @@ export class SqliteTopic implements QueueTopic {
     return this.#engine.read(() => this.#engine.store.isPaused(this.#row, group))
   }
 
-  /** Read in the transaction that needs its bound: another process may have set that anew. */
+  /**
+   * Reads the topic's current row. Call this inside the transaction that needs the message limit, because another
+   * process may have changed the limit.
+   */
   #readCurrentRow(): TopicRow {
     const topic = this.#engine.store.topic(this.name)
     if (topic === null) throw topicUnknown(this.name)

@@ -1,38 +1,48 @@
-/** The status of a message, as consumers and engines write it and `status.ts` reads it. */
+/** The status of a queue message. Consumers and engines write the status, and `status.ts` reads it. */
 import type { DeathReason } from '../contract.ts'
 
 export interface MessageStatus {
   /**
-   * 'open' while it waits or is handled; 'done' when its handler has returned; 'dead' when it is a
-   * dead letter; 'cancelled' after a cancel or a purge. 'unknown' when neither the message nor a
-   * status is there: it was not published yet, was not tracked, or its status has expired.
+   * The state of the message:
+   * - 'open': the message is waiting or is being handled.
+   * - 'done': its handler has returned.
+   * - 'dead': the message is a dead letter.
+   * - 'cancelled': the message was cancelled or purged.
+   * - 'unknown': neither the message nor a status exists. The message has not been published yet, was not tracked, or
+   *   its status has expired.
    */
   readonly state: 'open' | 'done' | 'dead' | 'cancelled' | 'unknown'
-  /** What its handler reported last; null before. */
+  /** The latest progress that the message's handler reported. Null before the first report. */
   readonly progress: unknown
-  /** What its handler returned; null for nothing. */
+  /** The return value of the message's handler. Null if the handler returned nothing. */
   readonly result: unknown
-  /** Why it is dead, or why its result could not be kept. */
+  /** The reason why the message became a dead letter, or why its result could not be stored. */
   readonly reason: DeathReason | null
 }
 
-/** As the engine keeps it. */
+/** A message status in the form that the engine stores. */
 export interface StoredStatus extends Partial<MessageStatus> {
-  /** Last in the text, where SQL looks for it. */
+  /** The job that this status belongs to. This field must come last in the JSON text, because SQL statements search for it there. */
   readonly job?: string
-  /** Of a dead letter: the stay that has ended so. */
+  /**
+   * For a dead letter, identifies the stay in the queue that ended in failure. A stay lasts from a publication or a
+   * redrive until the message leaves the queue.
+   */
   readonly death?: string
 }
 
 export const unknownStatus: MessageStatus = Object.freeze({ state: 'unknown', progress: null, result: null, reason: null })
 
-/** What an engine keeps of a tracked message that it gives up. */
+/** Returns the status text that an engine stores when it cancels a tracked message. */
 export const cancelledText = (job: string): string => `{"state":"cancelled","job":"${job}"}`
-/** The same in SQL, of an expression. */
+/** Like `cancelledText`, but returns a SQL expression. `job` is a SQL expression too. */
 export const cancelledSql = (job: string): string => `'${cancelledText(`' || ${job} || '`)}'`
-/** For how long, in milliseconds: who cancels has no options of a consumer. */
+/**
+ * How long the status of a cancelled message is retained, in milliseconds. The value is fixed, because the caller that
+ * cancels has no consumer options.
+ */
 export const cancelledRetentionMs = 3_600_000
-/** How the text of a result begins. */
+/** The prefix of the stored status text of every message in the state 'done'. */
 export const donePrefix = '{"state":"done"'
 
 export const parseStatus = (text: string | null): StoredStatus & MessageStatus => ({

@@ -1,6 +1,6 @@
 /**
- * Writes the status of a tracked message (`status.ts`). That of its end is kept before the message
- * is acknowledged or buried, so a crash in between repeats the message, and loses no result.
+ * Writes the status of a tracked message (see `status.ts`). The final status is stored before the message is
+ * acknowledged or becomes a dead letter. So a crash between the two steps redelivers the message, but loses no result.
  */
 import { Coalescer } from '../../std/async/coalescer.ts'
 import { errorMessage } from '../../std/errors/thrown.ts'
@@ -19,12 +19,15 @@ export interface StatusWriterOptions {
   readonly statusRetentionMs: number
 }
 
-/** Tells how a message stands that a consumer has. One call to the engine at a time: of what is reported meanwhile the newest goes next. */
+/**
+ * Writes the status of a message that a consumer is handling. Only one call to the engine is in flight at a time. If
+ * several progress reports arrive during a call, only the newest is written next.
+ */
 export class StatusWriter {
   readonly #options: StatusWriterOptions
   readonly #id: string
   readonly #queued: Queued
-  /** An inbox has found that its work is done. */
+  /** True if an inbox has found that the message was already processed. */
   wasDone = false
   #progress: unknown = null
   #pendingText: string | null = null
@@ -36,23 +39,23 @@ export class StatusWriter {
     this.#queued = queuedIdentityOf(message)
   }
 
-  /** Throws 'message-invalid' and 'message-too-large'. An engine that is away misses the report. */
+  /** Reports the handler's progress. Throws 'message-invalid' or 'message-too-large'. The report is lost if the engine is unavailable. */
   progress(progress: unknown): void {
     this.#pendingText = this.#serialize({ state: 'open', progress })
     this.#progress = progress
     this.#writes.trigger()
   }
 
-  /** Resolves when none of its reports can come after what is done next. */
+  /** Drops the pending progress report and waits for the write in flight, so that no report can arrive after the caller's next action. */
   async settled(): Promise<void> {
     this.#pendingText = null
     await this.#writes.settled()
   }
 
-  /** Resolves when whoever follows the message can see the result. */
+  /** Stores the handler's result. Resolves when the result is visible to callers that read the message's status. */
   async writeDone(result: unknown, isRepeated: boolean): Promise<void> {
     await this.settled()
-    // An inbox lets no handler run again that was done: its result is there.
+    // An inbox skips the handler of a message that was already processed. Do not overwrite the result of the earlier run.
     if (result === undefined && (isRepeated || this.wasDone) && (await this.#hasResult())) return
     await this.#persist(this.#serializeResult(result))
   }
@@ -77,7 +80,10 @@ export class StatusWriter {
     }
   }
 
-  /** Rather without what was reported last than not at all: the message would never end. */
+  /**
+   * Serializes a final status, and omits the last progress if the status cannot be serialized with it. Without a final
+   * status, the message would never finish.
+   */
   #serializeWithReason(status: StoredStatus): string {
     try {
       return this.#serialize({ ...status, progress: this.#progress })
@@ -103,7 +109,7 @@ export class StatusWriter {
 
   async #persist(text: string): Promise<void> {
     const { topic, group, renewal, statusRetentionMs } = this.#options
-    // After this process stood still, another consumer may have kept the result.
+    // Check the lease first. If this process was paused, another consumer may have stored a result in the meantime.
     await renewal.confirm()
     await topic.keepStatus(group, this.#id, text, statusRetentionMs, this.#queued.job)
   }

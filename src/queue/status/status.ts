@@ -1,17 +1,16 @@
 /**
- * How a message stands, for whoever follows it.
+ * Reads the status of a queue message, and optionally waits for the message to finish.
  *
- * Only tracked messages have a status, so that others cost nothing. The engine keeps
- * it as a text (`status-writer.ts`), and knows whether the message is still in the queue.
- * The answer comes from both:
+ * Only tracked messages have a status, so untracked messages have no overhead. The engine stores the status as text
+ * (see `status-writer.ts`), and knows whether the message is still in the queue. The reported state depends on both:
  *
- * | kept | the message is queued | it is not |
+ * | stored status | the message is queued | the message is not queued |
  * |---|---|---|
- * | nothing, or a progress | open | unknown |
- * | done, of an id that stays for good | done: this is a repetition | done |
- * | any other end | open | that end |
+ * | none, or a progress report | open | unknown |
+ * | done, and ids are never reused | done (a duplicate is queued) | done |
+ * | any other final state | open | that final state |
  *
- * So who hears that a job has ended can publish its id again at once.
+ * So a caller that sees that a job has finished can immediately publish the same id again.
  */
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { isThenable } from '../../std/async/thenable.ts'
@@ -21,38 +20,44 @@ import type { QueueTopic, Standing } from '../contract.ts'
 import { parseStatus, type MessageStatus, unknownStatus } from './status-contract.ts'
 
 export interface StatusOptions {
-  /** Default: 'default'. */
+  /** The consumer group whose status is read. Default: 'default'. */
   readonly group?: string | undefined
-  /** How long to wait for the end of the message, in milliseconds, up to a day. Default: 0. */
+  /** How long to wait for the message to finish, in milliseconds. At most one day. Default: 0. */
   readonly waitMs?: number | undefined
-  /** Ends the waiting. */
+  /** Stops the wait when aborted. */
   readonly signal?: AbortSignal | undefined
-  /** Called with each report that is seen while it waits; of many in a row, with the newest. */
+  /**
+   * Called with each progress report that is seen during the wait. If several reports arrive in quick succession, only
+   * the newest is passed.
+   */
   readonly onProgress?: ((progress: unknown) => unknown) | undefined
 }
 
 interface StatusSnapshot {
   readonly status: MessageStatus
   readonly queued: Standing['queued']
-  /** Its end is kept, and it is about to leave the queue. Nothing tells when it has. */
+  /**
+   * True if the final status is stored and the message is about to leave the queue. The engine sends no notification
+   * when the message leaves.
+   */
   readonly isLeaving?: boolean
 }
 
 const openStatus: MessageStatus = Object.freeze({ ...unknownStatus, state: 'open' })
 const waitMsMax = 24 * 3_600_000
-/** How long the word of the engine is trusted that a status changes, in milliseconds. */
+/** The longest wait for the engine's notification of a status change before the status is read again, in milliseconds. */
 const pollIntervalMs = 5_000
 
 const hasEnded = ({ state }: MessageStatus): boolean => state !== 'open' && state !== 'unknown'
 
-/** `followedJob`: the job that was queued at the last look. */
+/** Reads the current status of a message. `followedJob` is the job that was in the queue at the previous read. */
 async function readStatus(topic: QueueTopic, group: string, id: string, followedJob: string | undefined): Promise<StatusSnapshot> {
   const { status: text, queued } = await (topic.standing?.(group, id, followedJob) ?? inferQueueStatus(topic, group, id))
   const { job, death, ...status } = parseStatus(text)
   if (typeof queued === 'string') return { queued, status: hasEnded(status) ? status : unknownStatus }
   if (job !== queued.job) return { queued, status: job === followedJob && hasEnded(status) ? status : openStatus }
   if (status.state === 'open' || (status.state === 'done' && job === '')) return { queued, status }
-  // Consumers of 0.2.0 name no stay.
+  // Consumers of version 0.2.0 do not write the `death` field.
   const isLeaving = status.state === 'done' || (status.state === 'dead' && (death ?? queued.stay) === queued.stay)
   return { queued, isLeaving, status: isLeaving ? { ...openStatus, progress: status.progress } : openStatus }
 }
@@ -62,7 +67,10 @@ async function inferQueueStatus(topic: QueueTopic, group: string, id: string): P
   return { status, queued: hasEnded(parseStatus(status)) ? 'gone' : { job: '', stay: '' } }
 }
 
-/** A copy of the statuses may lack what the caller has just done. Catching up is a write, so it is left out where an older answer does no harm. */
+/**
+ * Performs the first read of a status. Some engines read from a copy of the statuses, which may lack the caller's
+ * latest changes. Updating that copy requires a write, so the update is skipped if a stale result is harmless.
+ */
 async function readFirstStatus(
   topic: QueueTopic,
   group: string,
@@ -79,14 +87,14 @@ async function readFirstStatus(
     : withAbort(refreshed, signal, (): StatusSnapshot => ({ status: unknownStatus, queued: 'unseen' }))
 }
 
-/** The status of a message: at its end, or when the time is up. */
+/** Returns the status of a message as soon as the message has finished or `waitMs` has elapsed. */
 export async function statusOf(topic: QueueTopic, group: string, id: string, options: StatusOptions): Promise<MessageStatus> {
   checkNames('status', options, ['group', 'waitMs', 'signal', 'onProgress'])
   const { waitMs = 0, signal, onProgress } = options
   checkInteger('waitMs', waitMs, 0, waitMsMax)
   const deadline = performance.now() + waitMs
   const wakeup = new Wakeup()
-  // Before the first look, so that nothing that comes meanwhile is missed.
+  // Start watching before the first read, so that no status change is missed.
   const stop = waitMs === 0 ? null : await topic.watchStatus(group, id, () => wakeup.wake())
   const failures: unknown[] = []
   const fail = (error: unknown): void => {
@@ -105,7 +113,8 @@ export async function statusOf(topic: QueueTopic, group: string, id: string, opt
       if (isThenable(notified)) Promise.resolve(notified).catch(fail)
       lastProgress = progress
       const leftMs = deadline - performance.now()
-      // One that was never seen may still come: from an outbox, or with the commit of a transaction.
+      // Keep waiting for a message that has never been seen in the queue. It may still arrive from an outbox, or when a
+      // transaction commits.
       const hasLeft = queued === 'gone' && followedJob !== undefined
       if (hasEnded(status) || hasLeft || leftMs <= 0 || signal?.aborted === true) return status
       if (typeof queued !== 'string') followedJob = queued.job

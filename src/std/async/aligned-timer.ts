@@ -1,9 +1,9 @@
 /**
- * Work that repeats can meet without a shared timer: at the multiples of its period on the clock
- * of the process. So an engine can serve all of it with one statement, or one commit.
+ * Aligns periodic tasks without a shared timer. Each task runs at the multiples of its period on the process clock, so
+ * tasks with the same period run together. An engine can then serve all of them with one statement or one commit.
  */
 
-/** A timer may fire this much before its time, in milliseconds. That beat is over all the same. */
+/** A timer may fire up to this many milliseconds early. Its tick still counts as done, so that the same tick is not scheduled twice. */
 const earlyMsMax = 3
 
 export const untilNextTickMs = (periodMs: number): number =>

@@ -1,34 +1,40 @@
 /**
- * Group commit: one round at a time, and who asks meanwhile shares the next. So an
- * idle caller waits for nobody, and under load one trip or one wait for the disk
- * serves many.
+ * Runs a task one round at a time, as in group commit. All calls that arrive during a round share the next round. A
+ * call to an idle coalescer does not wait, and under load one round trip or one fsync serves many calls.
  *
- * What must hold: a round that serves a call begins after that call, so it sees all
- * that the caller has put down for it.
+ * Invariant: the round that serves a call starts after that call, so the round sees all the work that the caller has
+ * queued for it.
  */
 import { detach } from './detach.ts'
 
 export class Coalescer<Result = void> {
   readonly #task: () => Result | Promise<Result>
   readonly #gather: (() => Promise<unknown>) | undefined
-  /** The round that was asked for and has not begun. */
+  /** The round that has been requested but has not started yet. */
   #nextRun: Promise<Result> | null = null
-  /** The end of the last round that was asked for, however it ends; null when it has ended. */
+  /** Resolves when the most recently requested round ends, whether it succeeds or fails. Null once that round has ended. */
   #lastRunEnded: Promise<void> | null = null
   #isTriggered = false
 
-  /** A round begins a microtask after it may, or once `gather` has resolved: who asks until then is in it, too. `gather` never rejects. */
+  /**
+   * A round starts one microtask after the previous round has ended, or after the request if no round was running. If
+   * `gather` is given, the round also waits for it to resolve. All calls until the start join the round. `gather` must
+   * never reject.
+   */
   constructor(task: () => Result | Promise<Result>, gather?: () => Promise<unknown>) {
     this.#task = task
     this.#gather = gather
   }
 
-  /** Whether a round is under way, or asked for. */
+  /** True if a round is running or has been requested. */
   get isBusy(): boolean {
     return this.#lastRunEnded !== null
   }
 
-  /** Ends as the next round does. A round that leaves work undone may ask for another, but not await it. */
+  /**
+   * Requests a round, and settles with the result of that round. A round that leaves work unfinished may call `run` to
+   * request another round, but must not await it.
+   */
   run(): Promise<Result> {
     if (this.#nextRun !== null) return this.#nextRun
     const previousEnded = this.#lastRunEnded ?? Promise.resolve()
@@ -46,18 +52,21 @@ export class Coalescer<Result = void> {
     return next
   }
 
-  /** As `next`, for a caller that does not wait: the round deals with its own failures. */
+  /** Like `run`, but does not wait for the round. The task must handle its own errors. */
   trigger(): void {
     if (this.#isTriggered) return
     this.#isTriggered = true
     detach(this.run())
   }
 
-  /** Resolves when no round is under way or asked for. Never rejects. */
+  /** Resolves when no round is running or requested. Never rejects. */
   async settled(): Promise<void> {
     while (this.#lastRunEnded !== null) await this.#lastRunEnded
   }
 }
 
-/** A `gather` for all that this turn of the event loop brings. */
+/**
+ * A `gather` function that delays a round until the end of the current turn of the event loop, so that all calls from
+ * this turn share the round.
+ */
 export const endOfTurn = (): Promise<void> => new Promise(setImmediate)

@@ -1,4 +1,4 @@
-/** A promise with its two ends in hand. (`Promise.withResolvers` is not in Node 20.) */
+/** A promise together with its `resolve` and `reject` functions. Replaces `Promise.withResolvers`, which Node 20 lacks. */
 export interface Deferred<T> {
   readonly promise: Promise<T>
   resolve(value: T | PromiseLike<T>): void

@@ -1,9 +1,9 @@
 /**
- * The one rule that distinguishes a lasting problem from a stall. Balancers remove a node that is
- * not ready, and a database stall affects all nodes at once. A stall of less than two seconds must
- * therefore never make a node unready.
+ * Decides whether a failure is a sustained problem or only a short stall. Load balancers remove a node that is not
+ * ready, and a database stall affects all nodes at once. A stall of less than two seconds must therefore never make a
+ * node unready.
  *
- *   healthy ──a failure, or no response──> failing ──for thresholdMs──> has a reason
+ *   healthy ──a failure, or no response──> failing ──for thresholdMs──> `reason` is set
  *      ▲────────────────── one success ───────┴───────────────────────────┘
  */
 import { detach } from './detach.ts'
@@ -12,27 +12,36 @@ import type { Lifetime } from './lifetime.ts'
 import { HeartbeatAge } from './heartbeat-age.ts'
 import { errorMessage } from '../errors/thrown.ts'
 
-/** Covers a stall of two seconds, and the delay until its end is observed. */
+/**
+ * How long a failure must last before it is reported. The value covers a stall of two seconds, plus the delay until the
+ * end of the stall is observed.
+ */
 const thresholdMsDefault = 2_200
-/** At most this much of the time between two observations counts, because this process may have been paused. */
+/**
+ * At most this many milliseconds between two observations count toward the duration of a failure, because this process
+ * may have been paused.
+ */
 const gapMsMax = 1_000
-/** The interval between two observations, in milliseconds. */
+/** The interval between two polls of the health state, in milliseconds. */
 export const pollMs = 250
-/** While probes succeed, only one in this many observations sends a probe. */
+/** While probes succeed, a probe is sent only once in this many polls. */
 const pollsPerProbe = 2
 
 export class SustainedFailure {
   readonly #thresholdMs: number
   readonly #age = new HeartbeatAge<number>()
   #resets = 0
-  /** Null until the problem has lasted. */
+  /** The description of the problem. Null until the problem has lasted for `thresholdMs`. */
   reason: string | null = null
 
   constructor(thresholdMs = thresholdMsDefault) {
     this.#thresholdMs = thresholdMs
   }
 
-  /** Records that the problem is present now, and returns whether it has lasted. Only the time between two such calls counts. */
+  /**
+   * Records that the problem is present now, and returns true if it has lasted for `thresholdMs`. Only the time between
+   * calls of this method counts toward that duration.
+   */
   record(reason: string): boolean {
     if (this.#age.observe(this.#resets, performance.now(), gapMsMax) >= this.#thresholdMs) this.reason = reason
     return this.reason !== null
@@ -44,18 +53,21 @@ export class SustainedFailure {
   }
 }
 
-/** Repeats a probe, one at a time, until its lifetime ends. */
+/** Runs a health probe periodically, one probe at a time, until the lifetime ends. */
 export class HealthProbe {
   readonly #problem = new SustainedFailure()
   readonly #lifetime: Lifetime
   readonly #probe: () => Promise<unknown>
   readonly #noResponseReason: string | null
-  /** Identifies the probe whose result is awaited. */
+  /** Identifies the probe that is currently in flight. The results of older probes are ignored. */
   #running: symbol | null = null
   #failure: { readonly error: unknown } | null = null
   #polls = 0
 
-  /** `noResponseReason` is the reason while a probe gets no response. Pass null if a probe may take long, so that only failures count. */
+  /**
+   * `noResponseReason` is the problem to report when a probe gets no response. Pass null if a probe may take a long
+   * time, so that only failed probes count.
+   */
   constructor(lifetime: Lifetime, probe: () => Promise<unknown>, noResponseReason: string | null) {
     this.#lifetime = lifetime
     this.#probe = probe
@@ -63,7 +75,7 @@ export class HealthProbe {
     lifetime.every(pollMs, 'idle', () => this.#poll())
   }
 
-  /** Describes the problem once it has lasted. Null otherwise. */
+  /** The description of the problem, once it has lasted long enough to be reported. Null otherwise. */
   get reason(): string | null {
     return this.#problem.reason
   }
@@ -73,15 +85,15 @@ export class HealthProbe {
     return this.#failure?.error
   }
 
-  /** Ends the problem. Also call this when real work shows what a probe would show. */
+  /** Clears the current problem. Also call this when a real operation succeeds and so proves what a successful probe would prove. */
   markHealthy(): void {
     this.#failure = null
     this.#problem.reset()
   }
 
   /**
-   * Probes at once, and again after short pauses while `shouldRetry` accepts the error. Never rejects.
-   * The result of a probe that is still running is ignored.
+   * Probes immediately, and retries after short pauses while `shouldRetry` returns true for the error. The result of an
+   * earlier probe that is still in flight is ignored. Never rejects.
    */
   async probeNow(shouldRetry: (error: unknown) => boolean = () => false): Promise<void> {
     if (this.#lifetime.isClosed) return
@@ -95,14 +107,14 @@ export class HealthProbe {
       await retry(this.#probe, { shouldRetry: recordFailure, signal: this.#lifetime.signal, baseMs: 5, maxMs: 100 })
       if (this.#running === run) this.markHealthy()
     } catch {
-      // `passes` has recorded the failure.
+      // `recordFailure` has already recorded the error.
     }
     if (this.#running === run) this.#running = null
   }
 
   #poll(): void {
     this.#polls += 1
-    // The lifetime does not track the probe, so that closing never waits for a silent server.
+    // The lifetime does not track the probe, so that closing never waits for an unresponsive server.
     if (this.#running === null && (this.#failure !== null || this.#polls % pollsPerProbe === 0)) detach(this.probeNow())
     const reason = this.#failure !== null ? errorMessage(this.#failure.error) : this.#running !== null ? this.#noResponseReason : null
     if (reason !== null) this.#problem.record(reason)

@@ -1,8 +1,8 @@
 /**
- * For how long a sign of life that another process writes has not changed.
+ * Measures how long the heartbeat value of another process has been unchanged.
  *
- * Only the monotonic clock of this process is read, so no two clocks are compared.
- * The silence begins when a sign is first seen, however old that sign is.
+ * Only the monotonic clock of this process is used, so the clocks of two processes are never compared. The age starts
+ * at zero when a value is first observed, regardless of when that value was written.
  */
 export class HeartbeatAge<Heartbeat extends string | number | null> {
   #heartbeat: Heartbeat | undefined
@@ -10,10 +10,11 @@ export class HeartbeatAge<Heartbeat extends string | number | null> {
   #ageMs = 0
 
   /**
-   * Notes the sign as it is at `now`, and returns the silence in milliseconds.
+   * Records the heartbeat value that was read at time `now`, and returns how long the value has been unchanged, in
+   * milliseconds.
    *
-   * At most `gapMsMax` of the time since the last look counts: while this process
-   * stood still or could not read the sign, the other may have been unable to write it.
+   * At most `gapMsMax` of the time since the previous observation counts. While this process was paused or could not
+   * read the heartbeat, the other process may have been unable to write it.
    */
   observe(heartbeat: Heartbeat, now: number, gapMsMax = Number.POSITIVE_INFINITY): number {
     this.#ageMs = heartbeat === this.#heartbeat ? this.#ageMs + Math.min(now - this.#observedAt, gapMsMax) : 0
@@ -22,7 +23,7 @@ export class HeartbeatAge<Heartbeat extends string | number | null> {
     return this.#ageMs
   }
 
-  /** The silence at `now`, in milliseconds, if the sign has not changed since the last look. */
+  /** Returns the age of the heartbeat at time `now`, in milliseconds, assuming that it has not changed since the last observation. */
   msAt(now: number): number {
     return this.#ageMs + (now - this.#observedAt)
   }

@@ -1,19 +1,19 @@
 /**
- * A time limit for something that answers. When this process stood still as the time
- * ran out, perhaps with its whole machine, that time is given back once, up to `ms`;
- * and what has come meanwhile is read before the answer is late. Returns what ends
- * the limit.
+ * Starts a timeout for an I/O response, and returns a function that cancels the timeout.
  *
- * `onTimeout` gets the moment, on the clock of `performance.now()`, until which all that
- * had come is read: what one limit watches for several, and was due later, may have
- * its answer unread.
+ * If the timer fires late because this process or its whole machine was paused, the timeout is extended once by that
+ * delay, but by at most `ms`. Data that has arrived in the meantime is read before `onTimeout` is called.
  *
- * Browsers load this with the client: there a timer is a number.
+ * `onTimeout` receives the `performance.now()` time up to which all incoming data has been read. This matters if one
+ * timer watches several calls: a call with a later deadline may have a response that has not been read yet.
+ *
+ * Browsers load this file as part of the client, so it must also work where a timer is a number.
  */
 export function ioTimeout(ms: number, onTimeout: (readUntil: number) => void): () => void {
   const dueAt = performance.now() + ms
   const waitForIo = (): void => {
-    // Timers come before what has arrived: that is read until the next one.
+    // The event loop runs timers before it reads incoming data. Wait for one more timer, so that data that has already arrived is
+    // read first.
     timer = setTimeout(onTimeout, 0, performance.now())
   }
   const onDue = (): void => {

@@ -1,16 +1,16 @@
 /**
- * The one way to close. Whatever has an end has a lifetime: an engine, a consumer,
- * one connection of several in a row, one turn as the owner.
+ * The standard mechanism for closing things. Everything that can end has a `Lifetime`: for example an engine, a
+ * consumer, one connection in a series of reconnects, or one term as the owner.
  *
- *   open ── close() ──> closing ── its ending has run ──> closed
+ *   open ── close() ──> closing ── shutdown has finished ──> closed
  *
- * What must hold from the moment of `close()`:
- * - no call begins, and no timer fires;
- * - who waits in `untilClosed` is refused at once, and what comes for him later is given back;
- * - every `close()` gives the same promise, also one that the ending itself makes.
+ * From the moment that `close()` is called:
+ * - No new call starts, and no timer fires.
+ * - Callers that wait in `untilClosed` are rejected immediately, and results that arrive later are released.
+ * - Every `close()` returns the same promise, even a `close()` that the shutdown function itself calls.
  *
- * What was asked under one lifetime is not answered under the next: take the lifetime
- * into a constant before the `await`, and wait with `untilClosed`.
+ * A request that was made under one lifetime must not have its response handled under the next lifetime. To ensure
+ * this, store the lifetime in a constant before the `await`, and wait with `untilClosed`.
  */
 import { setMaxListeners } from 'node:events'
 import { deferred } from './deferred.ts'
@@ -18,7 +18,7 @@ import { detach, reportDefect } from './detach.ts'
 import { isThenable } from './thenable.ts'
 import { withCancellation, type Release } from './timeout.ts'
 
-/** A timer that is `busy` keeps the process alive, one that is `idle` does not. */
+/** A 'busy' timer keeps the process alive. An 'idle' timer does not. */
 export type TimerKind = 'busy' | 'idle'
 
 export class Lifetime {
@@ -28,17 +28,17 @@ export class Lifetime {
   #abortController: AbortController | null = null
   #closed: Promise<void> | null = null
 
-  /** `closedError` makes the error of those who come too late. */
+  /** `closedError` creates the error that callers receive once the lifetime is closed. */
   constructor(closedError: () => Error = () => new Error('It is closed.')) {
     this.#closedError = closedError
   }
 
-  /** Whether `close()` was called. */
+  /** True if `close()` has been called. */
   get isClosed(): boolean {
     return this.#closed !== null
   }
 
-  /** Aborts at `close()`, with the refusal as its reason. Any number may listen. */
+  /** A signal that aborts when `close()` is called, with the closed error as its reason. The signal allows any number of listeners. */
   get signal(): AbortSignal {
     if (this.#abortController === null) {
       this.#abortController = new AbortController()
@@ -48,12 +48,15 @@ export class Lifetime {
     return this.#abortController.signal
   }
 
-  /** Throws the refusal when it is over. */
+  /** Throws the error from `closedError` if the lifetime is closed. */
   throwIfClosed(): void {
     if (this.#closed !== null) throw this.#closedError()
   }
 
-  /** Calls `end` at `close()`, before the ending, or now when it is over. Returns what takes that back. */
+  /**
+   * Calls `end` when the lifetime closes, before the shutdown function runs. Calls `end` immediately if the lifetime is
+   * already closed. Returns a function that removes the listener.
+   */
   onClose(end: () => void): () => void {
     const once = (): void => end()
     if (this.#closed !== null) end()
@@ -61,10 +64,10 @@ export class Lifetime {
     return () => this.#closeListeners.delete(once)
   }
 
-  /** Begins `work` unless it is over, and keeps it. */
+  /** Starts `work` and tracks it, so that `settled` waits for it. Rejects without starting the work if the lifetime is closed. */
   async call<T>(work: () => Promise<T>): Promise<T> {
     this.throwIfClosed()
-    // Kept before it begins: its first lines may close.
+    // Track the call before starting it, because the synchronous part of `work` may already call `close()`.
     const done = deferred<void>()
     detach(this.track(done.promise))
     try {
@@ -74,19 +77,22 @@ export class Lifetime {
     }
   }
 
-  /** Has `settled` wait for work that runs already. Its rejection stays for the caller to hear. */
+  /** Makes `settled` wait for work that is already running. The caller must still handle a rejection of the returned promise. */
   track<T>(work: Promise<T>): Promise<T> {
     const tracked = work.finally(() => this.#running.delete(work))
     this.#running.add(work)
     return tracked
   }
 
-  /** Resolves when nothing runs that is kept, also what that has begun meanwhile. Never rejects. */
+  /** Resolves when all tracked work has finished, including tracked work that starts during the wait. Never rejects. */
   async settled(): Promise<void> {
     while (this.#running.size > 0) await Promise.allSettled(this.#running)
   }
 
-  /** Waits for `work` as long as it is not over; then throws the refusal. What comes later goes to `release`. */
+  /**
+   * Waits for `work`, but rejects with the closed error as soon as the lifetime closes. A result that arrives after
+   * that is passed to `release`.
+   */
   untilClosed<T>(work: PromiseLike<T>, release?: Release<T>): Promise<T> {
     const throwClosed = (): never => {
       throw this.#closedError()
@@ -94,7 +100,10 @@ export class Lifetime {
     return withCancellation(work, (cancel) => this.onClose(cancel), throwClosed, release)
   }
 
-  /** Calls `action` once after `ms`, unless it is over by then, and keeps what it returns. Returns what cancels it. */
+  /**
+   * Calls `action` once after `ms` milliseconds, unless the lifetime closes first. If `action` returns a promise,
+   * `settled` waits for it. Returns a function that cancels the timer.
+   */
   after(ms: number, kind: TimerKind, action: () => unknown): () => void {
     const onDue = (): void => {
       cancel()
@@ -105,7 +114,10 @@ export class Lifetime {
     return cancel
   }
 
-  /** As `after`, again and again, also after a failure. A turn is left out while the promise of the last one is pending. */
+  /**
+   * Like `after`, but calls `action` every `ms` milliseconds, even after a failure. A call is skipped while the promise
+   * of the previous call is pending.
+   */
   every(ms: number, kind: TimerKind, action: () => unknown): () => void {
     let isRunning = false
     const onDone = (): void => {
@@ -120,8 +132,8 @@ export class Lifetime {
   }
 
   /**
-   * Ends it: the first call runs `shutdown`, at once. That says in which order things end,
-   * and for how long it waits for `settled()`. Without one, `settled()` is all.
+   * Closes the lifetime. The first call runs `shutdown` immediately. `shutdown` determines the order in which resources
+   * are closed, and how long to wait for `settled()`. The default only waits for `settled()`.
    */
   close(shutdown: () => PromiseLike<unknown> | undefined = () => this.settled()): Promise<void> {
     if (this.#closed !== null) return this.#closed
@@ -143,7 +155,7 @@ export class Lifetime {
     return closed.promise
   }
 
-  /** Ends it, and waits for nothing. */
+  /** Closes the lifetime without waiting for tracked work. */
   end(): void {
     if (this.#closed === null) detach(this.close(() => undefined))
   }

@@ -1,26 +1,34 @@
 /**
- * The one way to try a call again. It has no defaults: who repeats says which errors
- * pass by themselves, and what ends the tries. So an error that will never pass is
- * not repeated for ever in silence.
+ * The standard mechanism for retrying a call. It deliberately has no defaults: each caller must state which errors are
+ * transient, and what stops the retries. This prevents a permanent error from being retried silently forever.
  */
 import { backoffMs, pause } from './backoff.ts'
 import { HeadraceError } from '../errors/errors.ts'
 
 export interface RetryOptions {
-  /** Whether another try may succeed after this failure, the `attempt`th. Also the place to tell of it. */
+  /**
+   * Returns true if another attempt may succeed after this error. `attempt` is the number of the failed attempt,
+   * starting at 1. This callback is also the place to report the failure.
+   */
   readonly shouldRetry: (error: unknown, attempt: number) => boolean
-  /** Ends the tries, and the pause between them. A call that is on its way is waited for. */
+  /** Stops the retries, and interrupts the pause between them. An attempt that is already in flight is still awaited. */
   readonly signal: AbortSignal | undefined
-  /** A try that fails later than this after the first began is the last. */
+  /**
+   * The time limit for retries, in milliseconds from the start of the first attempt. An attempt that fails after this
+   * time is not retried.
+   */
   readonly maxElapsedMs?: number
   readonly baseMs: number
   readonly maxMs: number
   readonly random?: () => number
-  /** The pause of another clock. */
+  /** Replaces the function that waits between attempts, so that a different clock can be used. */
   readonly pause?: (ms: number, signal?: AbortSignal) => Promise<void>
 }
 
-/** What `call` gives. Throws its last error when that does not pass, or signal or patience end the tries. The first try is always made. */
+/**
+ * Calls `call` until it succeeds, and returns its result. Throws the last error if `shouldRetry` returns false, the
+ * signal aborts, or `maxElapsedMs` has elapsed. The first attempt is always made.
+ */
 export async function retry<T>(call: () => PromiseLike<T> | T, options: RetryOptions): Promise<T> {
   const { shouldRetry, signal, maxElapsedMs = Number.POSITIVE_INFINITY, baseMs, maxMs, random, pause: wait = pause } = options
   const deadline = performance.now() + maxElapsedMs
@@ -35,7 +43,10 @@ export async function retry<T>(call: () => PromiseLike<T> | T, options: RetryOpt
   }
 }
 
-/** Whether the table of errors says that the same call may succeed later. Whatever is not ours does not pass. */
+/**
+ * Returns true if the error table marks this error as retryable, which means that the same call may succeed later. Only
+ * a `HeadraceError` can be retryable.
+ */
 export function isRetryable(error: unknown): error is HeadraceError {
   return HeadraceError.is(error) && error.retryable
 }

@@ -1,4 +1,4 @@
-/** A semaphore within one process: so many callers work at once, and the others wait, first come, first served. */
+/** An in-process semaphore. At most `max` callers hold a permit at the same time, and further callers wait in arrival order. */
 export class Semaphore {
   readonly #max: number
   readonly #waiters = new Set<() => void>()
@@ -16,14 +16,14 @@ export class Semaphore {
     return this.#waiters.size
   }
 
-  /** True when it is the caller's turn at once. */
+  /** Acquires a permit without waiting. Returns false if no permit is free. */
   tryAcquire(): boolean {
     if (this.#acquired >= this.#max) return false
     this.#acquired += 1
     return true
   }
 
-  /** Resolves with true when it is the caller's turn, false when the signal came first. */
+  /** Waits for a permit. Resolves with true when the permit is acquired, or with false if the signal aborts first. */
   acquire(signal?: AbortSignal): Promise<boolean> {
     if (signal?.aborted === true) return Promise.resolve(false)
     if (this.tryAcquire()) return Promise.resolve(true)
@@ -42,7 +42,7 @@ export class Semaphore {
   }
 
   release(): void {
-    // Every commit comes through here, so the common case allocates no iterator.
+    // Avoid allocating an iterator in the common case of no waiters, because every commit calls this method.
     const next = this.#waiters.size === 0 ? undefined : this.#waiters.values().next().value
     if (next === undefined) {
       this.#acquired -= 1
@@ -62,7 +62,7 @@ export class Semaphore {
   }
 }
 
-/** Permits for each of a few names, so that a database or service that hangs takes only its own. */
+/** A separate semaphore for each of a few names, so that a database or service that hangs can use up only its own permits. */
 export class SemaphoresByName {
   readonly #max: number
   readonly #byName = new Map<string, Semaphore>()

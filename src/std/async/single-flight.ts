@@ -1,4 +1,7 @@
-/** Makes a call that runs once at a time: who asks while it runs gets the same answer. (`Coalescer` would let them wait for a newer one.) */
+/**
+ * Wraps `call` so that only one invocation runs at a time. Callers that arrive while it is running share its result. In
+ * contrast, `Coalescer` makes such callers wait for a new invocation.
+ */
 export function singleFlight<T>(call: () => Promise<T>): () => Promise<T> {
   let running: Promise<T> | null = null
   return () => {

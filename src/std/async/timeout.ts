@@ -1,20 +1,20 @@
-/** The two bounds of a wait: a time, and a signal. Neither leaves a timer or a listener behind. */
+/** Limits the wait for a promise with a timeout or an abort signal. Neither function leaves a timer or a listener behind. */
 import { ioTimeout } from './io-timeout.ts'
 import { detach } from './detach.ts'
 
-/** What `withTimeout` gives when the time was up first, unless the caller says otherwise. */
+/** The default result of `withTimeout` when the timeout expires first. */
 export const timedOut: unique symbol = Symbol('timed out')
 
-/** What `withAbort` gives when the signal was first, unless the caller says otherwise. */
+/** The default result of `withAbort` when the signal aborts first. */
 export const aborted: unique symbol = Symbol('aborted')
 
-/** Takes what has come when nobody waits for it any more: a connection, a channel, a lock. */
+/** Releases a result that arrives after the caller has stopped waiting, such as a connection, a channel or a lock. */
 export type Release<T> = (lateValue: T) => unknown
 
 /**
- * Waits for `work`, at most `ms` milliseconds; then the answer is that of
- * `onTimeout`, which may throw. `work` goes on either way. When it comes too late,
- * its value goes to `release`, and its rejection counts as handled.
+ * Waits for `work` for at most `ms` milliseconds. On timeout, returns the result of `onTimeout`, which may also throw.
+ * The timeout does not cancel `work`. If `work` resolves late, its value is passed to `release`. If it rejects late,
+ * the rejection is ignored.
  */
 export function withTimeout<T, TimedOut = typeof timedOut>(
   work: PromiseLike<T>,
@@ -25,7 +25,10 @@ export function withTimeout<T, TimedOut = typeof timedOut>(
   return withCancellation(work, (cancel) => ioTimeout(ms, cancel), onTimeout, release)
 }
 
-/** As `withTimeout`, until the signal aborts. One that has aborted already is first, whatever `work` has. */
+/**
+ * Like `withTimeout`, but waits until the signal aborts. A signal that is already aborted takes precedence, even if
+ * `work` has already settled.
+ */
 export function withAbort<T, Aborted = typeof aborted>(
   work: PromiseLike<T>,
   signal: AbortSignal | undefined,
@@ -41,7 +44,10 @@ export function withAbort<T, Aborted = typeof aborted>(
   return withCancellation(work, watch, onAbort, release)
 }
 
-/** What both are made of, for a bound of another kind: `watch` calls `cancel` when the wait is to end, and returns what ends the watch. */
+/**
+ * The common implementation of `withTimeout` and `withAbort`, which also supports other cancellation conditions.
+ * `watch` must call `cancel` when the wait should end, and must return a function that stops watching.
+ */
 export function withCancellation<T, Cancelled>(
   work: PromiseLike<T>,
   watch: (cancel: () => void) => () => void,

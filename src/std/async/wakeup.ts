@@ -1,15 +1,15 @@
 /**
- * A wake-up that cannot be lost, for one loop that looks for work and then waits:
- * one that comes while the loop looks is remembered, and its next wait ends at once.
+ * A wake-up signal that cannot be lost, for a single loop that checks for work and then waits. A wake-up that arrives
+ * while the loop is checking is remembered, so that the loop's next wait returns immediately.
  */
 import { pause } from './backoff.ts'
 
 export interface WaitLimits {
-  /** Ends the wait. */
+  /** The wait ends when this signal aborts. */
   readonly signal?: AbortSignal | undefined
-  /** The longest wait; without it there is no timer. */
+  /** The longest time to wait, in milliseconds. If omitted, no timer is started. */
   readonly ms?: number | undefined
-  /** The pause of another clock. */
+  /** Replaces the function that waits for `ms`, so that a different clock can be used. */
   readonly pause?: (ms: number, signal: AbortSignal) => Promise<void>
 }
 
@@ -22,7 +22,10 @@ export class Wakeup {
     for (const end of this.#waiters) end()
   }
 
-  /** Resolves at the next `wake()`, or at once when there was one since the last wait. Never rejects. Look again afterwards: it says nothing of why. */
+  /**
+   * Resolves at the next `wake()`, or immediately if `wake()` was called since the last wait. Never rejects. The result
+   * does not say why the wait ended, so check the condition again afterwards.
+   */
   wait({ signal, ms, pause: wait = pause }: WaitLimits = {}): Promise<void> {
     if (signal?.aborted === true) return Promise.resolve()
     if (this.#isPending) {
@@ -34,7 +37,7 @@ export class Wakeup {
       const end = (): void => {
         this.#waiters.delete(end)
         signal?.removeEventListener('abort', end)
-        // With a reason: without one, an error with its stack is made.
+        // Pass an explicit reason. Without one, `abort` creates an error and captures a stack trace.
         timer?.abort(null)
         resolve()
       }

@@ -1,4 +1,7 @@
-/** A queue with both ends open, on a ring of array slots: push, shift and unshift cost the same at any length. */
+/**
+ * A double-ended queue, implemented as a ring buffer. The cost of `push`, `shift` and `unshift` does not depend on the
+ * length of the queue.
+ */
 export class Deque<T> {
   #slots: (T | undefined)[] = new Array<T | undefined>(8)
   #head = 0
@@ -34,7 +37,7 @@ export class Deque<T> {
     return this.#length === 0 ? undefined : this.#slots[this.#head]
   }
 
-  /** By its place from the front, from 0. */
+  /** Returns the item at `index`, where 0 is the front of the queue. */
   at(index: number): T | undefined {
     return index < 0 || index >= this.#length ? undefined : this.#slots[(this.#head + index) & (this.#slots.length - 1)]
   }

@@ -1,4 +1,4 @@
-/** The items by their keys, each group in the order given. `Map.groupBy`, which Node 20 lacks. */
+/** Groups items by key, and preserves their order within each group. Replaces `Map.groupBy`, which Node 20 lacks. */
 export function groupBy<Item, Key>(items: Iterable<Item>, keyOf: (item: Item) => Key): Map<Key, [Item, ...Item[]]> {
   const groups = new Map<Key, [Item, ...Item[]]>()
   for (const item of items) {

@@ -1,17 +1,17 @@
 /**
- * Things by number, for numbers that count up and are soon done with.
+ * A map for short-lived entries whose keys are increasing sequence numbers.
  *
- * A Map would do, but for the garbage collector: V8 links each table that a Map
- * has outgrown to the next one, and leaves in it what stood there. Once such a
- * table is old, everything that came after it counts as alive until the next full
- * collection. At ten thousand requests a second that was a quarter of the CPU of an edge.
+ * A plain Map would work, but it burdens the garbage collector. When a Map outgrows its hash table, V8 links the old
+ * table to the new one and leaves the old entries in place. Once such a table is in the old generation, all later
+ * tables and their entries count as live until the next full collection. At ten thousand requests per second, this cost
+ * a quarter of the CPU time of an edge process.
  */
 interface Page<T> {
   readonly items: (T | undefined)[]
   count: number
 }
 
-/** Numbers of one page: a power of two. */
+/** The number of consecutive keys in one page. It is a power of two. */
 const pageSize = 256
 
 export class SequenceMap<T extends object> {
@@ -26,7 +26,7 @@ export class SequenceMap<T extends object> {
     return this.#pages.get(Math.floor(number / pageSize))?.items[number % pageSize]
   }
 
-  /** Puts a thing under a number, in the place of what stood there. */
+  /** Stores an item under a number, and replaces any previous item with that number. */
   set(number: number, item: T): void {
     const pageIndex = Math.floor(number / pageSize)
     let page = this.#pages.get(pageIndex)
@@ -41,7 +41,7 @@ export class SequenceMap<T extends object> {
     page.items[number % pageSize] = item
   }
 
-  /** Takes out what stands under a number. */
+  /** Removes and returns the item that is stored under a number. */
   remove(number: number): T | undefined {
     const pageIndex = Math.floor(number / pageSize)
     const page = this.#pages.get(pageIndex)
@@ -59,7 +59,7 @@ export class SequenceMap<T extends object> {
     this.#size = 0
   }
 
-  /** In the order in which the numbers count up. */
+  /** Iterates over the items in ascending order of their numbers, provided that the numbers were added in ascending order. */
   *[Symbol.iterator](): Generator<T> {
     for (const { items } of this.#pages.values()) for (const item of items) if (item !== undefined) yield item
   }

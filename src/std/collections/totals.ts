@@ -1,8 +1,8 @@
-/** Sums by name, to which several objects each contribute a number. A gauge of the whole process shows such a sum. */
+/** Named sums, to which several objects each contribute one number. A process-wide gauge metric reports such a sum. */
 export class Totals {
   readonly #sums = new Map<string, number>()
 
-  /** Adds a contributor. The function that it returns replaces the contributor's number, and returns the new sum. */
+  /** Adds a contributor to the sum `name`. Returns a function that replaces the contributor's number and returns the new sum. */
   contributor(name: string): (value: number) => number {
     let own = 0
     return (value) => {

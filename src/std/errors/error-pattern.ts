@@ -1,15 +1,19 @@
-/** What the errors of dead letters have in common: a message without its ids and numbers. */
+/**
+ * Reduces the error message of a dead letter to a pattern without ids and numbers, so that dead letters with the same
+ * cause can be grouped.
+ */
 
 type DeadLetterFields = Readonly<Record<'message' | 'key' | 'id', string>>
 
 const quoted = /"[^"\n]*"|'[^'\n]*'|`[^`\n]*`/g
 const word = /[\p{L}\p{N}_-]+/gu
-/** Marks that are parts of one value: 12.50, 10.0.0.5:5432, a time. */
+/** Matches a sequence of '#' placeholders that came from a single value, such as 12.50, 10.0.0.5:5432 or a time of day. */
 const compoundValue = /#(?:[.,:/+]#)+/g
 
 /**
- * The message with '#' for each word that has a digit, and for the letter's own id and key.
- * An id or key that is a plain word counts only in quotes: the key may be 'a', or 'stock'.
+ * Returns the message with '#' in place of each word that contains a digit, and in place of the dead letter's own id
+ * and key. An id or key that is an ordinary word is replaced only where it is quoted, because a key such as 'a' or
+ * 'stock' may also occur in normal text.
  */
 export function errorPattern({ message, key, id }: DeadLetterFields): string {
   const ownNames = [id, key].filter((name) => name !== '').sort((a, b) => b.length - a.length)

@@ -1,16 +1,16 @@
 /**
- * The one table of errors. Every error that leaves Headrace carries a code of
- * this table; the code is stable, the message names the thing and the remedy.
+ * The table of all error codes. Every error that Headrace reports has a code from this table. The code is stable, and
+ * the message names the affected object and the remedy.
  *
- * `retryable` says whether the same call may succeed later without a change by
- * the caller. `status` is the HTTP status that the server answers with.
+ * `retryable` is true if the same call may succeed later without any change by the caller. `status` is the HTTP status
+ * that the server responds with.
  */
 export interface ErrorEntry {
   readonly status: number
   readonly retryable: boolean
-  /** What happened, in a few words: the `title` of the problem document (RFC 9457). */
+  /** A short summary of the error. It is used as the `title` of the problem document (RFC 9457). */
   readonly title: string
-  /** What the reader should do about it. */
+  /** The action that the user should take to resolve the error. */
   readonly remedy: string
 }
 
@@ -18,7 +18,7 @@ const entry = (status: number, retryable: boolean, title: string, remedy: string
   Object.freeze({ status, retryable, title, remedy })
 
 export const errorTable = Object.freeze({
-  // What a caller sent.
+  // Errors in a caller's request.
   'body-not-json': entry(400, false, 'The body is not JSON', 'Fix the body at the position given in the message. Send JSON as UTF-8.'),
   'body-too-large': entry(413, false, 'The body is too large', "Send a smaller body, or raise the server's limit."),
   'body-too-deep': entry(400, false, 'The body is nested too deeply', 'Flatten the document, or raise jsonDepthMax.'),
@@ -85,7 +85,7 @@ export const errorTable = Object.freeze({
   'request-timeout': entry(408, true, 'The request did not arrive in time', 'Resend the request, and transmit it faster.'),
   'line-too-long': entry(413, false, 'A line of the bulk request is too long', "Send shorter lines, or raise the server's limit."),
 
-  // The limits of the node.
+  // Errors caused by the node's limits or state.
   'overloaded': entry(429, true, 'Too many commands are in flight', 'Send the command again after Retry-After seconds.'),
   'rate-limited': entry(429, true, "Commands exceed the app's rate limit", 'Send the command again after Retry-After seconds.'),
   'streams-full': entry(
@@ -139,7 +139,7 @@ export const errorTable = Object.freeze({
   'outcome-pending': entry(503, true, 'The command is safely stored but has no outcome yet', "Request the outcome by the command's id."),
   'wait-aborted': entry(499, true, 'The caller stopped waiting', "Request the outcome by the command's id."),
 
-  // What the app's own code did.
+  // Errors in the app's own code.
   'handler-failed': entry(500, false, "The app's code failed", "See the dead letter (headrace dlq show) or the node's log."),
   'handler-died': entry(
     500,
@@ -178,7 +178,7 @@ export const errorTable = Object.freeze({
   'query-failed': entry(500, true, "The query failed in the app's code", "See the node's log."),
   'query-timeout': entry(504, true, 'The query timed out', 'Make the query cheaper, or raise queryTimeoutMs.'),
 
-  // Databases, and home.
+  // Errors of the app's databases, including home.
   'sql-failed': entry(500, false, 'A statement failed', 'Correct the statement named in the message.'),
   'row-locked': entry(
     503,
@@ -236,7 +236,7 @@ export const errorTable = Object.freeze({
   ),
   'disk-full': entry(503, true, 'The disk is full', 'Free disk space. The node then resumes accepting writes automatically.'),
 
-  // Databases on servers, and transactions over several.
+  // Errors of database servers, and of transactions that span several databases.
   'tables-missing': entry(
     500,
     false,
@@ -318,7 +318,7 @@ export const errorTable = Object.freeze({
     'Make the databases listed by headrace tx ls available again.',
   ),
 
-  // Sagas, TCC, three-phase commit and the services they call.
+  // Errors of sagas, TCC and three-phase commit, and of the services that they call.
   'saga-invalid': entry(500, false, "A saga's definition is not valid", 'Correct the definition as described in the message.'),
   'saga-id-invalid': entry(400, false, "The run's id is not valid", 'Use 1 to 128 visible ASCII characters.'),
   'saga-unknown': entry(
@@ -360,7 +360,7 @@ export const errorTable = Object.freeze({
   'call-late': entry(409, false, 'The call arrived after the branch was cancelled', 'No action is needed. The branch stays cancelled.'),
   'call-early': entry(409, false, 'The call confirms a branch whose try step never ran', "Call the branch's try step first."),
 
-  // The cache.
+  // Errors of the cache.
   'cache-key-invalid': entry(400, false, 'The cache key is not valid', 'Use a string of 1 to 512 bytes without unpaired surrogates.'),
   'cache-value-invalid': entry(500, false, 'The value cannot be cached', "Return plain data that the namespace's serializer can write."),
   'cache-load-timeout': entry(504, true, 'The cache load timed out', 'Make the load cheaper, or raise hardTimeoutMs.'),
@@ -385,7 +385,7 @@ export const errorTable = Object.freeze({
   ),
   'cache-closed': entry(503, true, 'The cache is closed', 'Do not use a cache after close().'),
 
-  // Engines: the servers that a driver talks to.
+  // Errors of engines, which are the servers that the drivers connect to.
   'engine-unavailable': entry(
     503,
     true,
@@ -401,7 +401,7 @@ export const errorTable = Object.freeze({
   ),
   'engine-failed': entry(500, false, 'An engine returned an error', 'Fix the problem described in the message.'),
 
-  // Locks.
+  // Errors of locks.
   'lock-key-invalid': entry(
     400,
     false,
@@ -431,7 +431,7 @@ export const errorTable = Object.freeze({
   ),
   'lease-lost': entry(503, true, 'The lease was lost', 'Stop writing under this lease. Acquire the lock again and start over.'),
 
-  // The message queue.
+  // Errors of the message queue.
   'message-invalid': entry(
     400,
     false,
@@ -473,7 +473,7 @@ export const errorTable = Object.freeze({
   ),
   'queue-closed': entry(503, true, 'The queue is closed', 'Do not use a queue after close().'),
 
-  // Balancers in front of nodes.
+  // Errors of the load balancers in front of the nodes.
   'balancer-missing': entry(500, false, 'The load balancer is not installed', 'Install the balancer as described in the message.'),
   'balancer-refused': entry(
     500,
@@ -496,7 +496,7 @@ export const errorTable = Object.freeze({
     'Change where the nodes listen, as described in the message.',
   ),
 
-  // The client.
+  // Errors of the HTTP client.
   'node-unreachable': entry(503, true, 'No node could be reached', 'Correct the URL given in the message, or start the node.'),
   'url-redirected': entry(502, false, "The app's URL redirects", 'Use the URL given in the message.'),
   'answer-unreadable': entry(
@@ -506,7 +506,7 @@ export const errorTable = Object.freeze({
     'Use the URL of a Headrace app, including its route prefix.',
   ),
 
-  // Set-up and operation.
+  // Errors in configuration, startup and administration.
   'option-unknown': entry(500, false, 'There is no such option', 'Use the name suggested in the message.'),
   'option-invalid': entry(500, false, 'An option has a value that is not valid', 'Correct the value as described in the message.'),
   'app-invalid': entry(500, false, "The app's definition is not valid", 'Correct the definition as described in the message.'),

@@ -1,16 +1,16 @@
-/** The error that leaves Headrace: its code is one of `error-table.ts`. */
+/** Defines `HeadraceError`, the class of all errors that Headrace reports. The error codes are listed in `error-table.ts`. */
 import { type ErrorCode, errorTable } from './error-table.ts'
 import { errorMessage, fieldOf, isInstance, textFieldOf } from './thrown.ts'
 
 export interface ErrorOptions {
-  /** Facts for the reader and for programs, as plain data. Never secrets. */
+  /** Additional information for people and programs, as plain data. It never contains secrets. */
   readonly details?: Readonly<Record<string, unknown>> | undefined
-  /** When a retryable call is worth repeating, in milliseconds from now. */
+  /** How long to wait before retrying a retryable call, in milliseconds. */
   readonly retryAfterMs?: number | undefined
   readonly cause?: unknown
 }
 
-/** An error of Headrace: `code` is stable, `message` says what happened and what to do. */
+/** An error reported by Headrace. `code` is stable across versions, and `message` says what happened and what to do. */
 export class HeadraceError extends Error {
   readonly code: ErrorCode
   readonly details: Readonly<Record<string, unknown>> | undefined
@@ -33,7 +33,10 @@ export class HeadraceError extends Error {
     return errorTable[this.code].retryable
   }
 
-  /** The same error by shape, so that two copies of the package in one process understand each other. */
+  /**
+   * Returns true if `error` is a `HeadraceError`. Checks the shape instead of the class, so that two copies of the
+   * package in one process recognize each other's errors.
+   */
   static is(error: unknown): error is HeadraceError {
     return (
       isInstance(error, Error) &&
@@ -44,12 +47,18 @@ export class HeadraceError extends Error {
   }
 }
 
-/** An error of ours as it is; anything else under `code`, with its reason as the message. */
+/**
+ * Returns a `HeadraceError` unchanged. Wraps any other thrown value in a new `HeadraceError` with the given `code` and
+ * the value's message.
+ */
 export function headraceErrorOf(thrown: unknown, code: ErrorCode): HeadraceError {
   return HeadraceError.is(thrown) ? thrown : new HeadraceError(code, errorMessage(thrown), { cause: thrown })
 }
 
-/** Whether TLS to a server has failed. That may pass, but at a first start it is a wrong setting. */
+/**
+ * Returns true if a TLS connection to a server has failed. Such a failure may be transient, but on the first start it
+ * indicates a wrong setting.
+ */
 export function isTlsFailure(error: HeadraceError): boolean {
   return error.details?.['tls'] === true
 }

@@ -1,31 +1,33 @@
 /**
- * The one place that looks at what was thrown. Code of the user and drivers may
- * throw anything, and a look at it may throw again: `String()` for an object
- * without a prototype, a getter, even `instanceof` for a revoked Proxy.
+ * All inspection of thrown values goes through this file. User code and drivers may throw any value, and inspecting
+ * that value may throw again. Examples are `String()` on an object without a prototype, a getter, and even `instanceof`
+ * on a revoked Proxy.
  *
- * Nothing here throws, whatever it is given. It imports nothing: browsers load it.
+ * The functions in this file never throw, whatever value they inspect. The file imports nothing, because browsers load
+ * it.
  */
 
-/** The longest reason, unless the caller names another limit. */
+/** The default for the maximum length of the text that `errorMessage` returns. */
 const reasonCharactersMax = 2_000
-/** Levels of causes, lists and fields that a reason follows. */
+/** The maximum depth to which nested causes, lists and fields are followed when an error is described. */
 const depthMax = 4
-/** Objects that are looked at for one reason. */
+/** The maximum number of objects that are inspected to describe one error. */
 const objectsMax = 32
-/** Entries of a list, and names of fields, that are shown. */
+/** The maximum number of list entries or field names that an error description shows. */
 const entriesMax = 5
 const fieldCharactersMax = 100
 
-/** The fields whose values are shown. Any other may hold a secret, and is only named. */
+/** The fields whose values appear in an error description. Any other field may contain a secret, so only its name appears. */
 const descriptiveFields = ['code', 'status', 'statusCode', 'statusText', 'error', 'reason', 'title', 'detail', 'cause']
 
 /**
- * Why something failed, from whatever was thrown. The text is never empty, and
- * every database can store it: a zero character or half a surrogate pair becomes U+FFFD.
+ * Returns a description of any thrown value. The text is never empty. Every database can store it, because NUL
+ * characters and unpaired surrogates are replaced with U+FFFD.
  *
- * It is the `message`, if there is one. Otherwise it is the inner `errors` (Node.js
- * has one for each address of a host, and no message), the `code` and the `cause` of
- * an error, or the outline of an object: `{ status: 502, headers }`.
+ * The description is the `message`, if there is one. Otherwise it is the first of these that applies:
+ * - The nested `errors`. Node.js reports one error for each address of a host, and no overall message.
+ * - The `code` and the `cause` of an error.
+ * - An outline of an object, such as `{ status: 502, headers }`.
  */
 export function errorMessage(thrown: unknown, charactersMax = reasonCharactersMax): string {
   const text = attempt(() => describe(thrown, 0, new Set())) || 'no reason given'
@@ -35,37 +37,40 @@ export function errorMessage(thrown: unknown, charactersMax = reasonCharactersMa
     .replace(/\p{Surrogate}/gu, '\uFFFD')
 }
 
-/** A field of what was thrown; undefined when it has none, or when reading it throws. */
+/** Returns a field of a thrown value. Returns undefined if the field is missing, or if reading it throws. */
 export function fieldOf(thrown: unknown, name: string): unknown {
   return attempt(() => (thrown as Readonly<Record<string, unknown>> | null | undefined)?.[name])
 }
 
-/** The same for a field that should be a text, such as `code`; empty when it is none. */
+/** Like `fieldOf`, but for a field that should be a string, such as `code`. Returns an empty string if the value is not a string. */
 export function textFieldOf(thrown: unknown, name: string): string {
   const value = fieldOf(thrown, name)
   return typeof value === 'string' ? value : ''
 }
 
-/** `instanceof` that does not throw. */
+/** Like `instanceof`, but never throws. */
 export function isInstance<T>(thrown: unknown, type: abstract new (...args: never[]) => T): thrown is T {
   return attempt(() => thrown instanceof type) === true
 }
 
-/** Also an error of another realm: under Jest, the errors of Node.js itself are no instances of `Error`. */
+/**
+ * Returns true for an `Error`, including one from another JavaScript realm. Under Jest, the errors that Node.js itself
+ * creates are not instances of `Error`.
+ */
 export function isError(thrown: unknown): thrown is Error {
   return isInstance(thrown, Error) || attempt(() => Object.prototype.toString.call(thrown)) === '[object Error]'
 }
 
 /**
- * Calls `log` with an error as it is, for its stack and its fields. What is no
- * error goes as its reason, and so does an error that the logger cannot read:
- * pino follows every cause, and writes to the error, which may be frozen.
+ * Passes an error to `log` unchanged, so that its stack and its fields are logged. Passes only the text from
+ * `errorMessage` if the value is not an error, or if the logger fails on it. The logger can fail because pino follows
+ * every cause and modifies the error, which may be frozen.
  */
 export function logThrown(thrown: unknown, log: (err: Error | string) => void): void {
   try {
     if (isError(thrown)) return log(thrown)
   } catch {
-    // A logger that fails for a reason of its own fails again below.
+    // Fall back to logging the message. If the logger itself is broken, the call below throws again.
   }
   log(errorMessage(thrown))
 }
@@ -78,7 +83,10 @@ function attempt<T>(read: () => T): T | undefined {
   }
 }
 
-/** Empty when the value says nothing, has been described already, or is beyond the limits. */
+/**
+ * Describes a value. Returns an empty string if the value has no useful content, has already been described, or exceeds
+ * the limits on depth and object count.
+ */
 function describe(value: unknown, depth: number, seen: Set<unknown>): string {
   if (typeof value === 'function') return `function ${textFieldOf(value, 'name')}`.trim()
   if (typeof value !== 'object' || value === null) return String(value).trim().slice(0, reasonCharactersMax)
@@ -106,7 +114,10 @@ function describeList(list: readonly unknown[], describePart: (part: unknown) =>
   return texts.join('; ')
 }
 
-/** What an object with a `toString` of its own says. Bytes are data, not a reason. */
+/**
+ * Returns the result of the object's custom `toString`, or an empty string if it has none. Buffers and typed arrays are
+ * skipped, because they contain data and not an error description.
+ */
 function ownText(value: object): string {
   const text = ArrayBuffer.isView(value) ? '' : (attempt(() => String(value)) ?? '')
   return text.startsWith('[object ') ? '' : text.trim().slice(0, reasonCharactersMax)

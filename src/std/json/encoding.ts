@@ -1,18 +1,20 @@
 /**
- * Text as editors and shells save it, turned into UTF-8.
+ * Converts text that was saved by editors and shells to UTF-8.
  *
- * Only a byte order mark selects another encoding: UTF-16, which Windows
- * PowerShell writes. Nothing is guessed, and nothing is replaced: half a
- * character of UTF-16 becomes bytes that are not UTF-8, so the reader refuses
- * the text at that place.
+ * The only other supported encoding is UTF-16, which Windows PowerShell writes. It is recognized only by its byte order
+ * mark. The encoding is never guessed, and invalid input is never repaired. An incomplete UTF-16 character is converted
+ * to bytes that are invalid UTF-8, so that the parser rejects the text at that position.
  */
 
 const emptyBuffer = Buffer.alloc(0)
 
-/** A surrogate in the form of UTF-8, which forbids it. */
+/** A surrogate code point in UTF-8 form. UTF-8 forbids surrogates, so this sequence is always invalid. */
 const encodedSurrogate = Buffer.from([0xed, 0xa0, 0x80])
 
-/** Turns a stream into UTF-8, wherever its chunks are cut. A byte order mark stays, as that of UTF-8. Holds 3 bytes at most. */
+/**
+ * Converts a stream to UTF-8, regardless of where its chunk boundaries fall. A byte order mark is preserved, in its
+ * UTF-8 form. Buffers at most 3 bytes between chunks.
+ */
 export class Utf8Stream {
   #encoding: 'utf-8' | 'utf-16le' | 'utf-16be' | undefined
   #pending: Buffer = emptyBuffer
@@ -38,7 +40,7 @@ export class Utf8Stream {
     return encodeUtf8(units.toString('utf16le'))
   }
 
-  /** What is left when the stream has ended. */
+  /** Returns the remaining output at the end of the stream. An incomplete UTF-16 character is returned as invalid UTF-8. */
   finish(): Buffer {
     return this.#pending.length === 0 || this.#encoding === undefined ? this.#pending : encodedSurrogate
   }
@@ -48,7 +50,7 @@ function encodeUtf8(text: string): Buffer {
   const bytes = Buffer.from(text)
   let from = 0
   let offset = 0
-  // Buffer.from has written U+FFFD for each, which has three bytes too.
+  // `Buffer.from` has replaced each unpaired surrogate with U+FFFD. Overwrite it with the invalid sequence, which is also three bytes long.
   for (const { index } of text.matchAll(/\p{Surrogate}/gu)) {
     offset += Buffer.byteLength(text.slice(from, index))
     offset += encodedSurrogate.copy(bytes, offset)
@@ -57,14 +59,14 @@ function encodeUtf8(text: string): Buffer {
   return bytes
 }
 
-/** Where the text begins that follows the byte order marks of UTF-8 at `start`. */
+/** Skips any UTF-8 byte order marks at `start`, and returns the index at which the text begins. */
 export function skipByteOrderMarks(bytes: Buffer, start: number, end: number): number {
   let at = start
   while (bytes[at] === 0xef && at + 2 < end && bytes[at + 1] === 0xbb && bytes[at + 2] === 0xbf) at += 3
   return at
 }
 
-/** A whole text in UTF-8, without a byte order mark. The caller still checks that the bytes are valid. */
+/** Converts a complete text to UTF-8 without a byte order mark. The caller must still check that the bytes are valid. */
 export function utf8Of(bytes: Buffer): Buffer {
   if ((bytes[0] ?? 0) < 0xef) return bytes
   const stream = new Utf8Stream()
@@ -73,7 +75,7 @@ export function utf8Of(bytes: Buffer): Buffer {
 }
 
 export interface EncodingFault {
-  /** Index of the first wrong byte. */
+  /** The index of the first invalid byte. */
   readonly at: number
   readonly what: string
   readonly remedy: string
@@ -86,14 +88,17 @@ const signatures: readonly (readonly [hex: RegExp, what: string, remedy: string]
   [/^(?:0000feff|00[2-7]|[2-7].00|000000[2-7])/, 'the text is UTF-32, or UTF-16 without a byte order mark', 'Save it as UTF-8.'],
 ]
 
-/** What the first bytes say against all that follows them; null when they may begin a text. */
+/**
+ * Detects from the first bytes that the input is not UTF-8 text, for example because it is compressed or is UTF-32.
+ * Returns null if the bytes could be the start of a text.
+ */
 export function signatureFault(bytes: Buffer): EncodingFault | null {
   const head = bytes.toString('hex', 0, 4)
   const found = signatures.find(([hex]) => hex.test(head))
   return found === undefined ? null : { at: 0, what: found[1], remedy: found[2] }
 }
 
-/** The first byte that is not UTF-8 (RFC 3629, section 4); null when there is none. */
+/** Finds the first byte that is not valid UTF-8 (RFC 3629, section 4). Returns null if all bytes are valid. */
 export function utf8Fault(bytes: Buffer): EncodingFault | null {
   for (let at = 0; at < bytes.length; ) {
     const lead = bytes[at] as number
@@ -112,7 +117,10 @@ export function utf8Fault(bytes: Buffer): EncodingFault | null {
   return null
 }
 
-/** The second byte has narrower bounds where it would make an overlong form, a surrogate, or more than U+10FFFF. */
+/**
+ * Returns true if `byte` is valid at position `index` of a UTF-8 sequence. After some lead bytes, the second byte has a
+ * narrower range, which excludes overlong forms, surrogates, and code points above U+10FFFF.
+ */
 function isContinuationByte(lead: number, index: number, byte: number): boolean {
   if (index > 1) return byte >= 0x80 && byte <= 0xbf
   return byte >= (lead === 0xe0 ? 0xa0 : lead === 0xf0 ? 0x90 : 0x80) && byte <= (lead === 0xed ? 0x9f : lead === 0xf4 ? 0x8f : 0xbf)

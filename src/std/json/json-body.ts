@@ -1,13 +1,13 @@
 /**
- * Reads a JSON text that a stranger wrote.
+ * Parses JSON from an untrusted client.
  *
- * - A byte order mark is dropped, and UTF-16 that has one is read. Other bytes
- *   that are not UTF-8 are refused: to replace them would change the input, and
- *   with it the meaning of a retry.
- * - Nesting is counted on the bytes, before anything is built, so that no
- *   text can exhaust the stack of what looks at the value later.
- * - `__proto__` as a key, and `prototype` inside of `constructor`, are refused:
- *   they poison prototypes as soon as somebody copies the value key by key.
+ * - A byte order mark is removed, and UTF-16 with a byte order mark is accepted. Any other input that is not UTF-8 is
+ *   refused. Replacing invalid bytes would change the input, and so change which requests count as retries of the same
+ *   command.
+ * - The nesting depth is checked on the raw bytes before parsing, so that no input can overflow the stack of code that
+ *   processes the value later.
+ * - The key `__proto__`, and the key `prototype` inside `constructor`, are refused. They cause prototype pollution as
+ *   soon as any code copies the value key by key.
  */
 import { utf8Of } from './encoding.ts'
 import { HeadraceError } from '../errors/errors.ts'
@@ -17,9 +17,9 @@ import { jsonText } from './json-checks.ts'
 const quote = 0x22
 const backslash = 0x5c
 
-/** Whether the JSON text from `start` to `end` nests deeper than `max` levels. Brackets inside strings do not count. */
+/** Returns true if the JSON text from `start` to `end` is nested more than `max` levels deep. Brackets inside strings do not count. */
 export function isTooDeep(bytes: Uint8Array, start: number, end: number, max: number): boolean {
-  // A text that nests n levels has at least n opening brackets and, to be whole, as many closing ones.
+  // A short text cannot be too deep: valid JSON with n levels has at least n opening and n closing brackets.
   if (end - start < 2 * max) return false
   let depth = 0
   for (let index = start; index < end; index++) {
@@ -37,7 +37,7 @@ export function isTooDeep(bytes: Uint8Array, start: number, end: number, max: nu
   return false
 }
 
-/** Texts that may hold a forbidden key, written plainly or with escapes; all others need no second look. */
+/** Returns true if the text might contain a forbidden key, written literally or with escapes. Only such texts need the full check. */
 function mayHaveForbiddenKey(text: string): boolean {
   return text.includes('"__proto__"') || text.includes('"constructor"') || text.includes('\\u')
 }
@@ -66,28 +66,31 @@ const bodySource: JsonSource = {
   severalRemedy: 'Send one value, or send many commands as application/x-ndjson.',
 }
 
-/** Bounds the work of `flatName`, which looks for each name in the rest of the text. */
+/**
+ * The largest body that is tested against `flatObject`. The limit bounds the cost of `flatName`, which searches the
+ * rest of the text for a duplicate of each name.
+ */
 const flatBytesMax = 512
 const flatName = /"([A-Za-z]\w*)":(?!.*"\1":)/.source
 const flatValue = /"[ !#-[\]-~]*"|0|-?[1-9]\d{0,14}|true|false|null/.source
 /**
- * An object of ASCII texts, whole numbers, booleans and nulls, without white space, escapes or a name
- * that comes twice. No check has anything to find in it, and `jsonText` would write it as it is.
+ * Matches a JSON object whose values are ASCII strings, integers, booleans or nulls, and which has no whitespace,
+ * escapes or duplicate names. Such a text passes every check, and `jsonText` would serialize it unchanged.
  */
 const flatObject = new RegExp(`^\\{(?:${flatName}(?:${flatValue})(?:,(?=")|(?=\\}$)))+\\}$`)
 
 /**
- * The JSON text of a body, as `jsonText` writes it. Throws as `parseBody` does.
+ * Returns the JSON text of a request body, in the form that `jsonText` produces. Throws the same errors as `parseBody`.
  *
- * A flat object is only recognised, and parsed once, by the owner. To parse it and write
- * it again here is a tenth of what an order costs an edge.
+ * A flat object is only matched against a pattern here, and is parsed just once, by the owner process. Parsing and
+ * serializing it here would take a tenth of the time that an edge process spends on an order command.
  */
 export function bodyText(bytes: Buffer, depthMax: number, source: JsonSource = bodySource): string {
   const text = bytes.length <= flatBytesMax ? bytes.toString('latin1') : ''
   return flatObject.test(text) ? text : jsonText(parseBody(utf8Of(bytes), depthMax, source))
 }
 
-/** Parses UTF-8: a body, or a line of one. Throws 'body-not-json', 'body-too-deep' and 'body-forbidden-key'. */
+/** Parses a UTF-8 request body, or one line of a body, as JSON. Throws 'body-not-json', 'body-too-deep' or 'body-forbidden-key'. */
 export function parseBody(bytes: Buffer, depthMax: number, source: JsonSource = bodySource): unknown {
   checkUtf8(bytes, source)
   if (isTooDeep(bytes, 0, bytes.length, depthMax))

@@ -1,7 +1,10 @@
-/** What is asked of JSON that strangers send: how deep it nests, and whether it can be written again. */
+/** Checks on JSON from untrusted clients: how deeply a value is nested, and whether it can be serialized again. */
 import { HeadraceError } from '../errors/errors.ts'
 
-/** Levels of nesting of a JSON value; stops counting past `max`. Iterative, so that no input can exhaust the stack. */
+/**
+ * Returns the nesting depth of a JSON value, but stops counting once the depth exceeds `max`. Uses no recursion, so
+ * that no input can overflow the stack.
+ */
 export function jsonDepth(value: unknown, max: number): number {
   let depth = 0
   let level: unknown[] = [value]
@@ -20,12 +23,12 @@ export function jsonDepth(value: unknown, max: number): number {
 }
 
 /**
- * What a stranger sent, as `JSON.stringify` writes it. Throws 'body-not-json' for
- * a number past 1.8e308, which came to be infinite, and would be written as null.
+ * Serializes an untrusted value with `JSON.stringify`. Throws 'body-not-json' for a number beyond 1.8e308, because that
+ * number was parsed as Infinity and would be serialized as null.
  */
 export function jsonText(value: unknown): string {
   const text = JSON.stringify(value)
-  // Few texts hold a null, and only they need a second look.
+  // Infinity is serialized as null, so only the few texts that contain 'null' need the full check.
   if (text.includes('null') && hasInfinity(value))
     throw new HeadraceError('body-not-json', 'A number is too large: the largest is 1.8e308. Send it as a string.')
   return text

@@ -1,19 +1,18 @@
 /**
- * Tells whether two JSON values are the same, members in any order, without
- * writing them in a common order: that would cost every command a microsecond,
- * and this costs no more than a SHA-256 of the text.
+ * Computes a digest that shows whether two JSON values are equal, regardless of the order of object members.
+ * Serializing the members in a canonical order would cost one microsecond per command. This digest costs no more than a
+ * SHA-256 of the text.
  *
- * 64 bits in two lanes, each a multiplicative stream as in `hash53`. What an
- * object holds is summed up, so that no order counts. It tells a retry from
- * another input under the same id, and is no defence against an attack: who
- * makes two inputs collide deceives nobody else.
+ * The digest has 64 bits in two halves, each a multiplicative hash as in `hash53`. The hashes of an object's members
+ * are added, so their order does not matter. The digest distinguishes a retry from a different input with the same
+ * command id. It does not resist attacks, but a client that constructs a collision misleads only itself.
  *
- * Home keeps what this gives, so it must never change.
+ * Home stores these digests, so the algorithm must never change.
  */
 import { digestOf } from '../hash.ts'
 import { parseJson } from './json-input.ts'
 
-/** What `hashText` and `hashValue` came to: two numbers without an object for each. */
+/** The two halves of the latest result of `hashText` or `hashValue`. Module-level variables avoid allocating an object for each result. */
 let high = 0
 let low = 0
 
@@ -22,7 +21,10 @@ export function digestOfJson(value: unknown): string {
   return `${high}.${low}`
 }
 
-/** Whether a stored digest is that of this input. An outcome that was taken over from a journal has the digest of the text, which has no dot. */
+/**
+ * Returns true if a stored digest matches this input. An outcome that was imported from the journal of the first
+ * release has a digest of the JSON text instead, which is recognized by having no dot.
+ */
 export function isSameInput(stored: string, { digest, input }: { readonly digest: string; readonly input: string }): boolean {
   return stored === digest || (!stored.includes('.') && stored === digestOf(JSON.stringify(parseJson(input, { name: 'The input' }))))
 }

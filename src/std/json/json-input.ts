@@ -1,7 +1,7 @@
 /**
- * Reads JSON that people and other programs wrote. What is not JSON is refused
- * with the fault, its line and column, and the remedy; it is never repaired.
- * The fault is looked for only after `JSON.parse` or `isUtf8` has refused.
+ * Parses JSON that was written by people or by other programs. Invalid JSON is never repaired. It is refused with a
+ * message that gives the error, its line and column, and the remedy. The error is located only after `JSON.parse` or
+ * `isUtf8` has rejected the input.
  */
 import { isUtf8 } from 'node:buffer'
 import { signatureFault, utf8Fault } from './encoding.ts'
@@ -10,28 +10,28 @@ import { errorMessage } from '../errors/thrown.ts'
 import { findJsonSyntaxError } from './json-syntax-error.ts'
 
 export interface JsonSource {
-  /** Begins the message: 'The body'. */
+  /** The name of the input, which starts the error message, for example 'The body'. */
   readonly name: string
-  /** The number of the line, when the text is one line of many. */
+  /** The line number, if the text is one line of a larger input. */
   readonly line?: number
-  /** The remedy for several values in one text, where there is a better one than to keep one. */
+  /** The advice to give if the text contains several JSON values. It replaces the default advice, which is to keep only one value. */
   readonly severalRemedy?: string
 }
 
-/** The text of bytes that must be UTF-8. Throws 'body-not-json'. */
+/** Decodes UTF-8 bytes to a string. Throws 'body-not-json' if the bytes are not valid UTF-8. */
 export function decodeUtf8(bytes: Buffer, source: JsonSource): string {
   checkUtf8(bytes, source)
   return bytes.toString('utf8')
 }
 
-/** Throws 'body-not-json'. */
+/** Throws 'body-not-json' if the bytes are not valid UTF-8. */
 export function checkUtf8(bytes: Buffer, source: JsonSource): void {
   if (isUtf8(bytes)) return
   const fault = signatureFault(bytes) ?? utf8Fault(bytes)
   throw notJsonError(source, bytes.toString('utf8', 0, fault?.at ?? 0), fault?.what ?? 'it is not UTF-8', fault?.remedy ?? 'Use UTF-8.')
 }
 
-/** Parses a text, which may begin with a byte order mark. Throws 'body-not-json'. */
+/** Parses a JSON text, which may begin with a byte order mark. Throws 'body-not-json' if the text is not valid JSON. */
 export function parseJson(input: string, source: JsonSource): unknown {
   const text = input.charCodeAt(0) === 0xfeff ? input.replace(/^\ufeff+/, '') : input
   try {
@@ -40,14 +40,17 @@ export function parseJson(input: string, source: JsonSource): unknown {
     const signature = signatureFault(Buffer.from(text.slice(0, 4)))
     if (signature !== null) throw notJsonError(source, '', signature.what, signature.remedy)
     const fault = findJsonSyntaxError(text)
-    // JSON that the engine cannot hold.
+    // The syntax is valid, but the value exceeds a limit of the JavaScript engine.
     if (fault === null) throw new HeadraceError('body-not-json', `${source.name} cannot be read: ${errorMessage(error)}`)
     const remedy = fault.kind === 'several' ? (source.severalRemedy ?? fault.remedy) : fault.remedy
     throw notJsonError(source, text.slice(0, fault.at), fault.what, remedy)
   }
 }
 
-/** `before` is the text up to the fault. Lines and columns count from 1, and columns count characters. */
+/**
+ * Creates a 'body-not-json' error with a line and a column. `before` is the text that precedes the syntax error. Lines
+ * and columns start at 1, and columns count characters.
+ */
 function notJsonError(source: JsonSource, before: string, what: string, remedy: string): HeadraceError {
   let line = source.line ?? 1
   let column = 1

@@ -1,12 +1,12 @@
 /**
- * Finds the first fault in a text that `JSON.parse` has refused (RFC 8259), and
- * says it in words that are the same in every version of Node.js.
+ * Finds the first syntax error in a text that `JSON.parse` has rejected (RFC 8259), and describes it with the same
+ * message on every version of Node.js.
  *
- * - The scanner makes one pass, without recursion, and builds no value.
- * - The words quote nothing but punctuation and well-known keywords: the text
- *   may hold secrets, and the words go to logs and dead letters.
+ * - The scanner makes one pass without recursion, and builds no value.
+ * - The messages quote only punctuation and well-known keywords. The text may contain secrets, and the messages are
+ *   written to logs and dead letters.
  *
- * The scanner expects one of four things:
+ * At each position, the scanner expects one of four things:
  *
  *   value  after the start, `[`, `:` and a comma in an array
  *   key    after `{` and a comma in an object
@@ -15,13 +15,16 @@
  */
 
 export interface JsonSyntaxError {
-  /** 'unfinished': more text could make it JSON. 'several': a whole value is followed by another. */
+  /**
+   * 'unfinished' means that more text could make the input valid JSON. 'several' means that a complete value is
+   * followed by another value.
+   */
   readonly kind: 'unfinished' | 'several' | 'wrong'
-  /** Index into the text. */
+  /** The index in the text at which the error occurs. */
   readonly at: number
-  /** What is wrong, without a capital or a full stop. */
+  /** A description of the error, without an initial capital letter or a final period. */
   readonly what: string
-  /** One or two sentences. */
+  /** Advice on how to fix the error, in one or two sentences. */
   readonly remedy: string
 }
 
@@ -29,11 +32,11 @@ type Expected = 'value' | 'key' | 'colon' | 'end'
 
 const syntaxError = (at: number, what: string, remedy: string): JsonSyntaxError => ({ kind: 'wrong', at, what, remedy })
 
-/** Null for JSON. */
+/** Returns the first syntax error in the text, or null if the text is valid JSON. */
 export function findJsonSyntaxError(text: string): JsonSyntaxError | null {
   const closers: string[] = []
   let expected: Expected = 'value'
-  /** Where the last token began. */
+  /** The index at which the previous token began. */
   let last = -1
   for (let at = skipWhitespace(text, 0); ; ) {
     const character = text[at]
@@ -70,7 +73,7 @@ export function findJsonSyntaxError(text: string): JsonSyntaxError | null {
   }
 }
 
-/** Where what the sticky pattern matches at `at` ends; `at` when it does not match. */
+/** Matches a sticky pattern at index `at`, and returns the index after the match. Returns `at` if the pattern does not match. */
 function skip(pattern: RegExp, text: string, at: number): number {
   pattern.lastIndex = at
   return pattern.test(text) ? pattern.lastIndex : at
@@ -93,7 +96,7 @@ const valueStart = /["{[\d-]|true|false|null/y
 
 function errorAfterValue(text: string, at: number, closer: string | undefined): JsonSyntaxError {
   const character = text[at]
-  // Files that were joined may each begin with a byte order mark.
+  // If several files were concatenated, each of them may begin with a byte order mark.
   const from = character === '\ufeff' ? at + 1 : at
   const isValue = skip(valueStart, text, from) > from
   if (closer === undefined && isValue) return { kind: 'several', at, what: 'a second value begins', remedy: 'Keep one value.' }
@@ -118,7 +121,10 @@ function invalidKeyError(text: string, at: number): JsonSyntaxError {
   return syntaxError(at, 'a key is missing', 'Write "key": value.')
 }
 
-/** What other languages and word processors put where JSON has its tokens. */
+/**
+ * Recognizes syntax that comes from other languages or from word processors, such as comments and typographic quotes.
+ * Returns null if there is no such syntax at index `at`.
+ */
 function foreignSyntaxError(text: string, at: number): JsonSyntaxError | null {
   const next = text.slice(at, at + 3)
   if (/^(?:```|~~~)/.test(next)) return syntaxError(at, 'a Markdown fence surrounds the text', 'Remove the fence lines.')
@@ -166,7 +172,7 @@ function endOfString(text: string, start: number): number | JsonSyntaxError {
   }
 }
 
-/** A number, a keyword, or whatever stands in the place of one. */
+/** Matches a number, a keyword, or any other unquoted word in the position of a value. */
 const word = /[\w$.+\-\u00c0-\u1fff\u3040-\ud7ff]+/y
 const number = /^-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?$/
 const keywords = ['true', 'false', 'null']

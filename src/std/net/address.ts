@@ -1,15 +1,15 @@
-/** A host and a port, as text and back. */
+/** Parses and formats network addresses that consist of a host and a port. */
 
 export interface Address {
-  /** That of IPv6 has no brackets. */
+  /** A host name or an IP address. An IPv6 address has no brackets. */
   readonly host: string
   readonly port: number
 }
 
-/** host:port, with an IPv6 address in brackets. */
+/** Formats an address as host:port. An IPv6 address is enclosed in brackets. */
 export const formatAddress = ({ host, port }: Address): string => `${host.includes(':') ? `[${host}]` : host}:${port}`
 
-/** Reads `host`, `host:port` and `[::1]:port`. Null for anything else. */
+/** Parses `host`, `host:port` or `[::1]:port`. Returns null for any other format. */
 export function parseAddress(text: string, defaultPort: number): Address | null {
   const [, inBrackets, name, digits = defaultPort] = /^(?:\[([\da-f:.]+)\]|([\w.-]+))(?::(\d{1,5}))?$/i.exec(text) ?? []
   const [host, port] = [inBrackets ?? name, Number(digits)]

@@ -1,4 +1,4 @@
-/** Addresses that never leave their machine. */
+/** Returns true if `address` is an IPv4 or IPv6 loopback address, whose traffic never leaves the machine. */
 import { isIP } from 'node:net'
 
 export function isLoopback(address: string): boolean {

@@ -1,21 +1,21 @@
 /**
- * Bounds that a caller may set: whole numbers within limits, in tables that give
- * type, default, check and documentation; and the check of the names of options.
+ * Validates the numeric options that a caller may set, and checks for unknown option names. Numeric options are
+ * declared in tables, which define the type, default, allowed range and documentation of each option.
  */
 import { HeadraceError } from '../errors/errors.ts'
 import { findUnknownName, unknownNameMessage } from './option-names.ts'
 
-/** What is checked of a bound. */
+/** The default and the allowed range of a numeric option. */
 interface Bound {
   readonly default: number
   readonly min: number
   readonly max: number
-  /** Not only whole numbers. */
+  /** If true, the value does not have to be an integer. */
   readonly fractions?: boolean | undefined
 }
 
 export interface NumberOption extends Bound {
-  /** For the documentation. */
+  /** The description of the option in the documentation. */
   readonly about: string
 }
 
@@ -23,7 +23,10 @@ export function numberOption(defaultValue: number, min: number, max: number, des
   return { default: defaultValue, min, max, about: description }
 }
 
-/** Every bound of the table, as given, or by `defaults`, or by its own default. Throws 'option-invalid'. */
+/**
+ * Returns a validated value for every option in `table`. The value comes from `options`, or else from `defaults`, or
+ * else from the table's own default. Throws 'option-invalid' if a value is not allowed.
+ */
 export function checkBounds<Name extends string>(
   table: { readonly [K in Name]: Bound },
   options: { readonly [K in NoInfer<Name>]?: number | undefined },
@@ -40,15 +43,15 @@ export function checkBounds<Name extends string>(
   return Object.freeze(bounds)
 }
 
-/** Throws 'option-invalid' when the lower of two bounds is above the higher. */
+/** Throws 'option-invalid' if the value of the option `low` is greater than the value of the option `high`. */
 export function checkOrder<Name extends string>(bounds: { readonly [K in Name]: number }, low: NoInfer<Name>, high: NoInfer<Name>): void {
   if (bounds[low] <= bounds[high]) return
   throw new HeadraceError('option-invalid', `${high} (${bounds[high]}) must be at least ${low} (${bounds[low]}).`)
 }
 
 /**
- * Refuses a name that is not known, with the nearest one that is. Throws 'option-unknown'.
- * `accepted` may add internal options, which the message does not offer.
+ * Throws 'option-unknown' for an unknown option name, and suggests the most similar known name. `accepted` may include
+ * internal options, which are allowed but never suggested.
  */
 export function checkNames(owner: string, options: object, known: readonly string[], accepted: readonly string[] = known): void {
   const name = findUnknownName(options, accepted)
@@ -56,12 +59,12 @@ export function checkNames(owner: string, options: object, known: readonly strin
   throw new HeadraceError('option-unknown', unknownNameMessage(owner, name, known), { details: { option: name, known } })
 }
 
-/** Throws 'option-invalid', naming the option and its limits. */
+/** Throws 'option-invalid' unless `value` is an integer from `min` to `max`. The message names the option and its limits. */
 export function checkInteger(name: string, value: unknown, min: number, max: number): asserts value is number {
   if (!Number.isSafeInteger(value) || !isInRange(value, min, max)) throw outOfRangeError('whole number', name, value, min, max)
 }
 
-/** As `checkInteger`, for a number that may have a fraction. */
+/** Like `checkInteger`, but allows fractional numbers. */
 function checkNumber(name: string, value: unknown, min: number, max: number): asserts value is number {
   if (!isInRange(value, min, max)) throw outOfRangeError('number', name, value, min, max)
 }
@@ -75,7 +78,7 @@ function outOfRangeError(kind: string, name: string, value: unknown, min: number
   })
 }
 
-/** Throws 'option-invalid' unless it is true or false. */
+/** Throws 'option-invalid' unless `value` is a boolean. */
 export function checkBoolean(name: string, value: unknown): asserts value is boolean {
   if (typeof value === 'boolean') return
   throw new HeadraceError('option-invalid', `${name} must be true or false, not ${typeof value}.`, { details: { option: name } })

@@ -1,21 +1,33 @@
-/** How old names keep working: options are renamed at the door and named in a warning, fields are added beside today's. The names are in `src/deprecated`. */
+/**
+ * Keeps deprecated names working. A deprecated option is renamed when it is passed in, and is reported in a warning. A
+ * deprecated field is added next to the current fields. The deprecated names themselves are in `src/deprecated`.
+ */
 import { HeadraceError } from '../errors/errors.ts'
 import { escapeForDisplay } from '../text/escape.ts'
 
-/** `now` takes the value of the old option. `idle` says why the option does nothing any more. */
+/**
+ * Describes a deprecated option. `now` is the name of the current option that receives its value. `idle` explains why
+ * the deprecated option no longer has an effect.
+ */
 export type OldOption = { readonly now: string; readonly idle?: string } | { readonly now?: undefined; readonly idle: string }
 export type OldOptions = Readonly<Record<string, OldOption>>
 
 const warned = new Set<string>()
 
-/** Once in a process. A warning of Node reaches a program that has no logger, and `--no-deprecation` silences it. */
+/**
+ * Emits a deprecation warning, once per process for each message. A Node.js warning is visible even in a program
+ * without a logger, and `--no-deprecation` silences it.
+ */
 export function warnDeprecated(line: string): void {
   if (warned.has(line)) return
   warned.add(line)
   process.emitWarning(escapeForDisplay(line), { type: 'DeprecationWarning', code: 'HEADRACE_DEPRECATED' })
 }
 
-/** A line for each old option that is given. `owner` ends the subject: 'of createQueue'. */
+/**
+ * Returns one message for each deprecated option that is set. `owner` follows the option name in the message, for
+ * example 'of createQueue'.
+ */
 export function deprecationMessages(owner: string, input: object, old: OldOptions): string[] {
   return Object.entries(old)
     .filter(([name]) => valueIn(input, name) !== undefined)
@@ -27,7 +39,10 @@ function describeDeprecation({ now, idle }: OldOption): string {
   return now === undefined ? `no longer has any effect: ${idle}` : `is deprecated: ${idle}`
 }
 
-/** The options under today's names alone. Throws 'option-invalid' when an old and a new name have different values. */
+/**
+ * Returns the options with every deprecated name replaced by its current name. Throws 'option-invalid' if a deprecated
+ * option and its replacement have different values.
+ */
 export function renameOldOptions<Options extends object>(owner: string, input: Options, old: OldOptions): Options {
   if (!Object.keys(old).some((name) => name in input)) return input
   const options = Object.fromEntries(Object.entries(input).filter(([name]) => !Object.hasOwn(old, name)))
@@ -43,20 +58,23 @@ export function renameOldOptions<Options extends object>(owner: string, input: O
   return options as Options
 }
 
-/** As `renameOldOptions`, and warns at once. */
+/** Like `renameOldOptions`, but also emits the deprecation warnings immediately. */
 export function renameOldOptionsWithWarning<Options extends object>(owner: string, input: Options, old: OldOptions): Options {
   const options = renameOldOptions(owner, input, old)
   if (options !== input) deprecationMessages(owner, input, old).forEach(warnDeprecated)
   return options
 }
 
-/** An empty environment variable is not set. */
+/** Returns the value of an option. An empty string counts as not set, because it may come from an empty environment variable. */
 function valueIn(input: object, name: string): unknown {
   const value = (input as Readonly<Record<string, unknown>>)[name] ?? ''
   return value === '' ? undefined : value
 }
 
-/** A copy in which the old fields can be read. They are not enumerable, so JSON and comparisons see today's fields alone. */
+/**
+ * Returns a copy of `now` that also has the deprecated fields in `old`. These fields are not enumerable, so JSON
+ * serialization and comparisons see only the current fields.
+ */
 export function withOldFields<Current extends object, Old extends object>(now: Current, old: Old): Current & Old {
   const fields = Object.entries(old).map(([name, value]: [string, unknown]) => [name, { value }] as const)
   return Object.defineProperties({ ...now }, Object.fromEntries(fields)) as Current & Old

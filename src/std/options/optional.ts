@@ -1,4 +1,7 @@
-/** The type of options that may be left out. */
+/** A helper type for objects whose options may be omitted. */
 
-/** As `Partial`, and a member may be `undefined` under `exactOptionalPropertyTypes`, too: that means "not given". */
+/**
+ * Like `Partial`, but a member may also be set to `undefined` under `exactOptionalPropertyTypes`. The value `undefined`
+ * means that the option was not given.
+ */
 export type Optional<Members> = { [Name in keyof Members]?: Members[Name] | undefined }

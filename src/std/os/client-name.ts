@@ -1,4 +1,7 @@
-/** A name for one client of an engine among all others: host, process and a random part, of letters, digits, dots, dashes and colons. */
+/**
+ * Generates a unique name for a client of an engine from the host name, the process id and a random part. The name
+ * contains only letters, digits, dots, dashes and colons.
+ */
 import { randomBytes } from 'node:crypto'
 import { hostname } from 'node:os'
 

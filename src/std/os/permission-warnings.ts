@@ -1,4 +1,7 @@
-/** Tells the operator of folders and files that the user has named, and that every user of the machine can use. Their modes stay. */
+/**
+ * Warns the operator if a folder or file that the user has configured is accessible to every user of the machine. The
+ * permissions are not changed.
+ */
 import { resolve } from 'node:path'
 import { isWorldAccessible } from './private-files.ts'
 import { shellWord } from '../text/shell-quoting.ts'
@@ -7,7 +10,10 @@ import { escapeForDisplay } from '../text/escape.ts'
 const warnedPaths = new Set<string>()
 let isSuppressed = false
 
-/** One warning, and each path once in a process. A warning of Node reaches a program that has no logger. */
+/**
+ * Emits a single warning that lists the world-accessible paths. Each path is reported only once per process. A Node.js
+ * process warning is used, because it also works in a program that has no logger.
+ */
 export function warnOfExposedFiles(paths: readonly string[]): void {
   const exposed = paths
     .filter(isWorldAccessible)
@@ -19,12 +25,15 @@ export function warnOfExposedFiles(paths: readonly string[]): void {
   process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_OPEN_FILES' })
 }
 
-/** For the processes of a node that open the files that its first owner has warned of. */
+/**
+ * Turns off the permission warnings in this process. The node's first owner process has already warned about the files,
+ * so other processes that open the same files call this function.
+ */
 export function suppressPermissionWarnings(): void {
   isSuppressed = true
 }
 
-/** Ends with the command, so that it can be copied. */
+/** Returns advice on how to restrict access to the paths. The `chmod` command comes last in the text, so that it is easy to copy. */
 export function restrictAccessAdvice(paths: readonly string[]): string {
   return `Restrict access (use o= instead of go= if a group shares the data): chmod go= ${paths.map(shellWord).join(' ')}`
 }

@@ -1,14 +1,15 @@
 /**
- * The only way in which Headrace makes a file, a folder or a socket.
+ * Creates files and folders with private permissions. Headrace must use this module whenever it creates a file, a
+ * folder or a socket.
  *
- * What must hold:
- * - Each is private from its first moment, under any umask: folders 0700, files
- *   0600. The umask stays as it is: it belongs to the program of the user.
- * - No descriptor of a database file is opened here. A process that closes one
- *   loses all locks that SQLite holds for it on that file.
- * - A mode or an owner that cannot be changed stops nothing: the file may be
- *   another user's, or on a file system without modes. Windows has none of these.
- * - What a symbolic link leads to is the user's, and keeps its mode.
+ * Invariants:
+ * - Everything is private from the moment of creation, under any umask: folders have mode 0700, and files 0600. The
+ *   umask is never changed, because it belongs to the user's program.
+ * - This module never opens a file descriptor for a database file. A process that closes such a descriptor loses all of
+ *   its SQLite locks on that file.
+ * - A failure to change a mode or an owner is ignored. The file may belong to another user, or be on a file system
+ *   without modes. Windows has no such modes or owners.
+ * - The target of a symbolic link belongs to the user, so its mode is not changed.
  */
 import {
   chmodSync,
@@ -41,17 +42,20 @@ import { fileURLToPath, pathToFileURL } from 'node:url'
 const hasModes = process.platform !== 'win32'
 const [folderMode, fileMode] = [0o700, 0o600]
 const [setgid, sticky] = [0o2000, 0o1000]
-/** As many as Linux follows. */
+/** The maximum number of symbolic links to follow. Linux has the same limit. */
 const linksMax = 40
-/** O_PATH of Linux: names a file without opening it, so that closing it drops no lock. */
+/**
+ * The Linux flag O_PATH. It returns a descriptor that refers to a file without opening the file, so closing the
+ * descriptor releases no locks.
+ */
 const oPathFlag = 0o10000000
 
-/** With the folders above it that are missing. A folder that exists keeps its mode. */
+/** Creates a private folder and any missing parent folders. The mode of an existing folder is not changed. */
 export function makeFolder(path: string): void {
   mkdirSync(path, { recursive: true, mode: folderMode })
 }
 
-/** As `makeFolder`. Root gives the new folders to the owner of the one in which they are made. */
+/** Like `makeFolder`, but if the process runs as root, each new folder is assigned to the owner of its parent folder. */
 export function makeFolderForOwner(path: string): void {
   const parent = dirname(resolve(path))
   if (existsSync(path)) return
@@ -61,9 +65,9 @@ export function makeFolderForOwner(path: string): void {
   if (isRoot()) attempt(() => setOwnerAndModeNoFollow(path, uid, gid, folderMode | (statSync(path).mode & setgid)))
 }
 
-/** The text of a file that nobody but this user can have written or read; else null. */
+/** Returns the text of a file if only the current user can have read or written that file. Otherwise returns null. */
 export function readPrivateFile(path: string): string | null {
-  // A pipe in its place would never open.
+  // Without O_NONBLOCK, the call would block forever if the path is a named pipe.
   const file = attempt(() => openSync(path, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK))
   if (file === undefined) return null
   try {
@@ -74,14 +78,20 @@ export function readPrivateFile(path: string): string | null {
   }
 }
 
-/** A new folder whose name begins with `prefix`. With `passable` others reach a name in it that they know, and no content. */
+/**
+ * Creates a temporary folder whose name begins with `prefix`. With `passable`, other users can reach an entry whose
+ * name they know, but cannot list the folder.
+ */
 export function makeTemporaryFolder(prefix: string, { passable = false } = {}): string {
   const folder = mkdtempSync(prefix)
   if (passable) chmodSync(folder, 0o711)
   return folder
 }
 
-/** For a name that others can guess and take first, as in /tmp. False unless the folder is now private to this user. */
+/**
+ * Creates a folder at a predictable path that another user could create first, for example in /tmp. Returns true only
+ * if the folder is then private to the current user.
+ */
 export function claimFolder(path: string): boolean {
   attempt(() => makeFolder(path))
   const found = attempt(() => lstatSync(path))
@@ -89,8 +99,10 @@ export function claimFolder(path: string): boolean {
 }
 
 /**
- * Opens a new file to read and write. Throws EEXIST, also for a link. Root gives the file to
- * the owner of `ownerOf`. Where that is a file which only a group shares, the group keeps its rights.
+ * Creates a file and opens it for reading and writing. Throws EEXIST if the path exists, even as a symbolic link.
+ *
+ * If the process runs as root, the new file is assigned to the owner of the path `ownerOf`. If `ownerOf` is a file that
+ * is shared with a group but not with all users, that group gets the same permissions on the new file.
  */
 export function createFile(path: string, ownerOf?: string): number {
   const file = openSync(path, 'wx+', fileMode)
@@ -102,28 +114,33 @@ export function createFile(path: string, ownerOf?: string): number {
   return file
 }
 
-/** A file that is there is removed first: its mode may be any. */
+/** Writes text to a new private file. An existing file is removed first, because its mode might not be private. */
 export function writeFile(path: string, text: string, ownerOf?: string): void {
   rmSync(path, { force: true })
   writeAndClose(createFile(path, ownerOf), text)
 }
 
-/** Replaces at once a file without secrets that another program reads. It keeps its mode and owner; a new one is 0644. */
+/**
+ * Atomically replaces a file that another program reads. The file must not contain secrets. An existing file keeps its
+ * mode and owner, and a new file gets mode 0644.
+ */
 export function publishFile(path: string, text: string): void {
   const [fresh, old] = [`${path}.new`, statOf(path)]
   rmSync(fresh, { force: true })
   const file = createFile(fresh)
   const hasOwner = old !== undefined && succeeds(() => fchownSync(file, old.uid, old.gid))
-  // Under another owner, the old mode might shut its reader out.
+  // If the old owner could not be preserved, the old mode might lock out the program that reads the file, so add 0644.
   attempt(() => fchmodSync(file, ((old?.mode ?? 0) & 0o777) | (hasOwner ? 0 : 0o644)))
   writeAndClose(file, text)
   renameSync(fresh, path)
 }
 
 /**
- * Before SQLite opens a file to write: it would make a missing one 0644. What it
- * makes beside a file gets the mode of that file, and what it made earlier follows
- * here. Never throws: SQLite says what is wrong with a path.
+ * Creates a missing database file with a private mode. Call this before SQLite opens the file for writing, because
+ * SQLite would create it with mode 0644.
+ *
+ * SQLite gives new WAL, shared-memory and journal files the mode of the database file. If such files already exist,
+ * this function restricts them to that mode. Never throws, because SQLite itself reports an invalid path.
  */
 export function makeDatabaseFile(path: string): void {
   const file = path.startsWith('file:') ? attempt(() => fileOfUri(path)) : path
@@ -133,13 +150,19 @@ export function makeDatabaseFile(path: string): void {
   else if (!succeeds(() => linkEmptyFile(real))) attempt(() => closeSync(createFile(real)))
 }
 
-/** SQLite takes a URI for a path. Undefined where it would make no file. */
+/**
+ * Returns the file path of a `file:` URI, which SQLite accepts in place of a path. Returns undefined if SQLite would
+ * not create a file for this URI.
+ */
 function fileOfUri(uri: string): string | undefined {
   const url = new URL(uri, pathToFileURL('./'))
   return (url.searchParams.get('mode') ?? 'rwc') === 'rwc' && !url.searchParams.has('vfs') ? fileURLToPath(url) : undefined
 }
 
-/** The file is closed before it has its name: another thread may open and lock it from then on. */
+/**
+ * Creates an empty file under a temporary name, closes it, and then hard-links it to `path`. The descriptor must be
+ * closed first, because another thread may open and lock the file as soon as `path` exists.
+ */
 function linkEmptyFile(path: string): void {
   const folder = makeTemporaryFolder(join(dirname(path), '.headrace-'))
   try {
@@ -155,7 +178,7 @@ function restrictSqliteLogs(database: string): void {
   for (const end of ['-wal', '-shm', '-journal']) restrictMode(database + end, allowed)
 }
 
-/** Where a path leads, also when nothing is there yet. */
+/** Follows symbolic links and returns the final target, even if that target does not exist yet. */
 function resolveSymlinks(path: string): string {
   let real = path
   for (let links = 0; links < linksMax; links++) {
@@ -167,9 +190,9 @@ function resolveSymlinks(path: string): string {
 }
 
 /**
- * Opens a lock file, a socket or their folder to exactly those who may write
- * `main`: users share a file by its mode, and root works on the files of others.
- * Without `main` it is private.
+ * Makes a lock file, a socket or their folder accessible to exactly the users who may write the file `main`. This is
+ * needed because users can share `main` through its mode, and root can work on the files of other users. If `main` is
+ * not given, `path` becomes private.
  */
 export function inheritPermissions(path: string, main?: string): void {
   const found = attempt(() => lstatSync(path))
@@ -181,21 +204,28 @@ export function inheritPermissions(path: string, main?: string): void {
   attempt(() => setOwnerAndModeNoFollow(path, user, gid, writers))
 }
 
-/** Whoever may write the folder can put a link in the place of `path` at any moment. */
+/**
+ * Sets the owner and mode without following symbolic links. Any user who can write to the folder could replace `path`
+ * with a link at any moment.
+ */
 function setOwnerAndModeNoFollow(path: string, uid: number, gid: number, mode: number): void {
   const file = process.platform === 'linux' ? openSync(path, oPathFlag | constants.O_NOFOLLOW) : null
   try {
     const found = file === null ? lstatSync(path) : fstatSync(file)
     if (found.isSymbolicLink() || !isOwn(found) || (!found.isDirectory() && found.nlink > 1)) return
     const [name, chown, chmod] = file === null ? [path, lchownSync, lchmodSync] : [`/proc/self/fd/${file}`, chownSync, chmodSync]
-    // The rights of a group are for that group alone.
+    // If the group could not be set, drop the group permissions so that they do not apply to the wrong group. This is unnecessary
+    // if all users have access.
     chmod(name, succeeds(() => chown(name, uid, gid)) || mode & 0o007 ? mode : mode & 0o700)
   } finally {
     if (file !== null) closeSync(file)
   }
 }
 
-/** Makes a folder that follows `main`. False when it is that of a user who has no right to `main`. */
+/**
+ * Creates a folder that is accessible to the users who may write the file `main`. Returns false if the folder belongs
+ * to a user who may not write `main`.
+ */
 export function makeFolderFor(path: string, main: string): boolean {
   makeFolder(path)
   const [{ uid }, owner] = [lstatSync(path), statOf(main)]
@@ -204,7 +234,10 @@ export function makeFolderFor(path: string, main: string): boolean {
   return true
 }
 
-/** Closes what Headrace alone uses, where every user could use it. A folder that hands down its group (setgid) is a volume of that group. */
+/**
+ * Restricts a world-accessible file or folder that only Headrace uses. If the folder has the setgid bit, it is treated
+ * as a volume of its group, and the group keeps its access.
+ */
 export function restrictAccess(path: string): void {
   if (!isWorldAccessible(path)) return
   const folder = statOf(path)?.isDirectory() === true ? path : dirname(path)
@@ -212,7 +245,10 @@ export function restrictAccess(path: string): void {
   if (folder !== path) restrictSqliteLogs(path)
 }
 
-/** Access for a group is somebody's decision, and so is a folder for all, such as /tmp. */
+/**
+ * Returns true if every user can read or write the path. Group access and sticky folders such as /tmp do not count,
+ * because they are assumed to be intentional.
+ */
 export function isWorldAccessible(path: string): boolean {
   const mode = statOf(path)?.mode ?? 0
   return hasModes && (mode & 0o006) !== 0 && (mode & sticky) === 0

@@ -1,6 +1,6 @@
 /** Formats numbers, sizes and durations for people. */
 
-/** Created on first use, because the first formatter of a process takes about 20 ms. */
+/** The number formatter is created on first use, because creating the first formatter in a process takes about 20 ms. */
 let integerFormat: Intl.NumberFormat | undefined
 
 /** Rounds to an integer and groups the digits: 12,345. */

@@ -1,4 +1,4 @@
-/** The word of `known` that is nearest to `word` by edit distance (Levenshtein), or null when none is near. */
+/** Returns the word in `known` that has the smallest edit distance (Levenshtein) to `word`, or null if no word is similar enough. */
 export function nearestWord(word: string, known: readonly string[]): string | null {
   let best: string | null = null
   let bestDistance = Math.max(2, Math.floor(word.length / 3)) + 1

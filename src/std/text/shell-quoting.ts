@@ -1,11 +1,17 @@
-/** Words for a command that Headrace prints, and that an operator pastes into a shell. */
+/** Quotes the arguments of shell commands that Headrace prints for an operator to copy and paste. */
 
-/** One word, whatever the text. A backslash stands outside of the quotes too, because fish reads it within them. */
+/**
+ * Quotes any text as a single shell word. Like single quotes, backslashes are escaped outside of the quotes, because
+ * the fish shell interprets them inside quotes.
+ */
 export function shellWord(text: string): string {
   return /^[\w./-][\w@+=:,./-]*$/.test(text) ? text : `'${text.replace(/['\\]/g, "'\\$&'")}'`
 }
 
-/** The last word of a command, which must not be taken for a flag: the id of a saga may be `--all`. */
+/**
+ * Quotes the last argument of a command, and puts `--` before it if it could be mistaken for a flag. For example, the
+ * id of a saga may be `--all`.
+ */
 export function shellOperand(text: string): string {
   return `${text.startsWith('-') ? '-- ' : ''}${shellWord(text)}`
 }

@@ -1,19 +1,22 @@
 /**
- * What the text of a statement tells, without a parser. It is cautious enough for every engine:
- * a select can write, by a function that it calls.
+ * Inspects the text of a SQL statement without parsing it. The checks are conservative enough for every engine. For
+ * example, they allow for a SELECT that writes by calling a function.
  */
 
-/** Finds these words with the bracket behind them; not such a name in a schema, or at the end of a longer name. */
+/**
+ * Builds a pattern that matches any of the given words followed by an opening parenthesis. It does not match a
+ * schema-qualified name, or the end of a longer name.
+ */
 export const functionCallPattern = (words: string): RegExp =>
   new RegExp(String.raw`\b(?<![$\u0080-\uffff]|\.\s*)(${words.split(/\s+/).join('|')})\s*\(`, 'gi')
 
-/** What a select may call and still be a plain read; anything else may write. */
+/** The functions and keywords that may precede a parenthesis in a read-only SELECT. Any other call is assumed to write. */
 const pureCalls = functionCallPattern(
   `count sum min max avg coalesce nullif greatest least lower upper length abs round floor ceil now date_trunc extract in any all exists values
   and or not on as where from using over cast by when then else having filter row_number rank array row substring concat string_agg array_agg distinct union select to_char`,
 )
 
-/** Whether a statement reads and nothing else, as far as its text tells; a doubt counts as a write. */
+/** Returns true if the text of the statement shows that it only reads. If the text leaves any doubt, the statement counts as a write. */
 export function isPlainRead(parts: readonly string[]): boolean {
   const text = parts.join('$')
   const statement = text.slice(firstWordIndex(text))
@@ -22,7 +25,10 @@ export function isPlainRead(parts: readonly string[]): boolean {
   return !/([\w"`\u0080-\uffff]\$*|\*\/|(--|#).*\n)\s*\(/.test(statement.replace(pureCalls, ''))
 }
 
-/** Where the first word begins: after blanks, semicolons and comments, which PostgreSQL nests. */
+/**
+ * Returns the index of the first word of a statement, skipping whitespace, semicolons and comments. Block comments may
+ * be nested, as in PostgreSQL.
+ */
 export function firstWordIndex(text: string): number {
   let at = 0
   for (;;) {

@@ -1,10 +1,10 @@
 /**
- * Whether databases keep a text as it is: a zero character cuts it in some, and
- * half a surrogate pair has no UTF-8.
+ * Returns true if databases can store the text unchanged. Some databases truncate a text at a NUL character, and an
+ * unpaired surrogate cannot be encoded in UTF-8.
  */
 export function isStorable(text: string): boolean {
   return !text.includes('\0') && (text as WellFormed).isWellFormed()
 }
 
-/** In Node 20, but not in the library of ES2023. */
+/** `isWellFormed` exists in Node.js 20, but is missing from TypeScript's ES2023 library. */
 type WellFormed = string & { isWellFormed(): boolean }

@@ -1,16 +1,15 @@
 /**
- * The branches of one global transaction: begun when they are first used, and
- * held to every statement that was sent.
+ * Manages the branches of one global transaction, and tracks every statement that is sent to them. A branch is the part
+ * of the transaction that runs in one database.
  *
- * A branch begins with its first statement, not with the transaction: a
- * database that is not used costs no connection, no lock and no round
- * trip, and statements that are sent side by side begin side by side anyway.
+ * A branch begins with its first statement, not with the transaction. An unused database therefore costs no connection,
+ * no lock and no round trip. If statements are sent concurrently, their branches still begin concurrently.
  *
- * What must hold:
- * - a statement that failed is a vote to abort, whether or not its promise was
- *   awaited, unless a savepoint from before it was rolled back;
- * - a savepoint that undoes a statement which seems not to be its own warns of it;
- * - no call is left running behind the end of the transaction.
+ * Invariants:
+ * - A failed statement is a vote to abort the transaction, even if its promise was not awaited. Only a rollback to an
+ *   earlier savepoint cancels that vote.
+ * - A rollback to a savepoint emits a warning if it undoes a statement that appears to come from outside the savepoint.
+ * - No database call is still running after the transaction has ended.
  */
 import type { Database } from '../../databases/contract.ts'
 import { failedBegins } from '../../databases/failure-contract.ts'
@@ -34,12 +33,16 @@ export class Branches {
   readonly #running = new Set<Promise<unknown>>()
   #isOpen = true
   #isAborting = false
-  /** The wait for rows, once it is another than at the start. */
+  /** The row lock timeout that `waitForRows` has set. Null while the transaction's initial timeout applies. */
   #lockTimeoutMs: number | null = null
   #vote: AbortVote | null = null
-  /** What was voted before the savepoint that is open; undefined when none is. */
+  /** The value that `#vote` had when the current savepoint was opened. Undefined if no savepoint is open. */
   #voteBeforeSavepoint: AbortVote | null | undefined
-  /** Of the savepoint that is open: who its statements are, and a database that has had another one since. */
+  /**
+   * Detects statements that come from outside the open savepoint. `isOwn` returns true if the running code is inside
+   * the savepoint. `outsideStatementIn` names a database that has received a statement from other code since the
+   * savepoint was opened.
+   */
   #savepointScope: { readonly isOwn: () => boolean; outsideStatementIn: string | null } | null = null
 
   constructor(deployment: Deployment, start: BranchStart, allowed: readonly string[]) {
@@ -48,7 +51,7 @@ export class Branches {
     this.#allowed = new Set(allowed)
   }
 
-  /** The first statement that failed. */
+  /** The database and the error of the first statement that failed, or null if no statement has failed. */
   get vote(): AbortVote | null {
     return this.#vote
   }
@@ -65,7 +68,10 @@ export class Branches {
     return [...this.#begun.values()]
   }
 
-  /** The database of a branch; it begins with the first call. */
+  /**
+   * Returns the handle through which statements are sent to the named database. The branch in that database begins with
+   * the first call on the handle.
+   */
   database(name: string): Database {
     const existing = this.#handles.get(name)
     if (existing !== undefined) return existing
@@ -89,13 +95,16 @@ export class Branches {
     return handle
   }
 
-  /** The driver's own client, inside the branch. */
+  /** Returns the database driver's native client, which runs inside the branch's transaction. */
   client(name: string): Promise<unknown> {
     this.database(name)
     return this.#call(name, async (branch) => branch.client)
   }
 
-  /** Begins a branch that the caller of the transaction has not used: home, for the decision. */
+  /**
+   * Begins the branch in the named database, unless it has already begun. The coordinator also calls this to store the
+   * decision in a home database that the transaction has not used.
+   */
   begin(name: string): Promise<Branch> {
     const existing = this.#beginning.get(name)
     if (existing !== undefined) return existing
@@ -103,7 +112,7 @@ export class Branches {
       const branch = await this.#deployment.participant(name).begin(this.#start)
       this.#begun.set(name, branch)
       if (this.#lockTimeoutMs !== null) await branch.waitForRows?.(this.#lockTimeoutMs)
-      // What it will do belongs to the savepoint that is open.
+      // If a savepoint is open, the new branch needs it too, so that a rollback to the savepoint also undoes this branch's statements.
       if (this.#voteBeforeSavepoint !== undefined) await branch.savepoint()
       return branch
     }
@@ -119,7 +128,10 @@ export class Branches {
     await this.#onAllBranches(async (branch) => branch.waitForRows?.(ms))
   }
 
-  /** `isOwn` tells whether the running code belongs to the savepoint. Default: all code does. */
+  /**
+   * Opens a savepoint in all branches. `isOwn` returns true if the running code is inside the savepoint. Without
+   * `isOwn`, all code counts as inside.
+   */
   async savepoint(isOwn?: () => boolean): Promise<void> {
     await this.#waitUntilIdle()
     if (this.#voteBeforeSavepoint !== undefined)
@@ -139,13 +151,16 @@ export class Branches {
     await this.#onAllBranches((branch) => branch.rollbackToSavepoint())
   }
 
-  /** Waits for the statements under way. Throws the error of the first that failed since the savepoint that is open. */
+  /** Waits for the statements in flight. Throws the error of the first statement that has failed since the current savepoint was opened. */
   async check(): Promise<void> {
     await this.#waitUntilIdle()
     if (this.#vote !== null && this.#vote !== this.#voteBeforeSavepoint) throw this.#vote.error
   }
 
-  /** Throws what `check` throws; then the savepoint is open still, and can be rolled back. */
+  /**
+   * Releases the open savepoint. If a statement inside the savepoint has failed, throws that error like `check`. The
+   * savepoint then stays open and can still be rolled back.
+   */
   async releaseSavepoint(): Promise<void> {
     await this.#waitUntilIdle()
     if (this.#voteBeforeSavepoint === undefined) throw new HeadraceError('transaction-closed', 'No savepoint is open.')
@@ -155,13 +170,13 @@ export class Branches {
     await this.#onAllBranches((branch) => branch.releaseSavepoint())
   }
 
-  /** Refuses further calls, and waits for those under way. */
+  /** Refuses further database calls, and waits for the calls in flight. */
   async close(): Promise<void> {
     this.#isOpen = false
     await this.#waitUntilIdle()
   }
 
-  /** Undoes the branches that `keep` does not name, side by side. Never throws. */
+  /** Concurrently rolls back all branches except the branches named in `keep`. Never throws. */
   async abort(keep: ReadonlySet<string> = new Set()): Promise<void> {
     this.#isAborting = true
     await this.close()
@@ -171,7 +186,8 @@ export class Branches {
 
   #call<T>(name: string, action: (branch: Branch) => Promise<T>): Promise<T> {
     const running = this.#callAndRecordFailure(name, action)
-    // A call may be left unawaited: its failure must not end the process, and counts all the same.
+    // The caller may never await this promise. A failure must not crash the process as an unhandled rejection, but it still
+    // counts as a vote to abort.
     running.catch(() => undefined)
     this.#running.add(running)
     const untrack = (): void => void this.#running.delete(running)
@@ -183,7 +199,8 @@ export class Branches {
     if (!this.#isOpen) throw this.#closedError()
     try {
       const branch = await this.begin(name)
-      // Taken before the end, it counts: only what is undone anyway is not sent any more.
+      // A call that was accepted before `close` is still part of the transaction. Skip the call only if the transaction is being
+      // rolled back anyway.
       if (this.#isAborting) throw this.#closedError()
       if (this.#savepointScope?.isOwn() === false) this.#savepointScope.outsideStatementIn = name
       return await action(branch)
@@ -217,7 +234,11 @@ export class Branches {
   }
 }
 
-/** No vote to abort: a callback of the savepoint that has lost its async context looks the same as other code. */
+/**
+ * Warns that a rollback to a savepoint has undone a statement from outside the savepoint. The transaction is not
+ * aborted, because a callback inside the savepoint that has lost its async context cannot be distinguished from outside
+ * code.
+ */
 function warnOfOutsideStatement(database: string): void {
   const message = `A savepoint has rolled back a statement on '${database}' that was sent from outside its async context. Await savepoint() before other statements. Bind the savepoint's own callbacks with AsyncResource.bind().`
   process.emitWarning(escapeForDisplay(message), { code: 'transaction-nested' })

@@ -1,10 +1,10 @@
 /**
- * A `Cancellation` ends a transaction from outside: at its deadline, when its caller
- * gives up, or when the coordinator closes.
+ * A `Cancellation` aborts a transaction from outside: when its deadline expires, when the caller's signal aborts, or
+ * when the coordinator closes.
  *
- * Nearly every transaction ends by itself before that. So the AbortSignal is made
- * only when somebody asks for it, and all deadlines share one timer: both together
- * would cost more than the rest of the bookkeeping of a transaction.
+ * Nearly every transaction finishes before any of these events. The AbortSignal is therefore created only on demand,
+ * and all deadlines share one timer. A signal and a timer per transaction would cost more than the rest of the
+ * transaction's bookkeeping.
  */
 import { detach } from '../../std/async/detach.ts'
 import { aborted, withCancellation } from '../../std/async/timeout.ts'
@@ -24,7 +24,7 @@ export class Cancellation {
     return this.#reason
   }
 
-  /** The same as a signal. */
+  /** An AbortSignal that aborts when the transaction is cancelled. It is created on first access. */
   get signal(): AbortSignal {
     if (this.#controller === null) {
       this.#controller = new AbortController()
@@ -33,7 +33,7 @@ export class Cancellation {
     return this.#controller.signal
   }
 
-  /** Once; later reasons are not heard. */
+  /** Cancels the transaction. Only the first call has an effect, and the reasons of later calls are ignored. */
   cancel(reason: unknown): void {
     if (this.#isCancelled) return
     this.#isCancelled = true
@@ -42,7 +42,7 @@ export class Cancellation {
     this.#controller?.abort(reason)
   }
 
-  /** `listener` is called when it is cut, and not when it was cut before. */
+  /** Calls `listener` when the transaction is cancelled. The listener is never called if the transaction is already cancelled. */
   on(listener: () => void): void {
     this.#listeners.add(listener)
   }
@@ -51,7 +51,10 @@ export class Cancellation {
     this.#listeners.delete(listener)
   }
 
-  /** `race` without the cost of a signal: waits for `work` until it is cut. */
+  /**
+   * Waits for `work`, or resolves with `aborted` if the transaction is cancelled first. Unlike `withAbort`, this avoids
+   * the cost of creating an AbortSignal.
+   */
   race<T>(work: PromiseLike<T>): Promise<T | typeof aborted> {
     const watch = (onCancel: () => void): (() => void) => {
       if (this.#isCancelled) onCancel()
@@ -67,19 +70,19 @@ interface DeadlineEntry {
   readonly onTimeout: () => void
 }
 
-/** Many deadlines with one timer, which runs only while there are some. */
+/** Tracks many deadlines with a single timer. The timer runs only while at least one deadline is pending. */
 export class Deadlines {
   readonly #clock: TransactionClock
   readonly #entries = new Set<DeadlineEntry>()
   #wake: AbortController | null = null
-  /** When the timer ends. */
+  /** The time at which the shared timer fires next. */
   #nextExpiresAt = Number.POSITIVE_INFINITY
 
   constructor(clock: TransactionClock) {
     this.#clock = clock
   }
 
-  /** Calls `onTimeout` after `timeoutMs`, unless the function that it returns is called before. */
+  /** Calls `onTimeout` after `timeoutMs`. Returns a function that cancels the timeout. */
   add(timeoutMs: number, onTimeout: () => void): () => void {
     const entry: DeadlineEntry = { expiresAt: this.#clock.now() + timeoutMs, onTimeout }
     this.#entries.add(entry)

@@ -1,5 +1,5 @@
 /**
- * Transactions over several databases that commit in all of them or in none.
+ * Runs transactions that span several databases and commit in all of them or in none.
  *
  *   const coordinator = await createCoordinator({ deployment: 'shop', databases: [stock, wallet] })
  *   const left = await coordinator.transaction({ databases: { stock, wallet } }, async ({ databases }) => {
@@ -8,8 +8,8 @@
  *     return …
  *   })
  *
- * A coordinator also ends what crashed processes of the deployment left behind:
- * at its start, every `recoveryIntervalMs`, and at once when a database is back.
+ * A coordinator also recovers the transactions that crashed processes of the same deployment left unfinished. Recovery
+ * runs at startup, every `recoveryIntervalMs`, and as soon as a database becomes available again.
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
@@ -46,7 +46,10 @@ import { runCallback } from './transaction-scope.ts'
 import { oldBeginOptions, type Site, siteOf } from '../../deprecated/transaction/site.ts'
 import { renameOldOptionsWithWarning } from '../../std/options/deprecation.ts'
 
-/** Failures after which the transaction is tried again. A lost commit is not among them: it may have happened. */
+/**
+ * The error codes after which the transaction is retried. A commit whose response was lost is not retried, because that
+ * commit may have succeeded.
+ */
 const transientCodes: ReadonlySet<string> = new Set([
   'sql-conflict',
   'sql-busy',
@@ -63,7 +66,7 @@ const coordinatorOptionNames = [
 ]
 const beginOptionNames = ['databases', 'epochs', 'timeoutMs', 'statementTimeoutMs', 'lockTimeoutMs', 'signal', 'home']
 
-/** Connects to the databases, which may be away, and starts recovery. */
+/** Creates a coordinator, connects to the databases and starts recovery. The databases do not have to be available yet. */
 export async function createCoordinator(options: CoordinatorOptions): Promise<Coordinator> {
   checkNames('createCoordinator', options, coordinatorOptionNames)
   const limits = checkLimits(options)
@@ -83,7 +86,7 @@ export async function createCoordinator(options: CoordinatorOptions): Promise<Co
   return new OpenCoordinator(deployment, limits, options)
 }
 
-/** A callback of `transaction()` that the running code is inside of, and the callback around it. */
+/** A `transaction()` callback inside which the current code is running. `outer` is the enclosing callback, if there is one. */
 interface CallbackScope {
   readonly coordinator: Coordinator
   open: boolean
@@ -91,14 +94,14 @@ interface CallbackScope {
 }
 
 /**
- * How many transactions of a coordinator are watched for a second transaction
- * inside their callback. Watching makes every promise of the process slower, by a
- * quarter of the time of a small transaction. So it ends after the first ones:
- * code that nests transactions has shown itself by then.
+ * The number of transactions per coordinator that are checked for a nested `transaction()` call inside their callback.
+ * The check uses AsyncLocalStorage, which slows down every promise in the process and adds about a quarter to the
+ * duration of a small transaction. Checking only the first transactions is enough, because code that nests transactions
+ * will have run by then.
  */
 const nestingChecksMax = 1_000
 
-/** One for all coordinators. */
+/** Tracks the `transaction()` callback that is currently running. All coordinators in the process share this storage. */
 const scopes = new AsyncLocalStorage<CallbackScope>()
 
 function isInsideCallback(coordinator: Coordinator): boolean {
@@ -117,7 +120,7 @@ class OpenCoordinator implements Coordinator {
   readonly #recovery: Recovery
   readonly #slots: Semaphore
   readonly #random: () => number
-  /** Ends of the transactions that run, or wait for their turn. */
+  /** The running and queued transactions. Each deferred promise resolves when its transaction ends. */
   readonly #running = new Map<Cancellation, Deferred<void>>()
   readonly #deadlines: Deadlines
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping', 'The coordinator is closed.'))
@@ -198,16 +201,17 @@ class OpenCoordinator implements Coordinator {
         stats.recordTransaction(tx.usedDatabases, true, attempt, retriesMax)
         return result.value
       }
-      // A server tells only with its first connection that it cannot prepare, and so must be home.
+      // A database that cannot prepare must be home. The coordinator learns that a server cannot prepare only from the first
+      // connection, so an early attempt may have chosen the wrong home.
       const hadWrongHome =
         HeadraceError.is(result.error) && result.error.code === 'protocol-unavailable' && this.#homeFor(databases, rest.home) !== tx.home
-      // What the caller's own code threw says nothing about the databases.
+      // An error from the caller's own code does not indicate a database problem, so it is neither retried nor counted in the statistics.
       if (!result.transient && !hadWrongHome) throw result.error
       const pauseMs = backoffMs(attempt, this.#limits.retryBaseMs, this.#limits.retryMaxMs, this.#random)
       const shouldRetry = attempt < retriesMax && clock.now() + pauseMs + 1 < deadline
       if (shouldRetry) await pauseUnlessAborted(clock, pauseMs, [rest.signal, this.#lifetime.signal])
       if (shouldRetry && rest.signal?.aborted === true) throw rest.signal.reason
-      // The pause may have taken longer than it was meant to.
+      // Recompute the remaining time, because the pause may have lasted longer than requested.
       remainingMs = Math.ceil(deadline - clock.now())
       if (shouldRetry && remainingMs >= 1 && !this.#lifetime.isClosed) continue
       stats.recordTransaction(tx.usedDatabases, false, attempt, retriesMax)
@@ -285,7 +289,8 @@ class OpenCoordinator implements Coordinator {
       release()
       this.#slots.release()
     }
-    // It may have been cut since it got its turn; a transaction would not hear of that.
+    // The transaction may have been cancelled since it acquired its slot. `OpenTransaction` would miss that, because its listener
+    // is called only for a later cancellation.
     if (cancellation.isCancelled) {
       onEnd()
       throw cancellation.reason
@@ -336,7 +341,8 @@ class OpenCoordinator implements Coordinator {
     } catch (error) {
       const { vote } = tx
       await tx.abort(error)
-      // The callback may have thrown an error of its own after a statement failed: the statement tells whether to try again.
+      // After a statement failed, the callback may have thrown a different error. So the failed statement's error also determines
+      // whether to retry.
       return { error, transient: !cancellation.isCancelled && (isTransient(error) || isTransient(vote)) }
     } finally {
       scope.open = false
@@ -346,12 +352,16 @@ class OpenCoordinator implements Coordinator {
   #shouldCheckNesting(): boolean {
     if (this.#nestingChecks > nestingChecksMax) return false
     this.#nestingChecks += 1
-    // Another coordinator that still watches turns it on again.
+    // Disabling the shared AsyncLocalStorage is safe. Any other coordinator that still checks for nesting enables it again with
+    // `scopes.run`.
     if (this.#nestingChecks > nestingChecksMax) scopes.disable()
     return this.#nestingChecks <= nestingChecksMax
   }
 
-  /** Cut when time is up, the caller gives up, or the coordinator closes; until `release` is called. */
+  /**
+   * Creates a `Cancellation` that fires when the timeout expires, the caller's signal aborts, or the coordinator
+   * closes. After `release` is called, none of these events has an effect.
+   */
   #createCancellation(timeoutMs: number, signal: AbortSignal | undefined): { readonly cancellation: Cancellation; release(): void } {
     const cancellation = new Cancellation()
     const onAbort = (): void => cancellation.cancel(signal?.reason)
@@ -388,13 +398,13 @@ class OpenCoordinator implements Coordinator {
     await this.deployment.close()
   }
 
-  /** Resolves when no transaction runs. */
+  /** Resolves when no transaction is running or queued. */
   async #waitUntilIdle(): Promise<void> {
     while (this.#running.size > 0) await Promise.all([...this.#running.values()].map((each) => each.promise))
   }
 }
 
-/** By the name that the caller gives to a database: the name that the database has. */
+/** Returns a map from the key that the caller uses for each database to the real name of that database. */
 function databaseKeys(selection: DatabasesGiven | undefined, all: readonly string[]): ReadonlyMap<string, string> {
   if (selection === undefined) return new Map(all.map((name) => [name, name]))
   if (Array.isArray(selection)) return new Map((selection as readonly string[]).map((name) => [name, name]))

@@ -1,13 +1,13 @@
 /**
- * Drops decisions and markers that nobody asks for any more, many with one call.
+ * Deletes, in batches, the decisions and commit markers of finished transactions. A commit marker is a row that proves
+ * how a branch ended.
  *
- * What must hold: a decision is dropped before its markers. So whoever finds a
- * decision finds all of its markers, too; if one is missing, a person has ended
- * that branch by hand.
+ * Invariant: a decision is deleted before its markers. A process that finds a decision therefore also finds all of its
+ * markers. If a marker is missing, an operator has ended that branch manually.
  *
- * An 'abort' that was decided because the connection was lost in the commit is
- * never dropped here: the commit may still arrive at home, and must find the
- * decision taken. That costs one row for each such loss.
+ * If the connection was lost during a commit and 'abort' was then decided, that decision is never deleted here. The
+ * commit may still reach home, and must fail there because a decision already exists. Each such lost connection costs
+ * one row.
  */
 import { crashPoint } from '../../std/crash-point.ts'
 import { detach } from '../../std/async/detach.ts'
@@ -18,9 +18,9 @@ import type { Deployment } from './deployment.ts'
 
 export interface CleanupEntry {
   readonly gid: string
-  /** Whose decision goes; null when there is none to drop. */
+  /** The database or log from which the decision is deleted. Null if there is no decision to delete. */
   readonly home: string | null
-  /** Whose markers go. */
+  /** The databases from which the transaction's commit markers are deleted. */
   readonly participants: readonly string[]
 }
 
@@ -44,7 +44,7 @@ export class DecisionCleaner {
     return this.#pending.size
   }
 
-  /** How many entries had no room; recovery drops their decisions later. */
+  /** The number of entries that were discarded because the cleanup queue was full. Recovery deletes their decisions later. */
   get leftToRecovery(): number {
     return this.#overflowCount
   }
@@ -65,7 +65,7 @@ export class DecisionCleaner {
     detach(this.#lifetime.track(this.#run()))
   }
 
-  /** Makes a last round, after the one that is under way. */
+  /** Waits for the cleanup round in progress, then runs a final round. */
   close(): Promise<void> {
     return this.#lifetime.close(async () => {
       await this.#lifetime.settled()
@@ -73,7 +73,7 @@ export class DecisionCleaner {
     })
   }
 
-  /** Drops nothing more: recovery finds the decisions that are left. */
+  /** Stops all further deletions. Recovery later finds the remaining decisions. */
   abort(): void {
     this.#isAborted = true
     this.#lifetime.end()
@@ -88,7 +88,10 @@ export class DecisionCleaner {
     this.#isRunning = false
   }
 
-  /** One round over everything that waits. A database that fails is left out until the next, so it holds the others up only once. */
+  /**
+   * Runs one cleanup round over all pending entries. A database that fails is skipped until the next round, so that it
+   * delays the other databases only once.
+   */
   async #runRound(): Promise<void> {
     const entries = [...this.#pending.values()]
     const unavailable = new Set<string>()
@@ -105,7 +108,10 @@ export class DecisionCleaner {
     for (const { gid } of await this.#deleteFrom(decisionDeleted, othersOf, unavailable)) this.#pending.delete(gid)
   }
 
-  /** Drops each entry in the databases that `databasesOf` names, side by side. Returns the entries that are gone from all of them. */
+  /**
+   * Deletes each entry from the databases that `databasesOf` returns for it. The databases are called concurrently.
+   * Returns the entries that were deleted from all of their databases.
+   */
   async #deleteFrom(
     entries: readonly CleanupEntry[],
     databasesOf: (entry: CleanupEntry) => string[],

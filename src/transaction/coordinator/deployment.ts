@@ -1,38 +1,49 @@
 /**
- * A deployment: nodes that share databases under one name. Here are its databases
- * and the logs that keep its decisions, for the coordinator, recovery and
- * `headrace tx`.
+ * A deployment is a named group of nodes that share databases. This file opens the databases of a deployment, and
+ * collects the logs that store its commit decisions. The coordinator, recovery and `headrace tx` use the result.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ConnectOptions, DecisionLog, Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
 import { checkDeployment, gidPrefix, type GidParts, noHomeTag, homeTag } from './gid.ts'
 
 export interface DeploymentOptions {
-  /** 1 to 12 lower-case letters and digits, the same for all nodes; deployments that share a database do not touch each other's transactions. */
+  /**
+   * The name of the deployment: 1 to 12 lower-case letters and digits, the same on all nodes. Deployments that share a
+   * database do not touch each other's transactions.
+   */
   readonly deployment: string
-  /** Handles are connected, and closed with the deployment; participants are closed by their owner. */
+  /**
+   * The databases that transactions may use. The deployment connects each handle, and later closes that connection. If
+   * you pass an already connected participant, you must close it yourself.
+   */
   readonly databases: readonly (ParticipantHandle | Participant)[]
-  /** Logs outside of the databases that keep decisions, such as `etcdDecisions` or the home of an app. Their owner closes them. */
+  /**
+   * Logs that store commit decisions outside the databases, such as `etcdDecisions` or the home of an app. You must
+   * close these logs yourself.
+   */
   readonly logs?: readonly DecisionLog[] | undefined
 }
 
 export interface Deployment {
   readonly name: string
-  /** What its gids start with. */
+  /** The prefix of every global transaction id (gid) of this deployment. */
   readonly prefix: string
   readonly participants: ReadonlyMap<string, Participant>
-  /** Everything that keeps decisions. */
+  /** All databases and external logs that can store commit decisions, by name. */
   readonly logs: ReadonlyMap<string, DecisionLog>
   isExternal(name: string): boolean
-  /** The database of this name. Throws 'option-invalid' when there is none. */
+  /** Returns the database with this name. Throws 'option-invalid' if there is no such database. */
   participant(name: string): Participant
-  /** The log that keeps the decision of a gid; null when it is not connected here. */
+  /** Returns the log that stores the decision for this gid, or null if this process is not connected to that log. */
   homeOf(gid: GidParts): DecisionLog | null
-  /** Closes what it has connected. */
+  /** Closes the database connections that the deployment opened itself. */
   close(): Promise<void>
 }
 
-/** Connects. Throws 'option-invalid' for names that repeat, and what `connect` of a handle throws. */
+/**
+ * Connects to the databases of a deployment. Throws 'option-invalid' for duplicate names, and rethrows any error from a
+ * handle's `connect`.
+ */
 export async function openDeployment(
   { deployment, databases, logs = [] }: DeploymentOptions,
   connect: ConnectOptions = {},
@@ -78,7 +89,10 @@ function isHandle(database: ParticipantHandle | Participant | undefined): databa
   return database !== undefined && 'connect' in database && typeof database.connect === 'function'
 }
 
-/** Two names with one digest would make two homes look like one. */
+/**
+ * Throws if two names are equal or have the same digest. A gid identifies its home only by that digest, so two such
+ * homes could not be distinguished.
+ */
 function checkDistinct(names: readonly string[]): void {
   const tags = new Map<string, string>([[noHomeTag, '(none)']])
   for (const name of names) {

@@ -1,21 +1,20 @@
 /**
- * The names of global transactions.
+ * Creates and parses global transaction ids (gids).
  *
  *   shop_n1_1zk3f9q2x_04ht2b_2s
- *   │    │  │         │      └ number: counts the transactions of this incarnation, base 36
- *   │    │  │         └ home: a digest of the name of the log that keeps the decision
- *   │    │  └ incarnation: the epoch when there is one, base 36, and 8 random characters
+ *   │    │  │         │      └ number: the transaction's sequence number in this incarnation, in base 36
+ *   │    │  │         └ home: a digest of the name of the log that stores the decision
+ *   │    │  └ incarnation: identifies one coordinator instance; the optional epoch in base 36, then 8 random characters
  *   │    └ node
  *   └ deployment
  *
- * What must hold:
- * - a gid is never made twice: the incarnation is new for each coordinator;
- * - parts hold no underscore, so that no prefix of one deployment fits another's;
- * - the gid itself says where its decision is. Were that left to configuration,
- *   a recoverer that runs with another home than the coordinator did would find
- *   no decision there, decide 'abort' there, and undo half of a committed
- *   transaction. A recoverer that does not know the home of a gid leaves it
- *   alone and reports it.
+ * Invariants:
+ * - A gid is never generated twice, because each coordinator has a new incarnation.
+ * - No part contains an underscore, so the prefix of one deployment never matches the gids of another deployment.
+ * - The gid itself identifies the home that stores its decision. If configuration determined the home, recovery could
+ *   run with a different home than the coordinator did. Recovery would find no decision there, decide 'abort', and roll
+ *   back half of a committed transaction. If recovery does not know the home of a gid, it makes no decision and reports
+ *   the gid.
  */
 import { randomInt } from 'node:crypto'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -27,24 +26,27 @@ const nodePattern = /^[a-z0-9]{1,10}$/
 const partsPattern = /^([a-z][a-z0-9]{0,11})_([a-z0-9]{1,10})_([a-z0-9]{8,19})_([a-z0-9]{6})_([a-z0-9]{1,8})$/
 const randomLength = 8
 const numberMax = 36 ** 8 - 1
-/** Own incarnations that are remembered; a coordinator takes a new one only after another process has declared it dead. */
+/**
+ * The number of its own incarnations (instance ids) that a coordinator remembers. A coordinator starts a new
+ * incarnation only after another process has declared it dead, or when its sequence numbers run out.
+ */
 const incarnationsMax = 16
 
 export interface GidParts {
   readonly deployment: string
   readonly node: string
   readonly incarnation: string
-  /** Null when the coordinator was not given one. */
+  /** The coordinator's epoch, or null if the coordinator was created without an epoch. */
   readonly epoch: number | null
-  /** The digest of the name of home: `homeTag(name)`. */
+  /** The digest of the name of the transaction's home, as computed by `homeTag(name)`. */
   readonly home: string
   readonly number: number
 }
 
-/** The home of transactions whose databases cannot decide: they have one branch that writes, or none. */
+/** The home part of a gid when no database can store a decision. Such a transaction writes to at most one database. */
 export const noHomeTag = 'nohome'
 
-/** Six characters for the name of a log. */
+/** Returns the six-character digest that identifies a decision log in a gid. */
 export function homeTag(name: string): string {
   return nameTag(name)
 }
@@ -61,12 +63,12 @@ export function checkNode(node: unknown): asserts node is string {
   throw new HeadraceError('option-invalid', `node must be 1 to 10 lower-case letters and digits.`, { details: { option: 'node' } })
 }
 
-/** What the gids of a deployment start with. */
+/** Returns the prefix of every gid of the deployment. */
 export function gidPrefix(deployment: string): string {
   return `${deployment}_`
 }
 
-/** Null when it is not a gid of ours. */
+/** Splits a gid into its parts. Returns null if the text does not have the format of a Headrace gid. */
 export function parseGid(gid: string): GidParts | null {
   const match = partsPattern.exec(gid)
   if (match === null) return null
@@ -75,7 +77,10 @@ export function parseGid(gid: string): GidParts | null {
   return { deployment, node, incarnation, epoch: epoch === '' ? null : parseInt(epoch, 36), home, number: parseInt(number, 36) }
 }
 
-/** The gid under which a home keeps that an incarnation is over: number 0, which no transaction has. */
+/**
+ * Returns the special gid under which home records that a coordinator incarnation is retired. Its sequence number is 0,
+ * which no transaction uses.
+ */
 export function retirementGid({ deployment, node, incarnation, home }: GidParts): string {
   return `${deployment}_${node}_${incarnation}_${home}_0`
 }
@@ -84,11 +89,14 @@ export interface GidSourceOptions {
   readonly deployment: string
   readonly node: string
   readonly epoch?: number | undefined
-  /** A number from 0 up to, but not including, its argument; must not repeat between processes. Default: that of node:crypto. */
+  /**
+   * Returns a random integer from 0 up to, but not including, `bound`. Different processes must not produce the same
+   * sequence. Default: `randomInt` from node:crypto.
+   */
   readonly randomInt?: (bound: number) => number
 }
 
-/** Makes the gids of one coordinator. */
+/** Generates the global transaction ids (gids) of one coordinator. */
 export class GidSource {
   readonly #options: GidSourceOptions
   readonly #incarnations: string[] = []
@@ -111,12 +119,12 @@ export class GidSource {
     return gid
   }
 
-  /** Whether this coordinator made it. */
+  /** Returns true if this coordinator generated the gid. */
   isOwn({ node, incarnation }: GidParts): boolean {
     return node === this.#options.node && this.#incarnations.includes(incarnation)
   }
 
-  /** Goes on as another incarnation. */
+  /** Starts a new incarnation: later gids have a new random part, and their sequence numbers restart. */
   renew(): void {
     const draw = this.#options.randomInt ?? randomInt
     const random = Array.from({ length: randomLength }, () => draw(36).toString(36)).join('')

@@ -1,16 +1,16 @@
 /**
- * One global transaction, from its first statement to its end.
+ * Implements one global transaction, from its first statement to its commit or rollback.
  *
- *   open ──commit()──> committing ─ prepare ─ decide ─┬─> ended: committed, phase 2 goes on
+ *   open ──commit()──> committing ─ prepare ─ decide ─┬─> ended: committed, phase 2 continues
  *     │                     │                         ├─> ended: aborted
- *     └──abort()────────────┴── any vote to abort ────┴─> ended: unknown, until home answers
+ *     └──abort()────────────┴── any vote to abort ────┴─> ended: unknown, until home responds
  *
- * What must hold:
- * - nothing is decided before every branch that wrote is prepared, but for the
- *   one whose commit carries the decision;
- * - phase 2 begins only when the decision is durable;
- * - once the decision may be on its way nothing but home tells how it ended;
- * - every wait is side by side, and every promise is waited for.
+ * Invariants:
+ * - The decision is made only after every branch that wrote is prepared. The only exception is the branch whose own
+ *   commit stores the decision.
+ * - Phase 2 begins only when the decision is durable.
+ * - Once the decision may have been sent, only home can determine the result of the transaction.
+ * - Calls to different databases run concurrently, and every promise is awaited.
  */
 import type { Database } from '../../databases/contract.ts'
 import { checkNames } from '../../std/options/bounds.ts'
@@ -34,7 +34,7 @@ import type { UnconfirmedCommits } from './unconfirmed-commits.ts'
 import type { Deployment } from './deployment.ts'
 import type { Failure, StatsCollector } from './stats.ts'
 
-/** What the coordinator shares with its transactions. */
+/** The objects that the coordinator shares with all of its transactions. */
 export interface TransactionDependencies {
   readonly deployment: Deployment
   readonly limits: CoordinatorLimits
@@ -44,7 +44,7 @@ export interface TransactionDependencies {
   readonly decisionCleaner: DecisionCleaner
   readonly unconfirmedCommits: UnconfirmedCommits
   readonly stats: StatsCollector
-  /** Gids of transactions under way here: recovery leaves them alone. */
+  /** The gids of the transactions in progress in this coordinator. Recovery skips these transactions. */
   readonly live: Set<string>
 }
 
@@ -55,11 +55,11 @@ export interface TransactionStart {
   readonly epochs: readonly PartitionEpoch[]
   readonly statementTimeoutMs: number
   readonly lockTimeoutMs: number | undefined
-  /** Cut at the deadline, or when the caller gives up; its reason is thrown. */
+  /** Fires when the deadline expires or the caller's signal aborts. The transaction then throws the reason of the cancellation. */
   readonly cancellation: Cancellation
   readonly attempt: number
   readonly startedAt: number
-  /** Called when the transaction has ended: the next one may run. */
+  /** Called when the transaction has ended, so that the next queued transaction can start. */
   readonly onEnd: () => void
 }
 
@@ -70,16 +70,16 @@ export class OpenTransaction implements GlobalTransaction {
   readonly #dependencies: TransactionDependencies
   readonly #start: TransactionStart
   readonly #branches: Branches
-  /** Ends statements under way. Never fired once a decision may be on its way. */
+  /** Aborts the statements in flight. It is never triggered while a decision may be in flight. */
   readonly #statementAbort = new AbortController()
   readonly #startedAt: number
   #state: 'open' | 'committing' | 'ended' = 'open'
   #prepareMs = 0
   #decideMs = 0
   #aborting: Promise<void> | null = null
-  /** Branches that are prepared or committed: `abort` does not undo them any more. */
+  /** The branches that are prepared or committed. `Branches.abort` must not roll these branches back. */
   readonly #preparedOrCommitted = new Set<string>()
-  /** Phase 2, if it began when home told how a lost commit had ended. */
+  /** The promise of phase 2, if phase 2 was started while resolving a commit whose response was lost. Otherwise null. */
   #finishing: Promise<boolean> | null = null
 
   constructor(dependencies: TransactionDependencies, start: TransactionStart) {
@@ -96,17 +96,17 @@ export class OpenTransaction implements GlobalTransaction {
     start.cancellation.on(this.#onDeadline)
   }
 
-  /** The first statement that failed, and has not been undone by a savepoint. */
+  /** The error of the first failed statement, unless a rollback to a savepoint has undone that statement. */
   get vote(): unknown {
     return this.#branches.vote?.error
   }
 
-  /** Cut at the deadline, or when the caller gives up. */
+  /** Fires when the transaction's deadline expires or the caller's signal aborts. */
   get cancellation(): Cancellation {
     return this.#start.cancellation
   }
 
-  /** The databases that were used so far. */
+  /** The names of the databases that the transaction has used so far. */
   get usedDatabases(): string[] {
     return this.#branches.all().map((branch) => branch.participant)
   }
@@ -201,7 +201,7 @@ export class OpenTransaction implements GlobalTransaction {
   readonly #onDeadline = (): void => {
     const { reason } = this.#start.cancellation
     this.#statementAbort.abort(reason)
-    // A transaction of begin() may have been left by its caller.
+    // Roll back here, because a caller that used `begin()` may have abandoned the transaction and may never end it.
     detach(this.abort(reason))
   }
 
@@ -209,12 +209,15 @@ export class OpenTransaction implements GlobalTransaction {
     return this.home === null ? undefined : this.#dependencies.deployment.logs.get(this.home)
   }
 
-  /** Whether the decision is a commit of the caller's own, which is made whatever was written. */
+  /** True if the caller stores the decision with its own commit in an external log. That commit runs even if no database was written to. */
   get #callerDecides(): boolean {
     return this.home !== null && this.#dependencies.deployment.isExternal(this.home) && this.#log?.beginDecision === undefined
   }
 
-  /** The `decide` of a log that stores decisions by itself. When it throws, everything is undone. */
+  /**
+   * Returns the `decide` function for a log that stores decisions itself, such as etcd. If the log fails, rolls back
+   * the transaction and throws.
+   */
   async #beginDecision<T>(plan: Plan): Promise<CommitOptions<T>['decide']> {
     try {
       const commit = await this.cancellation.race(Promise.resolve(this.#log?.beginDecision?.(this.gid)))
@@ -231,7 +234,7 @@ export class OpenTransaction implements GlobalTransaction {
     throw new HeadraceError('transaction-closed', `The transaction '${this.gid}' has ended, or is being committed.`)
   }
 
-  /** Phase 1. Throws when a branch votes to abort; then everything is undone. */
+  /** Phase 1: prepares the branches. If a branch fails to prepare, rolls back the whole transaction and throws. */
   async #prepare(plan: Plan): Promise<void> {
     const { clock } = this.#dependencies
     const startedAt = clock.now()
@@ -253,10 +256,10 @@ export class OpenTransaction implements GlobalTransaction {
     if (this.#start.cancellation.isCancelled) return this.#fail(this.#start.cancellation.reason, plan, [], true)
   }
 
-  /** Returns only when 'commit' is durable. */
+  /** Stores the decision to commit. Returns only when that decision is durable, and throws otherwise. */
   async #decide<T>(plan: Plan, decide: CommitOptions<T>['decide']): Promise<T | undefined> {
     const { clock, deployment } = this.#dependencies
-    // From here on a deadline does not end anything any more.
+    // From this point on, the deadline no longer aborts the transaction.
     this.#start.cancellation.off(this.#onDeadline)
     const startedAt = clock.now()
     const prepared: PreparedTransaction = { gid: this.gid, participants: plan.prepare }
@@ -274,7 +277,8 @@ export class OpenTransaction implements GlobalTransaction {
         committer !== null && deployment.participants.has(committer) ? [{ participant: committer, kind: 'commit' }] : []
       const unknown = HeadraceError.is(error) && error.code === 'transaction-unknown'
       if (!unknown) return this.#fail(decide === undefined ? await this.#explainRefusal(error) : error, plan, failures, true)
-      // No branch is prepared, so home has no decision to ask for: only the caller can look at its own commit.
+      // No branch is prepared, so home stores no decision that could be queried. Only the caller can check whether its own commit
+      // succeeded.
       if (decide !== undefined && plan.prepare.length === 0) {
         detach(this.#dependencies.unconfirmedCommits.start(this.gid, () => Promise.resolve('unknown')))
         return this.#fail(error, plan, [])
@@ -286,7 +290,10 @@ export class OpenTransaction implements GlobalTransaction {
     return decided
   }
 
-  /** A `decide` that outlasts the transaction by `settleWaitMs` counts as a commit whose answer was lost. */
+  /**
+   * Waits for the `decide` function. If it is still running `settleWaitMs` after the transaction timed out or was
+   * cancelled, it is treated as a commit whose response was lost.
+   */
   async #awaitDecision<T>(deciding: Promise<T>): Promise<T> {
     const { clock, limits, phaseTwo } = this.#dependencies
     let result = await this.cancellation.race(deciding)
@@ -302,7 +309,10 @@ export class OpenTransaction implements GlobalTransaction {
     throw new HeadraceError('transaction-unknown', `decide() of '${gid}' timed out.`, { details: { gid, home } })
   }
 
-  /** Finds out how a commit ended whose connection was lost. Returns when it committed. */
+  /**
+   * Determines the result of a commit whose connection was lost. Returns if the transaction committed. Throws if it was
+   * rolled back, or if the result is still unknown.
+   */
   async #resolveUnconfirmedCommit(plan: Plan, cause: unknown, failures: readonly Failure[]): Promise<void> {
     const { clock, limits, unconfirmedCommits } = this.#dependencies
     const settling = unconfirmedCommits.start(this.gid, () => this.#queryResult(plan))
@@ -326,7 +336,10 @@ export class OpenTransaction implements GlobalTransaction {
     throw this.#recordEnd(unknown, plan, 'unknown', failures)
   }
 
-  /** Asks until there is an answer, and ends the branches by it. */
+  /**
+   * Queries the result of an unconfirmed commit, and retries until the database responds. Then commits or rolls back
+   * the prepared branches to match that result.
+   */
   async #queryResult(plan: Plan): Promise<BranchEnd | 'unknown'> {
     const { phaseTwo, decisionCleaner, gids, deployment } = this.#dependencies
     if (plan.protocol === 'one-phase') {
@@ -354,7 +367,7 @@ export class OpenTransaction implements GlobalTransaction {
     return verdict === 'commit' ? 'committed' : verdict === 'abort' ? 'aborted' : 'unknown'
   }
 
-  /** Phase 2: waits for it, but not for ever. */
+  /** Phase 2: commits the prepared branches. Waits at most `phase2WaitMs`, after which phase 2 continues in the background. */
   async #finish(plan: Plan): Promise<Pick<CommitReceipt<unknown>, 'finished' | 'finishing'>> {
     const { clock, phaseTwo, decisionCleaner, limits, live } = this.#dependencies
     const skipsPhaseTwo = plan.protocol === 'one-phase' || plan.prepare.length === 0
@@ -372,18 +385,22 @@ export class OpenTransaction implements GlobalTransaction {
     return { finished, finishing }
   }
 
-  /** The error is thrown, never returned: a promise would look at its `then`, and code of the user may throw anything. */
+  /**
+   * Rolls back the transaction and throws `error`. The error must never be returned from an async function: user code
+   * can throw any value, and the promise would read that value's `then` property.
+   */
   async #fail(error: unknown, plan: Plan, failures: readonly Failure[], mayBePrepared = false): Promise<never> {
     await this.#rollBack(error, plan, failures, mayBePrepared)
     throw error
   }
 
-  /** Undoes every branch. `prepared`: branches of the plan may be prepared. */
+  /** Rolls back every branch. `mayBePrepared` is true if the branches in `plan.prepare` may already be prepared. */
   async #rollBack(error: unknown, plan: Plan, failures: readonly Failure[], mayBePrepared = false): Promise<void> {
     const { clock, phaseTwo, limits, live } = this.#dependencies
     this.#statementAbort.abort(error)
     await this.#branches.abort(this.#preparedOrCommitted)
-    // A prepare whose answer was lost may have happened, and its branch is not undone by its connection.
+    // A prepare may have succeeded although its response was lost. A rollback on the branch's connection does not undo a prepared
+    // branch, so phase 2 must roll it back.
     const names = mayBePrepared ? plan.prepare : []
     const ending =
       names.length === 0
@@ -394,12 +411,18 @@ export class OpenTransaction implements GlobalTransaction {
     this.#recordEnd(error, plan, 'aborted', failures)
   }
 
-  /** A call that the cutoff has ended knows only that it was ended. */
+  /**
+   * Returns the reason of the cancellation if the transaction was cancelled, and otherwise `error`. The error of an
+   * interrupted call does not say why the call was interrupted.
+   */
   #cancelReasonOr(error: unknown): unknown {
     return this.cancellation.isCancelled ? this.cancellation.reason : error
   }
 
-  /** The engine reports only a conflict; when recovery of another process decided first, the error should say so. */
+  /**
+   * Replaces `error` with 'transaction-aborted' if recovery in another process has already decided to abort the
+   * transaction. The database itself reports only a conflict in that case.
+   */
   async #explainRefusal(error: unknown): Promise<unknown> {
     const log = this.#log
     const decision = log === undefined ? null : await this.cancellation.race(log.decision(this.gid)).catch(() => null)

@@ -1,7 +1,8 @@
 /**
- * Transactions in doubt, with the evidence: what `headrace tx` shows and resolves.
+ * Lists and resolves the transactions that are in doubt, for `headrace tx`. Each transaction is listed with its
+ * evidence: its prepared branches, its decision, and the commit markers that prove how its branches ended.
  *
- * The evidence is read from the databases alone, so any process finds the same.
+ * The evidence is read only from the databases, so every process gets the same result.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BranchEnd, Decision, DecisionLog, Participant } from '../../databases/participant-contract.ts'
@@ -11,17 +12,21 @@ import { Semaphore } from '../../std/async/semaphore.ts'
 import type { Deployment } from './deployment.ts'
 
 /**
- * - `undecided`: prepared, and home has no decision. Recovery will undo it.
- * - `unfinished`: prepared, and decided. Recovery will end it.
- * - `unavailable`: a database of it does not answer. Recovery waits for it.
- * - `home-unknown`: prepared, and the log that keeps its decision is not among those connected here.
- * - `heuristicError`: a branch ended otherwise than decided: somebody ended it by hand.
+ * The reason why a transaction is in doubt:
+ * - `undecided`: The transaction is prepared, and home has no decision. Recovery will roll it back.
+ * - `unfinished`: The transaction is prepared and decided. Recovery will finish it.
+ * - `away`: One of the transaction's databases does not respond. Recovery waits for that database.
+ * - `home-unknown`: The transaction is prepared, but this process is not connected to the log that stores its decision.
+ * - `heuristic`: A branch was ended manually, and its result contradicts the decision.
  */
 export type DoubtState = 'undecided' | 'unfinished' | 'away' | 'home-unknown' | 'heuristic'
 
 export interface DoubtBranch {
   readonly participant: string
-  /** `gone`: neither prepared nor marked; `unavailable`: the database does not answer; `unknown`: it is not connected here. */
+  /**
+   * The state of the branch. `gone`: the branch is not prepared and has no commit marker. `away`: the database does not
+   * respond. `unknown`: this process is not connected to the database.
+   */
   readonly state: 'prepared' | BranchEnd | 'gone' | 'away' | 'unknown'
   readonly preparedAt: number | null
 }
@@ -31,28 +36,34 @@ export interface Doubt {
   readonly state: DoubtState
   readonly node: string
   readonly incarnation: string
-  /** Null when it is not connected here. */
+  /** The name of the database or log that stores the decision. Null if this process is not connected to it. */
   readonly home: string | null
   readonly decision: Decision | null
-  /** How the transaction must end: as home decided, or as the markers of its branches prove. Null: nobody here knows. */
+  /**
+   * Whether the transaction must commit or abort, according to the decision in home or the commit markers of its
+   * branches. Null if this process cannot determine that.
+   */
   readonly verdict: Decision['verdict'] | null
   readonly branches: readonly DoubtBranch[]
-  /** Milliseconds since 1970, by the clock of a database: when the first branch was prepared, or it was decided. */
+  /** The time when the first branch was prepared or the decision was made, in milliseconds since 1970, by a database's clock. */
   readonly since: number | null
-  /** What this means, and what to do. */
+  /** A message for the operator that explains the state and says what to do. */
   readonly message: string
 }
 
 /**
- * What a person may decide. `commit` and `abort` end the prepared branches of a
- * transaction whose home cannot be asked. `forget` drops what is stored about a
- * transaction that ended by hand, once the databases have been compared.
+ * The action with which an operator resolves a transaction in doubt. `commit` and `abort` end the prepared branches of
+ * a transaction whose home cannot be queried. `forget` deletes the decision and the commit markers of a transaction
+ * that was ended manually. Compare the databases before you use `forget`.
  */
 export type DoubtVerdict = 'commit' | 'abort' | 'forget'
 
-/** Decisions to commit that are read from one log. */
+/** Reading a log stops once this many commit decisions have been found. */
 const decisionsMax = 10_000
-/** Transactions that are looked into at once: more would only wait for connections, and look like a database that is away. */
+/**
+ * The number of transactions that are inspected concurrently. Additional inspections would only wait for connections,
+ * and the database would appear to be unavailable.
+ */
 const concurrencyMax = 16
 
 interface Evidence {
@@ -61,7 +72,10 @@ interface Evidence {
   readonly unavailable: Set<string>
 }
 
-/** Every transaction in doubt, oldest first. A database that is away hides its own; what waits for it names it. */
+/**
+ * Returns every transaction in doubt, oldest first. Transactions that only an unavailable database knows about are
+ * missing from the list. A listed transaction that waits for an unavailable database names that database.
+ */
 export async function listDoubts(deployment: Deployment): Promise<Doubt[]> {
   const evidence = await gatherEvidence(deployment)
   const gids = new Set([...evidence.prepared.keys(), ...evidence.decisions.keys()])
@@ -70,16 +84,19 @@ export async function listDoubts(deployment: Deployment): Promise<Doubt[]> {
   return doubts.filter((doubt) => doubt !== null).sort((a, b) => (a.since ?? Infinity) - (b.since ?? Infinity))
 }
 
-/** One transaction; null when it is not in doubt, or not any more. */
+/** Returns the transaction in doubt that has this gid. Returns null if the transaction is not in doubt, or no longer in doubt. */
 export async function showDoubt(deployment: Deployment, gid: string): Promise<Doubt | null> {
   return (await listDoubts(deployment)).find((doubt) => doubt.gid === gid) ?? null
 }
 
 /**
- * Ends a doubt by the will of a person. Throws 'option-invalid' where home or the
- * markers say otherwise, and while a database that may know does not answer;
- * 'transaction-heuristic' where a branch had ended the other way; and the error of
- * a home that answers but cannot decide now, such as 'sql-busy'.
+ * Resolves a transaction in doubt as an operator has decided.
+ *
+ * Throws:
+ * - 'option-invalid' if the decision in home or the commit markers contradict `verdict`, or while a database that may
+ *   know the result does not respond.
+ * - 'transaction-heuristic' if a branch has already ended with the opposite result.
+ * - The error from home, such as 'sql-busy', if home responds but cannot store a decision at the moment.
  */
 export async function resolveDoubt(deployment: Deployment, gid: string, verdict: DoubtVerdict): Promise<void> {
   const doubt = await showDoubt(deployment, gid)
@@ -106,7 +123,8 @@ async function forgetDoubt(deployment: Deployment, { gid, state, home, branches 
       `'${gid}' is ${state}. Only a transaction that was ended by hand can be forgotten. Decide 'commit' or 'abort', or wait for recovery.`,
     )
   }
-  // Without the decision, recovery would undo what is prepared still, whatever was decided.
+  // The decision must stay until every branch has ended. Without the decision, recovery would roll back the branches that are
+  // still prepared, even if the decision was to commit.
   const open = branches.filter((branch) => branch.state === 'prepared' || branch.state === 'away' || branch.state === 'unknown')
   if (open.length > 0) {
     throw new HeadraceError(
@@ -120,7 +138,10 @@ async function forgetDoubt(deployment: Deployment, { gid, state, home, branches 
   for (const each of dropped) if (each.status === 'rejected') throw each.reason
 }
 
-/** What is committed somewhere must be committed everywhere, and the other way round. */
+/**
+ * Throws if the operator's verdict contradicts the commit markers. A transaction that committed in one database must
+ * commit in all of them, and the same holds for a rollback.
+ */
 function assertMatchesMarkers({ gid, home, decision, verdict, branches }: Doubt, wanted: 'commit' | 'abort'): void {
   if (decision !== null) return
   const refusalError = (reason: string): HeadraceError =>
@@ -138,7 +159,7 @@ function assertMatchesMarkers({ gid, home, decision, verdict, branches }: Doubt,
   throw refusalError(verdict === 'commit' ? `${namesInState('committed')} committed it.` : `${namesInState('aborted')} rolled it back.`)
 }
 
-/** A person may not overrule a home that answers. */
+/** Throws if home is reachable and does not agree with the operator's verdict. An operator must not overrule a reachable home. */
 async function assertHomeAgrees(
   log: DecisionLog,
   { gid, state, branches, decision: knownDecision }: Doubt,
@@ -149,9 +170,10 @@ async function assertHomeAgrees(
     const names = branches.map(({ participant }) => participant)
     decision = knownDecision ?? (await (verdict === 'abort' ? log.decideAbort(gid, names) : log.decision(gid)))
   } catch (error) {
-    // Its commit may be under way: it has listed its decisions a moment ago, or says that the key of this one is held.
+    // The commit in home may still be in progress, so do not overrule home. Home is reachable: it listed its decisions a moment
+    // ago, or it reports that this decision's key is locked.
     if (state !== 'away' || (HeadraceError.is(error) && error.code === 'sql-busy')) throw error
-    // Home cannot be asked: that is what a person is for.
+    // Home cannot be queried, so the operator's verdict applies.
     return
   }
   if (decision?.verdict === verdict) return
@@ -189,7 +211,10 @@ async function gatherEvidence(deployment: Deployment): Promise<Evidence> {
   return evidence
 }
 
-/** Aborts stay for good and come first in the list, so the list must reach beyond them. */
+/**
+ * Lists the decisions of a log. Abort decisions are stored permanently and come first in the list, so the limit is
+ * doubled until the list also covers the commit decisions.
+ */
 async function listDecisions(log: DecisionLog, prefix: string): Promise<Decision[]> {
   for (let limit = decisionsMax; ; limit *= 2) {
     const decisions = await log.decisions(prefix, limit)
@@ -202,10 +227,10 @@ async function classifyDoubt(deployment: Deployment, gid: string, { prepared, de
   if (parts === null || parts.number === 0) return null
   const home = deployment.homeOf(parts)
   const preparedBranches = prepared.get(gid) ?? new Map<string, number | null>()
-  // A branch that was decided after the decisions were listed would look undecided.
+  // Query home again for this gid. Otherwise a transaction that was decided after the decisions were listed would appear undecided.
   const decision = decisions.get(gid) ?? (home === null || unavailable.has(home.name) ? null : await home.decision(gid).catch(() => null))
   const isHomeAvailable = home !== null && !unavailable.has(home.name)
-  // Without a decision, nobody says which databases it was in: all are asked.
+  // Only the decision lists the databases of a transaction. If there is no decision, query all databases.
   const names = new Set([
     ...preparedBranches.keys(),
     ...(decision?.participants ?? (preparedBranches.size === 0 ? [] : deployment.participants.keys())),
@@ -261,7 +286,10 @@ async function classifyDoubt(deployment: Deployment, gid: string, { prepared, de
   return buildDoubt('undecided', 'The transaction was never decided. Recovery rolls it back.')
 }
 
-/** Decisions are dropped before markers: a missing marker says something only while the decision is there. */
+/**
+ * Returns true unless home confirms that the decision has been deleted. Cleanup deletes a decision before its commit
+ * markers, so a missing marker indicates a problem only while the decision exists.
+ */
 async function isStillDecided(home: DecisionLog | null, gid: string): Promise<boolean> {
   if (home === null) return true
   return (await home.decision(gid).catch(() => undefined)) !== null
@@ -282,7 +310,7 @@ async function inspectBranch(
   try {
     const marker = await participant.marker(gid)
     if (marker !== null) return { participant: name, state: marker, preparedAt }
-    // It may have been prepared since the branches were listed.
+    // The branch may have been prepared after the prepared branches were listed, so check again.
     const now = (await participant.prepared(gid)).find((each) => each.gid === gid)
     return { participant: name, state: now === undefined ? 'gone' : 'prepared', preparedAt: now?.preparedAt ?? null }
   } catch {

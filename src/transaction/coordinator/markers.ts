@@ -1,20 +1,27 @@
 /**
- * What the markers of a transaction prove about its decision, where home cannot
- * tell it: home is lost, away, not connected here, or came back without it.
+ * Infers the decision of a transaction from its commit markers. A commit marker is a row in a branch's database that
+ * proves how the branch ended. The markers are needed when home cannot provide the decision: home is lost, is
+ * unavailable, is not connected to this process, or was restored without the decision.
  *
- * A branch commits only after the decision to commit, and is rolled back only
- * after the decision to abort. So one marker proves the decision for all others.
+ * A branch commits only after the decision to commit, and is rolled back only after the decision to abort. One marker
+ * therefore proves the decision for all other branches.
  */
 import type { BranchEnd } from '../../databases/participant-contract.ts'
 import type { Deployment } from './deployment.ts'
 
-/** A commit counts more than an abort: what is committed cannot be undone. */
+/**
+ * Returns the decision that the commit markers prove, or null if they prove nothing. If the markers disagree, 'commit'
+ * wins, because a committed branch cannot be undone.
+ */
 export function verdictFromMarkers(markers: readonly (BranchEnd | null)[]): 'commit' | 'abort' | null {
   if (markers.includes('committed')) return 'commit'
   return markers.includes('aborted') ? 'abort' : null
 }
 
-/** Asks the databases that are not in `except`; those that do not answer prove nothing. */
+/**
+ * Reads the transaction's commit markers from all databases that are not in `except`, and returns the decision that
+ * they prove. A database that does not respond is ignored.
+ */
 export async function readVerdictFromMarkers(
   deployment: Deployment,
   gid: string,

@@ -1,4 +1,4 @@
-/** The options of a coordinator and of a transaction: every bound, with its unit in its name, and the check of them. */
+/** Defines and validates the limits of a coordinator and its transactions. The name of each limit includes its unit. */
 import { checkBounds, checkOrder, numberOption as number } from '../../std/options/bounds.ts'
 import type { Optional } from '../../std/options/optional.ts'
 

@@ -1,7 +1,7 @@
 /**
- * Phase 2: ends the prepared branches of a transaction as it was decided, side by
- * side, and repeats each call until its database confirms. The caller may have its
- * answer before that. When the process dies, recovery does the rest.
+ * Phase 2 of a commit: commits or rolls back the prepared branches of a transaction, according to its decision. The
+ * branches are ended concurrently, and each call is retried until its database confirms. The caller may receive its
+ * result before phase 2 has finished. If the process dies, recovery ends the remaining branches.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { crashPoint } from '../../std/crash-point.ts'
@@ -18,7 +18,7 @@ export interface PhaseTwoTask {
   readonly verdict: 'commit' | 'abort'
   readonly participants: readonly string[]
   readonly home: string | null
-  /** Whether the decision at home is dropped afterwards. False when a commit may still be on its way there. */
+  /** True if the decision is deleted from home after phase 2. Must be false if a commit may still be in flight to home. */
   readonly deleteDecision: boolean
 }
 
@@ -28,7 +28,7 @@ export interface PhaseTwoDependencies {
   readonly clock: TransactionClock
   readonly random: () => number
   readonly decisionCleaner: DecisionCleaner
-  /** Called when a database answers again that was away. */
+  /** Called when a database that was unavailable responds again. */
   readonly onDatabaseRecovered: () => void
 }
 
@@ -43,22 +43,25 @@ export class PhaseTwo {
     this.#semaphores = new SemaphoresByName(dependencies.limits.finishCallsMax)
   }
 
-  /** Decided transactions whose branches have not all confirmed, and commits whose end is not known. */
+  /** The number of decided transactions that still have an unconfirmed branch, plus the commits whose result is unknown. */
   get unfinished(): number {
     return this.#unfinished
   }
 
-  /** Aborts when no call is begun any more. */
+  /** A signal that aborts when phase 2 is stopped. No new database calls are started after that. */
   get stopped(): AbortSignal {
     return this.#lifetime.signal
   }
 
-  /** Resolves when every branch has ended, true when all did as decided; never rejects. */
+  /**
+   * Ends all branches of a transaction. Resolves when every branch has ended, with true if all branches ended as
+   * decided. Never rejects.
+   */
   finish(task: PhaseTwoTask): Promise<boolean> {
     return this.track(this.#finish(task))
   }
 
-  /** Counts work as unfinished until it is done. */
+  /** Counts `work` as an unfinished transaction until its promise settles. */
   track<T>(work: Promise<T>): Promise<T> {
     this.#unfinished += 1
     const onSettled = (): void => {
@@ -68,7 +71,10 @@ export class PhaseTwo {
     return this.#lifetime.track(work)
   }
 
-  /** Resolves with what `call` to this database gives, repeated through errors until it does; null when the coordinator stops before. */
+  /**
+   * Retries `call` to the named database after any error, and resolves with its first successful result. Resolves with
+   * null if the coordinator stops first.
+   */
   async retryUntilDone<T>(database: string, call: () => Promise<T>): Promise<T | null> {
     const { clock, limits, random, onDatabaseRecovered } = this.#dependencies
     const semaphore = this.#semaphores.of(database)
@@ -81,7 +87,8 @@ export class PhaseTwo {
             return call()
           }),
         {
-          // What is decided must be done, whatever the error: a person may have to grant a right first.
+          // A decision must be carried out, so retry after every error. Even a permission error can disappear when an operator
+          // grants the missing privilege.
           shouldRetry: () => {
             failed = true
             return true
@@ -100,7 +107,7 @@ export class PhaseTwo {
     }
   }
 
-  /** Ends one branch; recovery calls this, too. Throws only errors after which another call may succeed. */
+  /** Commits or rolls back one prepared branch. Recovery also uses this method. Throws only errors after which a retry may succeed. */
   async endBranch(task: PhaseTwoTask, name: string): Promise<'ended' | 'heuristic'> {
     const { deployment } = this.#dependencies
     const { gid, verdict, home } = task
@@ -112,21 +119,22 @@ export class PhaseTwo {
       if (!HeadraceError.is(error) || error.code !== 'transaction-heuristic') throw error
       const log = home === null ? undefined : deployment.logs.get(home)
       if (verdict === 'commit') {
-        // Decisions go before markers: without its decision, the missing marker only says that all is over.
+        // Cleanup deletes a decision before its commit markers. If the decision is missing too, the missing marker only means
+        // that the transaction has finished and was cleaned up.
         return log !== undefined && (await log.decision(gid)) === null ? 'ended' : 'heuristic'
       }
-      // The decision is the evidence that outlives this process.
+      // Store the abort decision, so that evidence of this branch's conflicting result remains after this process exits.
       await log?.decideAbort(gid, task.participants)
       return 'heuristic'
     }
   }
 
-  /** Begins no call any more, and waits for those under way. */
+  /** Stops starting new database calls, and waits for the calls in flight. */
   stop(): Promise<void> {
     return this.#lifetime.close()
   }
 
-  /** Resolves when nothing is unfinished. */
+  /** Resolves when no transaction is left in phase 2 or has an unknown result. */
   idle(): Promise<void> {
     return this.#lifetime.settled()
   }

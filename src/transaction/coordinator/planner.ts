@@ -1,12 +1,12 @@
 /**
- * Takes the cheapest protocol that is correct for the branches of one global
- * transaction, and says why.
+ * Chooses the cheapest commit protocol that is correct for the branches of one global transaction, and explains the
+ * choice.
  *
- * What must hold:
- * - every branch that wrote is committed by the decision: it is prepared before,
- *   or it carries the decision in its own commit;
- * - at most one branch commits without being prepared;
- * - a branch that only read is not prepared; it ends last, so that its locks hold.
+ * Invariants:
+ * - The decision commits every branch that wrote. Such a branch is either prepared before the decision, or stores the
+ *   decision in its own commit.
+ * - At most one branch commits without being prepared.
+ * - A read-only branch is not prepared. It ends last, so that it holds its locks until the transaction is decided.
  */
 export type Protocol = 'none' | 'one-phase' | 'last-resource' | 'two-phase'
 
@@ -19,25 +19,25 @@ export interface PlanBranch {
 
 export interface PlanInput {
   readonly branches: readonly PlanBranch[]
-  /** The database, or the log outside of the databases, that keeps the decision. Null: there is none. */
+  /** The name of the database or external log that stores the decision. Null if nothing can store a decision. */
   readonly home: string | null
-  /** Whether home is a log outside of the databases, whose own commit carries the decision. */
+  /** True if home is a log outside the databases, and a separate commit in that log stores the decision. */
   readonly externalHome: boolean
 }
 
 export interface Plan {
   readonly protocol: Protocol | 'unavailable'
-  /** Branches that are prepared, side by side. */
+  /** The names of the branches that are prepared. They are prepared concurrently. */
   readonly prepare: readonly string[]
-  /** The branch that commits without being prepared. */
+  /** The name of the branch that commits without being prepared, or null if there is no such branch. */
   readonly commit: string | null
-  /** Where the decision is kept; null when the protocol needs none. */
+  /** The database or log that stores the decision. Null if the protocol needs no stored decision. */
   readonly home: string | null
-  /** Branches that only read: ended at last, without a protocol. */
+  /** The names of the read-only branches. They take no part in the commit protocol, and are ended last. */
   readonly readOnly: readonly string[]
-  /** How often the caller waits for a disk; waits that go on side by side count once. */
+  /** The number of times that the caller waits for a write to disk. Concurrent waits count as one. */
   readonly waitsForDisk: number
-  /** Sentences for people, in the order of the choices. */
+  /** Human-readable sentences that explain the plan, in the order in which the choices were made. */
   readonly reasons: readonly string[]
 }
 
@@ -103,10 +103,12 @@ export interface HomeCandidate {
 }
 
 /**
- * Chooses the home of a transaction, before it is known which of its `databases`
- * will be written to. In this order: the home that was asked for; a database that
- * cannot prepare, since it must be home; the first that can keep decisions; one of
- * the `others` that can.
+ * Chooses the home that will store a transaction's decision, before it is known which of its `databases` will be
+ * written to. The order of preference is:
+ * 1. The home that the caller requested in `wanted`.
+ * 2. A database that cannot prepare, because such a database must be home.
+ * 3. The first of the `databases` that can store decisions.
+ * 4. The first of the `others` that can store decisions.
  */
 export function chooseHome(databases: readonly HomeCandidate[], others: readonly HomeCandidate[], wanted: string | null): string | null {
   if (wanted !== null) return wanted

@@ -1,28 +1,27 @@
 /**
- * Recovery: ends what crashed coordinators left prepared, and what live ones
+ * Recovery ends the prepared branches that crashed coordinators left behind, and the branches that running coordinators
  * could not finish.
  *
- * For each prepared branch of the deployment, but for those of transactions that
- * run here:
- * 1. The gid names the home of the transaction. The decision there holds.
- * 2. Where home cannot tell, the markers of the other branches do (`markers.ts`).
- * 3. Without a decision, recovery inserts 'abort' under the same primary key.
- *    Whoever inserts first decides. Only then is the branch rolled back.
+ * Recovery skips the transactions that are running in this coordinator. It handles every other prepared branch of the
+ * deployment as follows:
+ * 1. The gid identifies the transaction's home. If home has a decision, recovery follows that decision.
+ * 2. If home cannot provide the decision, recovery infers it from the commit markers of the other branches
+ *    (`markers.ts`).
+ * 3. If there is no decision, recovery inserts 'abort' under the decision's primary key. The first insert wins. Only
+ *    after that insert is the branch rolled back.
  *
- * A coordinator that is alive may lose a transaction so, just before it would
- * commit: the transaction is undone everywhere, and tried again. That is rare,
- * since recovery leaves the branches of others alone for `graceMs` first. No
- * promise rests on that time, or on any clock.
+ * Step 3 can abort a transaction that a running coordinator was about to commit. The transaction is then rolled back in
+ * all databases and retried. This is rare, because recovery ignores the branches of other coordinators for a grace
+ * period of `graceMs`. No guarantee depends on that period, or on any clock.
  *
- * Recovery also drops decisions whose branches have all confirmed. Their
- * coordinator may have lost its connection in the commit of home, and may come
- * back to ask how it ended; a missing decision would look like 'undone'. So before
- * recovery drops the first decision of another incarnation, it stores at home that
- * this incarnation is over, and whoever asks looks for that, too.
+ * Recovery also deletes a decision once all of its branches have confirmed. The decision's coordinator may have lost
+ * its connection during the commit in home, and may query the result later. It would mistake a missing decision for a
+ * rollback. So before recovery deletes the first decision of another incarnation (coordinator instance), it records in
+ * home that the incarnation is retired. A coordinator that queries a result also checks for that record.
  *
- * An 'abort' that was decided for others is kept, a row for each transaction: their
- * commit may still arrive, and must find the decision taken. `isRetired` tells when
- * it cannot arrive any more.
+ * An 'abort' that recovery decided for another coordinator is retained, as one row per transaction. That coordinator's
+ * commit may still arrive, and must fail because a decision already exists. `isRetired` reports when such a commit can
+ * no longer arrive.
  */
 import { Totals } from '../../std/collections/totals.ts'
 import { publish } from '../../std/diagnostics.ts'
@@ -49,19 +48,25 @@ export interface RecoveredBranch {
 }
 
 export interface RecoveryReport {
-  /** Branches that this pass has ended. */
+  /** The branches that this recovery pass committed or rolled back. */
   readonly resolved: readonly RecoveredBranch[]
-  /** Branches that a person ended otherwise than decided; `doubts()` tells more. */
+  /** The branches that were ended manually with a result that contradicts the decision. `doubts()` returns the details. */
   readonly heuristics: readonly { readonly gid: string; readonly participant: string }[]
-  /** Gids of prepared branches that are left for a later pass: in their grace, or their home is away. */
+  /**
+   * The gids of prepared branches that are left for a later recovery pass, because they are in their grace period or
+   * their home is unavailable.
+   */
   readonly waiting: readonly string[]
-  /** Gids whose home is not connected here, and whose other branches prove nothing: connect home, or decide by hand. */
+  /**
+   * The gids whose decision is unknown, because this process is not connected to their home and their other branches
+   * have no commit marker. Connect that home, or resolve these transactions manually.
+   */
   readonly homeless: readonly string[]
-  /** Databases that did not answer, with the error. */
+  /** The errors of the databases that did not respond, by database name. */
   readonly away: Readonly<Record<string, unknown>>
-  /** Decisions whose branches have all confirmed, and that will be dropped. */
+  /** The number of decisions that were queued for deletion because all of their branches have confirmed. */
   readonly forgotten: number
-  /** How long the oldest branch in doubt has been seen, in milliseconds. */
+  /** The time since recovery first saw the oldest branch that is still in doubt, in milliseconds. */
   readonly oldestMs: number
 }
 
@@ -83,28 +88,34 @@ interface PassState {
   readonly waiting: string[]
   readonly homeless: string[]
   readonly away: Record<string, unknown>
-  /** Everything in doubt that this pass has seen. */
+  /** The gids of all transactions in doubt that this recovery pass has seen. */
   readonly seen: Set<string>
-  /** Databases whose branches or decisions could not be listed. */
+  /** The databases whose prepared branches or decisions could not be listed in this recovery pass. */
   readonly unlisted: Set<string>
-  /** Databases that have let a call wait in vain: this pass asks them no more, so that they hold the others up only once. */
+  /**
+   * The databases on which a call failed after a long wait. The recovery pass does not call them again, so that each
+   * delays the other databases only once.
+   */
   readonly unresponsive: Set<string>
   forgotten: number
 }
 
-/** What is remembered of a gid from pass to pass. Times are of the monotonic clock. */
+/** The state that recovery stores for a gid between passes. Times come from the monotonic clock. */
 interface Observation {
   readonly firstSeenAt: number
-  /** The database that listed it last. */
+  /** The database that most recently listed the gid. */
   listedBy: string
-  /** When all branches of its decision had confirmed. */
+  /** The time when all branches of the decided transaction had confirmed. Null until then. */
   confirmedAt: number | null
 }
 
-/** A call that fails after so long was not refused: its database is silent. */
+/**
+ * If a call fails after this many milliseconds or more, the database is considered unresponsive. A database that
+ * refuses a call fails faster.
+ */
 const unresponsiveMs = 500
 
-/** The unfinished transactions of the open coordinators of this process, by deployment. */
+/** The number of unfinished transactions per deployment, summed over all open coordinators in this process. */
 const unfinishedTotals = new Totals()
 
 export class Recovery {
@@ -112,7 +123,7 @@ export class Recovery {
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping', 'The coordinator is closed.'))
   readonly #wakeup = new Wakeup()
   readonly #observations = new Map<string, Observation>()
-  /** By log: how many of its decisions the last pass could not drop. */
+  /** For each decision log, the number of decisions that the last recovery pass could not delete. */
   readonly #retainedCounts = new Map<string, number>()
   readonly #retired = new Set<string>()
   readonly #passes = new Coalescer(() => this.#executePass())
@@ -129,17 +140,17 @@ export class Recovery {
     detach(this.#run())
   }
 
-  /** The next pass begins now. */
+  /** Starts the next recovery pass without waiting for the rest of the interval. */
   wake(): void {
     this.#wakeup.wake()
   }
 
-  /** Begins no call any more, and waits for those under way. */
+  /** Stops starting new database calls, and waits for the calls in flight. */
   stop(): Promise<void> {
     return this.#lifetime.close()
   }
 
-  /** One pass that begins after this call; callers that come meanwhile share it. */
+  /** Resolves with the report of a recovery pass that starts after this call. All calls that arrive before that pass starts share it. */
   runPass(): Promise<RecoveryReport> {
     return this.#lifetime.track(this.#passes.run())
   }
@@ -149,9 +160,9 @@ export class Recovery {
     const { signal } = this.#lifetime
     while (!signal.aborted) {
       await this.runPass()
-      // Databases that come and go wake recovery often: there is a pause all the same.
+      // A database that repeatedly fails and recovers wakes recovery often. This minimum pause between passes applies even then.
       await clock.pause(limits.finishBaseMs, signal)
-      // Spread, so that nodes that start together do not all look at once.
+      // Add jitter, so that nodes that start together do not all poll the databases at the same time.
       const ms = limits.recoveryIntervalMs * (0.75 + random() / 2)
       await this.#wakeup.wait({ signal, ms, pause: (...pause) => clock.pause(...pause) })
     }
@@ -174,7 +185,8 @@ export class Recovery {
     const semaphore = new Semaphore(limits.recoveryCallsMax)
     await this.#recoverBranches(pass, semaphore)
     await Promise.all([...deployment.logs.values()].map((log) => this.#cleanUpDecisions(log, pass, semaphore)))
-    // The grace of a gid goes on while its database is away, or one that comes and goes would renew it for ever.
+    // Keep the observation of a gid while its database is unavailable. Otherwise a database that repeatedly fails and recovers
+    // would restart the gid's grace period forever.
     for (const [gid, { listedBy }] of this.#observations)
       if (!pass.seen.has(gid) && !pass.unlisted.has(listedBy)) this.#observations.delete(gid)
     const unavailable = Object.keys(pass.away)
@@ -198,7 +210,7 @@ export class Recovery {
     return { ...report, oldestMs }
   }
 
-  /** Prepared branches, of all databases side by side. */
+  /** Lists the prepared branches of all databases concurrently, and resolves the branches that are in doubt. */
   async #recoverBranches(pass: PassState, semaphore: Semaphore): Promise<void> {
     const { live, deployment } = this.#dependencies
     const prepared = new Map<string, string[]>()
@@ -214,7 +226,8 @@ export class Recovery {
       [...prepared].map(([gid, names]) =>
         semaphore.use(async () => {
           const parts = parseGid(gid)
-          // Other programs may use the prefix, and transactions that run here are not in doubt.
+          // Skip ids that are not Headrace gids, because other programs may use the same prefix. Also skip transactions that are
+          // running in this coordinator, because they are not in doubt.
           if (parts === null || live.has(gid)) return
           const log = deployment.homeOf(parts)
           const { firstSeenAt } = this.#observe(gid, names[0] as string, pass)
@@ -242,23 +255,26 @@ export class Recovery {
     })
   }
 
-  /** What holds for the gid; null when its branches have ended meanwhile, undefined when a database does not answer. */
+  /**
+   * Returns the decision for the gid, and decides 'abort' if there is none. Returns null if the branches have ended in
+   * the meantime, and undefined if a database does not respond.
+   */
   async #findOrDecide(gid: string, log: DecisionLog, names: readonly string[], pass: PassState): Promise<Decision | null | undefined> {
     const { deployment } = this.#dependencies
     const decision = await this.#tryCall(log.name, pass, () => log.decision(gid))
     if (decision !== null) return decision
-    // It may have been decided, finished and dropped since the branches were listed.
+    // Check that a branch is still prepared. The transaction may have been decided, finished and cleaned up since the branches were listed.
     const lists = await Promise.all(names.map((name) => this.#tryCall(name, pass, () => deployment.participant(name).prepared(gid))))
     if (lists.includes(undefined)) return undefined
     if (!lists.some((list) => list?.some((each) => each.gid === gid))) return null
-    // Home may have come back from a backup that is older than its decision.
+    // Check the commit markers before aborting, because home may have been restored from a backup that is older than the decision.
     if ((await readVerdictFromMarkers(deployment, gid, [...names, ...pass.unresponsive])) === 'commit')
       return { gid, verdict: 'commit', participants: names, decidedAt: Date.now() }
     crashPoint('recovery.before-decide')
     return this.#tryCall(log.name, pass, () => log.decideAbort(gid, names))
   }
 
-  /** Ends branches as decided, side by side. True when all have confirmed. */
+  /** Concurrently commits or rolls back the branches, according to the decision. Returns true if all branches have confirmed. */
   async #endBranches(task: PhaseTwoTask, pass: PassState, onEnded: (participant: string) => void = () => undefined): Promise<boolean> {
     const { phaseTwo, deployment } = this.#dependencies
     const { gid, verdict, participants } = task
@@ -278,7 +294,10 @@ export class Recovery {
     return ends.every(Boolean)
   }
 
-  /** Decisions that stay come first in the list, so each page reaches beyond them. */
+  /**
+   * Cleans up the decisions of one log. Decisions that must be retained come first in the list, so the page size is
+   * increased until a page also includes newer decisions.
+   */
   async #cleanUpDecisions(log: DecisionLog, pass: PassState, semaphore: Semaphore): Promise<void> {
     const { limits, deployment } = this.#dependencies
     const retained = new Set<string>()
@@ -296,7 +315,10 @@ export class Recovery {
     this.#retainedCounts.set(log.name, retained.size)
   }
 
-  /** Confirms the branches of a decision that nobody here is working on, then drops it. 'goes': now, or after a grace. */
+  /**
+   * Confirms the branches of a decision that this coordinator is not working on, then queues the decision for deletion.
+   * Returns 'goes' if the decision is deleted now or after a grace period, and 'stays' if it must be retained.
+   */
   async #cleanUpDecision({ gid, verdict, participants }: Decision, log: DecisionLog, pass: PassState): Promise<'stays' | 'goes'> {
     const { clock, decisionCleaner, gids, limits, live } = this.#dependencies
     const parts = parseGid(gid)
@@ -312,7 +334,8 @@ export class Recovery {
     }
     if (mustRetain) return 'stays'
     if (!gids.isOwn(parts) && !isRetired) {
-      // Its coordinator may be alive, and about to drop it itself.
+      // Wait for the grace period first. The coordinator that made the decision may still be running, and may be about to delete
+      // the decision itself.
       if (clock.now() - observation.confirmedAt < limits.graceMs) return 'goes'
       if ((await this.#tryCall(log.name, pass, () => this.#retire(log, parts))) === undefined) return 'goes'
     }
@@ -338,13 +361,13 @@ export class Recovery {
     return observation
   }
 
-  /** Only a gid of another coordinator has a grace. */
+  /** Returns true if recovery must not touch the transaction yet. Only the transactions of other coordinators have a grace period. */
   #isInGracePeriod(firstAt: number, parts: GidParts): boolean {
     const { clock, gids, limits } = this.#dependencies
     return !gids.isOwn(parts) && clock.now() - firstAt < limits.graceMs && !this.#isRetired(parts)
   }
 
-  /** Code of the user: when it throws, it does not know. */
+  /** Calls the user's `isRetired` option. If that function throws, the coordinator is assumed not to be retired. */
   #isRetired(parts: GidParts): boolean {
     try {
       return this.#dependencies.isRetired(parts)
@@ -353,7 +376,10 @@ export class Recovery {
     }
   }
 
-  /** Undefined when the database does not answer; then the next pass asks again. */
+  /**
+   * Runs `call` against the named database. Returns undefined if the call fails or the database is unresponsive. The
+   * next recovery pass then retries.
+   */
   async #tryCall<T>(name: string, pass: PassState, call: () => Promise<T>): Promise<T | undefined> {
     if (pass.unresponsive.has(name)) return undefined
     const { clock } = this.#dependencies
@@ -363,7 +389,7 @@ export class Recovery {
       return await call()
     } catch (error) {
       pass.away[name] = error
-      // A database that says that one branch is busy has answered.
+      // A database that reports a busy or locked branch has responded, so it does not count as unresponsive.
       const isBusy = HeadraceError.is(error) && (error.code === 'sql-busy' || error.code === 'row-locked')
       if (!isBusy && clock.now() - startedAt >= unresponsiveMs) pass.unresponsive.add(name)
       return undefined

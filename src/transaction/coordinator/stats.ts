@@ -1,4 +1,4 @@
-/** Counts how transactions ended, and computes beside it what the model predicts. */
+/** Counts the results of transactions, and computes the success rates that the probability model predicts, for comparison. */
 import { measuredShare, type Share, successOfTry, successWithRetries } from '../../models/transaction-success.ts'
 import type { Protocol } from './planner.ts'
 
@@ -12,17 +12,17 @@ export interface ProtocolStats {
 }
 
 export interface ParticipantStats {
-  /** Attempts in which this database was used. */
+  /** The number of transaction attempts that used this database. */
   readonly attempts: number
-  /** Attempts that a statement or the begin of this database ended. */
+  /** The number of transaction attempts that failed because a statement or the BEGIN failed in this database. */
   readonly statementFailures: number
   readonly prepareFailures: number
   readonly commitFailures: number
-  /** pᵢ: the share of attempts that this database did not end. */
+  /** The fraction of transaction attempts in which this database did not fail. This is pᵢ in the success model. */
   readonly success: number
 }
 
-/** What was measured and what the model says, for all transactions over the same databases. */
+/** The measured and the predicted success rates of all transactions that use the same set of databases. */
 export interface SetStats {
   readonly databases: readonly string[]
   readonly attempts: number
@@ -30,10 +30,10 @@ export interface SetStats {
   readonly transactions: number
   readonly transactionCommits: number
   readonly measuredTry: Share
-  /** ∏ pᵢ over the databases of the set. */
+  /** The predicted success rate of one attempt: the product ∏ pᵢ of the success rates of the databases in the set. */
   readonly predictedTry: number
   readonly measured: Share
-  /** With the retries that were allowed. */
+  /** The predicted success rate of a whole transaction, including its allowed retries. */
   readonly predicted: number
 }
 
@@ -41,12 +41,18 @@ export interface TransactionStats {
   readonly protocols: Readonly<Record<Protocol, ProtocolStats>>
   readonly participants: Readonly<Record<string, ParticipantStats>>
   readonly sets: readonly SetStats[]
-  /** Attempts ended by the code of the caller, a deadline or a signal: no database is to blame. */
+  /**
+   * The number of attempts that were aborted by the caller's code, a deadline or an abort signal. These attempts do not
+   * count as failures of any database.
+   */
   readonly callerAborts: number
   readonly retries: number
 }
 
-/** Sets of databases that are counted; further ones are counted together, under no names. */
+/**
+ * The maximum number of database sets that have separate statistics. All further sets are counted together, in one
+ * entry with an empty list of databases.
+ */
 const setsMax = 64
 
 type FailureKind = 'statement' | 'prepare' | 'commit'
@@ -71,7 +77,10 @@ export class StatsCollector {
   #callerAborts = 0
   #retries = 0
 
-  /** An attempt ended. `protocol` is null when it was undone before one was chosen. */
+  /**
+   * Records the result of one transaction attempt. `protocol` is null if the attempt was rolled back before a commit
+   * protocol was chosen.
+   */
   recordAttempt(
     databases: readonly string[],
     protocol: Protocol | null,
@@ -86,7 +95,7 @@ export class StatsCollector {
       else if (end === 'aborted') row.aborts += 1
       else row.unknown += 1
     }
-    // What the caller ended says nothing about the databases.
+    // An attempt that the caller aborted says nothing about the reliability of the databases, so it is counted separately.
     if (byCaller) {
       this.#callerAborts += 1
       return

@@ -1,16 +1,25 @@
-/** What the callback of a transaction sees: the databases it named, and savepoints over all of them. */
+/**
+ * Builds the object that a transaction's callback receives. It provides the databases that the caller named, and
+ * savepoints that span all of these databases.
+ */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Transaction } from '../coordinator-contract.ts'
 import type { OpenTransaction } from './global-transaction.ts'
 
-/** The savepoints that the running code is inside of, of any transaction. */
+/** The savepoints inside which the current code is running. All transactions in the process share this storage. */
 const enclosingSavepoints = new AsyncLocalStorage<readonly symbol[]>()
-/** Following code makes every promise of the process slower, so it ends with the last savepoint. */
+/**
+ * The number of open savepoints in this process. AsyncLocalStorage slows down every promise in the process, so
+ * `enclosingSavepoints` is disabled when the last savepoint closes.
+ */
 let openSavepointCount = 0
 
-/** Calls the callback, and waits for a savepoint that it has left open: a commit would keep a part of it. */
+/**
+ * Calls the transaction's callback, then waits for any savepoint that the callback left open. Without that wait, the
+ * commit would include only part of the savepoint's work.
+ */
 export async function runCallback<T>(
   tx: OpenTransaction,
   keys: ReadonlyMap<string, string>,
@@ -44,12 +53,13 @@ export async function runCallback<T>(
       try {
         await tx.savepoint(() => enclosingSavepoints.getStore()?.includes(savepointId) === true)
         try {
-          // Awaited inside: a lazy query begins only at its `then`.
+          // Await the result inside the savepoint's async context, because a lazy query starts only when its `then` is called.
           const value = await enclosingSavepoints.run([...(enclosingSavepoints.getStore() ?? []), savepointId], async () => await run())
           await tx.releaseSavepoint()
           return value
         } catch (error) {
-          // If that fails, too, it is a vote to abort. The first error tells why.
+          // If the rollback to the savepoint also fails, that failure aborts the transaction. Throw the original error anyway,
+          // because it explains the cause.
           await tx
             .rollbackToSavepoint()
             .then(() => tx.releaseSavepoint())

@@ -1,31 +1,33 @@
 /**
- * Commits whose answer was lost: the coordinator asks home how its transaction
- * ended, and keeps the answer for `coordinator.ended(gid)`.
+ * Handles commits whose response was lost. The coordinator queries home for the result of the transaction, and stores
+ * that result for `coordinator.ended(gid)`.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BranchEnd, DecisionLog } from '../../databases/participant-contract.ts'
 import { parseGid, retirementGid } from './gid.ts'
 import type { PhaseTwo } from './phase-two.ts'
 
-/** Answers that are kept. */
+/** The maximum number of results that are stored for `coordinator.ended(gid)`. */
 const resultsMax = 10_000
 
 /**
- * 'lost': another process has declared this incarnation of the coordinator over,
- * and may have dropped the decision since. A missing decision proves nothing then.
+ * The result of querying home for a decision. 'lost' means that another process has marked this incarnation (instance)
+ * of the coordinator as retired, and may have deleted the decision since. In that case, a missing decision does not
+ * prove a rollback.
  */
 export type Verdict = 'commit' | 'abort' | 'lost'
 
 /**
- * Decides 'abort' unless there is a decision, and returns what holds. Whoever
- * inserts the decision first decides, be it the coordinator or recovery.
+ * Stores the decision 'abort' unless a decision already exists, and returns the decision that applies. The first insert
+ * wins, whether it comes from the coordinator or from recovery.
  */
 export async function abortUnlessDecided(log: DecisionLog, gid: string, participants: readonly string[]): Promise<Verdict> {
   const parts = parseGid(gid)
   if (parts === null) throw new HeadraceError('internal', `'${gid}' is not a gid.`)
   const decision = await log.decideAbort(gid, participants)
   if (decision.verdict === 'commit') return 'commit'
-  // Asked after the decision: an incarnation is declared over before any of its decisions is dropped.
+  // Check for the retirement record after reading the decision, not before. Recovery marks a coordinator incarnation as retired
+  // before it deletes any of that incarnation's decisions.
   return (await log.decision(retirementGid(parts))) === null ? 'abort' : 'lost'
 }
 
@@ -37,7 +39,10 @@ export class UnconfirmedCommits {
     this.#phaseTwo = phaseTwo
   }
 
-  /** Asks by `queryResult`, and keeps its answer. The transaction counts as unfinished until then. */
+  /**
+   * Calls `queryResult` to determine the result of the transaction, and stores that result. The transaction counts as
+   * unfinished until the query completes.
+   */
   start(gid: string, queryResult: () => Promise<BranchEnd | 'unknown'>): Promise<BranchEnd | 'unknown'> {
     const result = this.#phaseTwo.track(queryResult())
     const [oldest] = this.#results.keys()
@@ -46,7 +51,10 @@ export class UnconfirmedCommits {
     return result
   }
 
-  /** How a transaction ended that was 'transaction-unknown'; waits until it is known. 'unknown': this process cannot find out any more. */
+  /**
+   * Waits for the result of a transaction that failed with 'transaction-unknown'. Resolves with 'unknown' if this
+   * process can no longer determine the result.
+   */
   resultOf(gid: string): Promise<BranchEnd | 'unknown'> {
     const result = this.#results.get(gid)
     if (result !== undefined) return result

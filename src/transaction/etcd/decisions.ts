@@ -1,21 +1,23 @@
 /**
- * The decisions of a coordinator in etcd: one key for each gid, and whoever creates the key decides.
+ * Stores the commit decisions of a coordinator in etcd. Each gid has one key, and the first request that creates the
+ * key decides the transaction.
  *
- * | key after `PREFIX` `decision/NAME/` | what |
+ * | key after `PREFIX` `decision/NAME/` | purpose |
  * |---|---|
- * | `gid/GID` | a decision, as JSON |
- * | `deployment/DEPLOYMENT` | written before a deployment prepares its first branch: a log without it is the wrong one |
- * | `repeats` | written with a `forget` of a decision for which a request may still come |
+ * | `gid/GID` | A decision, as JSON. |
+ * | `deployment/DEPLOYMENT` | Written before a deployment prepares its first branch. A log without this key is the wrong log. |
+ * | `repeats` | Written when `forget` deletes a decision for which a request may still arrive. |
  *
- * Nothing is dropped by age: an *abort* refuses a commit, or says that an incarnation is over, for as long as
- * its coordinator may live, and no clock tells how long that is.
+ * No key expires by age. An *abort* decision blocks a late commit, or records that a coordinator incarnation is
+ * retired. It is needed for as long as its coordinator may be running, and no clock can determine how long that is.
  *
- * A key that is dropped could be created again by a request that is late or repeated. What must hold:
+ * A late or repeated request could recreate a deleted key. These invariants prevent that:
  *
- * - Each write compares the revision of `repeats`, and a drop changes it. The only drop that need not is
- *   that of a transaction which was begun here, and whose requests all had their answer.
- * - A commit that may have been applied is never sent with a later revision: a missing key may mean that
- *   recovery has finished and dropped it. Its end is unknown here, and the coordinator asks.
+ * - Each write is conditional on the revision of `repeats`, and a deletion changes that revision. A deletion skips the
+ *   change only if the transaction was begun through this log object and all of its requests have received a response.
+ * - A commit that may have been applied is never resent with a newer revision, because a missing key may mean that
+ *   recovery has finished the transaction and deleted the key. The log reports the result as unknown, and the
+ *   coordinator then queries it.
  */
 import {
   type EtcdConnection,
@@ -34,36 +36,48 @@ import { parseGid } from '../coordinator/gid.ts'
 
 export type EtcdDecisionsOptions = EtcdConnectionOptions
 
-/** Close it after the coordinators that use it. */
+/** A log that stores commit decisions in etcd. Close it after closing the coordinators that use it. */
 export interface EtcdDecisions extends DecisionLog, AsyncDisposable {
-  /** What its keys start with. */
+  /** The prefix of all etcd keys that this log uses. */
   readonly prefix: string
-  /** False proves that no transaction of the deployment was prepared for this log, with this prefix, in this cluster. */
+  /**
+   * Returns true if the deployment has used this log. False proves that the deployment never prepared a transaction for
+   * this log, with this prefix, in this etcd cluster.
+   */
   wasUsedBy(deployment: string): Promise<boolean>
   close(): Promise<void>
 }
 
-/** Decisions that one transaction drops, beside its write to `repeats`. */
+/** The maximum number of decisions that one etcd transaction deletes. One operation is reserved for the write to the `repeats` key. */
 const deletesMax = operationsMax - 1
-/** Tries of one write that finds `repeats` changed. */
+/** The maximum number of attempts for a write that fails because the revision of the `repeats` key has changed. */
 const attemptsMax = 10
-/** Gids that are remembered as answered. The drop of an older one costs each other process a try. */
+/**
+ * The maximum number of gids that are remembered as having no request in flight. Deleting the decision of an older gid
+ * changes the `repeats` key, which costs every other process one extra write attempt.
+ */
 const settledGidsMax = 20_000
 
-/** Keys, and the revision of `repeats` at the same moment. */
+/** The keys that a read returned, and the revision that the `repeats` key had at the same moment. */
 interface ReadResult {
   readonly items: readonly KeyValue[]
   readonly repeats: bigint
 }
 
-/** What one request to create a key has found. */
+/** The result of one request to create a decision's key. */
 interface InsertResult {
-  /** Null when there is none, and `repeats` has changed. */
+  /**
+   * The decision that etcd now stores. Null if there is no decision, and the insert failed because the revision of the
+   * `repeats` key had changed.
+   */
   readonly stored: Decision | null
   readonly wasRetried: boolean
 }
 
-/** A log of decisions on etcd: `createCoordinator({ logs: [etcdDecisions('quorum', { url })], home: 'quorum', … })`. */
+/**
+ * Creates a log that stores commit decisions in etcd. Example: `createCoordinator({ logs: [etcdDecisions('quorum', {
+ * url })], home: 'quorum', … })`.
+ */
 export function etcdDecisions(name: string, options: EtcdDecisionsOptions = {}): EtcdDecisions {
   return new EtcdDecisionLog(name, options)
 }
@@ -73,11 +87,11 @@ class EtcdDecisionLog implements EtcdDecisions {
   readonly prefix: string
   readonly #connection: EtcdConnection
   readonly #keys: { readonly gid: string; readonly deployment: string; readonly repeats: string }
-  /** The revision of `repeats`, as last seen. One that is too old costs a try. */
+  /** The last known revision of the `repeats` key. If it is out of date, the next write fails once and is retried. */
   #repeatsRevision = 0n
-  /** Gids that were begun here, and of which no request is on its way. */
+  /** The gids of transactions that were begun through this log object and have no request in flight. */
   readonly #settledGids = new Set<string>()
-  /** Deployments whose key this log has written or found. */
+  /** The deployments whose `deployment/…` key this log has already written or found in etcd. */
   readonly #deployments = new Set<string>()
 
   constructor(name: string, options: EtcdDecisionsOptions) {
@@ -156,10 +170,14 @@ class EtcdDecisionLog implements EtcdDecisions {
     throw contentionError()
   }
 
-  /** Gives the decision if it can be read; throws the error itself only when the commit is not stored, and never will be. */
+  /**
+   * Handles a failed write of a commit decision. Returns the decision if it can be read from etcd. Rethrows `error`
+   * only if the commit is not stored and never will be. Otherwise throws 'transaction-unknown'.
+   */
   async #resolveFailedCommit(gid: string, repeats: bigint, error: unknown): Promise<InsertResult> {
     if (!mayBeApplied(error)) throw error
-    // A full etcd takes no abort either, so the branches would stay prepared. But it has answered, and can be read.
+    // A full etcd would also reject the write of an abort decision, so the branches would stay prepared. But etcd has responded
+    // and still serves reads, so read the key to determine the result.
     const wasRejectedAsFull = hasFailureReason('full', error) && !mayBeInFlight(error)
     const found = wasRejectedAsFull ? await this.#read('reading a decision', [get(this.#keys.gid + gid)]).catch(() => undefined) : undefined
     if (found?.items[0] !== undefined) return { stored: parseDecision(found.items[0]), wasRetried: false }
@@ -218,7 +236,7 @@ function parseDecision({ key, value }: KeyValue): Decision {
   try {
     found = JSON.parse(value.toString())
   } catch {
-    // Told below.
+    // Invalid JSON is reported by the error below.
   }
   const [gid, verdict, participants] = ['gid', 'verdict', 'participants'].map((name) => fieldOf(found, name))
   if (typeof gid === 'string' && (verdict === 'commit' || verdict === 'abort') && Array.isArray(participants)) return found as Decision

@@ -1,24 +1,24 @@
 /**
- * The receiving side of sagas, TCC and three-phase commit: what makes calls that
- * come twice, late, out of order, or for nothing, harmless.
+ * The barrier protects a service that receives the calls of sagas, TCC and three-phase commit. It makes calls harmless
+ * that are duplicated, late or out of order, or that have nothing to undo.
  *
  *   await coordinator.transaction({ databases: { wallet } }, ({ databases }) =>
  *     barrier(databases.wallet, branchCall(request.headers), async () => { … change databases.wallet … }))
  *
- * Each call leaves a row in `saga_barrier`, in the transaction of what it changes:
- * both are there, or neither.
+ * Each call inserts a row into `saga_barrier`, in the same transaction as its changes. The row and the changes are
+ * therefore committed together or not at all. With the TCC operations as an example:
  *
- * - a call that comes again changes nothing, and gets the first answer;
- * - a cancel for a try that never came is *empty*: it changes nothing, and takes
- *   the place of the try;
- * - a try that comes after its cancel finds its place taken: 'call-late';
- * - a confirm of what was never tried is refused: 'call-early';
- * - of a confirm and a cancel that come at once, one runs, and the other is refused.
+ * - A repeated call changes nothing, and receives the result of the first call.
+ * - A `cancel` whose `try` never arrived is an *empty* compensation. It changes nothing, but inserts the row that the
+ *   `try` would have inserted.
+ * - A `try` that arrives after its `cancel` finds that row, and fails with 'call-late'.
+ * - A `confirm` without a preceding `try` fails with 'call-early'.
+ * - If a `confirm` and a `cancel` arrive concurrently, one of them runs and the other is refused.
  *
- * The row of the try is the lock of its branch: what confirms or cancels the try
- * changes that row first, and reads the others then.
+ * The row of the `try` serves as the lock of its branch. A `confirm` or `cancel` first updates that row, and only then
+ * reads the other rows.
  *
- * The idea is that of the sub-transaction barrier of DTM (https://dtm.pub).
+ * The design is based on the sub-transaction barrier of DTM (https://dtm.pub).
  */
 import type { Database } from '../../databases/contract.ts'
 import { checkNames } from '../../std/options/bounds.ts'
@@ -46,7 +46,10 @@ type Compensation = keyof typeof compensatedOperationOf
 type FollowUp = keyof typeof precedingOperationOf
 export type CallOperation = 'do' | 'try' | 'can-commit' | Compensation | FollowUp
 
-/** The call that this one follows or takes back; null for one that begins a branch. */
+/**
+ * Returns the operation that opens the branch which `operation` continues or compensates, such as 'try' for 'confirm'.
+ * Returns null if `operation` itself opens a branch.
+ */
 const openingOperationOf = (operation: CallOperation): string | null =>
   (({ ...compensatedOperationOf, ...precedingOperationOf }) as Readonly<Record<string, string>>)[operation] ?? null
 
@@ -58,16 +61,19 @@ const operations: ReadonlySet<string> = new Set([
   ...Object.keys(precedingOperationOf),
 ])
 
-/** Which call of which branch this is, as the headers say. */
+/** Identifies a call by its transaction, branch and operation, as read from the request headers. */
 export interface BranchCall {
   readonly gid: string
   readonly branch: string
   readonly operation: CallOperation
-  /** From 1; for logs. */
+  /** The attempt number, starting at 1. Intended for logging. */
   readonly attempt: number
 }
 
-/** `done`: it ran now. `repeated`: it ran before, with this answer. `isEmptyCompensation`: there was nothing to undo. */
+/**
+ * The result of a call that passed through the barrier. `outcome` is `done` if the handler ran now, `repeated` if the
+ * call was handled earlier and `answer` is its stored result, or `empty` if there was nothing to undo.
+ */
 export interface BarrierEnd<T> {
   readonly outcome: 'done' | 'repeated' | 'empty'
   readonly answer: T | undefined
@@ -82,7 +88,7 @@ export const postgresBarrierSql = scripts.postgres
 export const mysqlBarrierSql = scripts.mysql
 export const sqliteBarrierSql = scripts.sqlite
 
-/** Reads the headers of a call. Throws 'call-invalid'. */
+/** Reads the gid, branch, operation and attempt from the request headers. Throws 'call-invalid' if a header is missing or invalid. */
 export function branchCall(headers: Readonly<Record<string, string | readonly string[] | undefined>>): BranchCall {
   const readHeader = (name: string): string => {
     const header = headers[name]
@@ -106,10 +112,11 @@ export function branchCall(headers: Readonly<Record<string, string | readonly st
 }
 
 /**
- * Runs `run` once for a call, in the transaction of `database`. What `run` throws
- * must undo that transaction; the barrier then has seen nothing. The answer is
- * kept as JSON. Throws 'call-late', 'call-early', and 'result-invalid' for an
- * answer that is no JSON of at most 64 KiB.
+ * Calls `run` at most once for each call, in the transaction of `database`, and stores the result as JSON. If `run`
+ * throws, you must roll back that transaction. The barrier then has no record of the call.
+ *
+ * Throws 'call-late' or 'call-early' if the call is out of order, and 'result-invalid' if the result is not JSON of at
+ * most 64 KiB.
  */
 export async function barrier<T>(database: Database, call: BranchCall, run: () => T | Promise<T>): Promise<BarrierEnd<T>> {
   const { operation } = call
@@ -129,11 +136,14 @@ export async function barrier<T>(database: Database, call: BranchCall, run: () =
   return { outcome: 'done', answer: text === null ? undefined : (JSON.parse(text) as T) }
 }
 
-/** Drops what is known of transactions whose last call came before this moment (milliseconds since 1970). Returns how many. Keep more than the time in which a call may still be on its way. */
+/**
+ * Deletes the barrier rows of transactions whose last call arrived before `before`, in milliseconds since 1970. Returns
+ * the number of deleted rows. Retain the rows for longer than any call can be delayed.
+ */
 export async function pruneBarrier(database: Database, before: number, limit = 1_000): Promise<number> {
   const found = await database.sql<{ gid: string }>`select gid from saga_barrier group by gid having max(at) < ${before} limit ${limit}`
   const gids = found.map(({ gid }) => gid)
-  // Calls may have come since then.
+  // Check again under a lock, because new calls may have arrived since the first query.
   const rows = await database.selectIn<{ gid: string; at: number }>(table, 'gid', gids, { columns: ['gid', 'at'], lock: true })
   const fresh = new Set(rows.filter(({ at }) => Number(at) >= before).map(({ gid }) => gid))
   return database.deleteIn(
@@ -155,26 +165,30 @@ async function insertRow(database: Database, { gid, branch, operation }: BranchC
 }
 
 /**
- * Keeps the row of the call that this one follows or takes back until the
- * transaction ends. Answers whether that call never came, and its place was taken.
+ * Locks the row of the branch's opening call (such as `try`) until the transaction ends. Returns true if the opening
+ * call never arrived, and this compensation inserted the row instead.
  *
- * The row is changed, not just locked: a transaction that sees the database as it
- * was before cannot go on then (repeatable read).
+ * The row is updated, not just locked. Under repeatable read, the update makes a concurrent transaction with an older
+ * snapshot fail.
  */
 async function lockOpeningRow(database: Database, call: BranchCall, rowOperation: string): Promise<boolean> {
   const { gid, branch, operation } = call
   const touchRow = () =>
     database.updateMany(table, ['gid', 'branch', 'operation'], [{ gid, branch, operation: rowOperation, at: Date.now() }])
   if ((await touchRow()) === 1) return false
-  // The call that it follows may be about to commit. Without its row, what takes that call back could run beside this one.
+  // Refuse this call, although its opening call may be about to commit. Without the opening call's row to lock, a compensation
+  // could run concurrently with this call.
   if (!(operation in compensatedOperationOf)) throw earlyCallError(call)
   if (await insertRow(database, call, rowOperation)) return true
-  // It came in between.
+  // Another call inserted the opening row between the update and the insert above, so lock that row now.
   await touchRow()
   return false
 }
 
-/** Without a lock: on MySQL that would be one on the rows of other branches, too. Whoever adds a row holds the place. */
+/**
+ * Reads the barrier rows of a branch without locking them. On MySQL, a locking read would also lock the rows of other
+ * branches. No lock is needed, because every call that adds a row holds the lock on the branch's opening row.
+ */
 async function readBranchRows(database: Database, { gid, branch }: BranchCall): Promise<BarrierRow[]> {
   const rows = await database.selectIn(table, ['gid', 'branch'], [[gid, branch]], { lock: false })
   return rows.map((row) => ({
@@ -184,7 +198,7 @@ async function readBranchRows(database: Database, { gid, branch }: BranchCall): 
   }))
 }
 
-/** Throws when the branch cannot take this call any more, or not yet. */
+/** Throws 'call-late' if the branch can no longer accept this call, and 'call-early' if the branch cannot accept it yet. */
 function assertCallOrder(call: BranchCall, rows: readonly BarrierRow[]): void {
   const { gid, branch, operation } = call
   if (operation in compensatedOperationOf) {
@@ -224,11 +238,11 @@ function serializeResult(result: unknown, { branch }: BranchCall): string {
 export type CallHandlers = Readonly<Optional<Record<CallOperation, (database: Database, call: BranchCall) => unknown>>>
 
 export interface ReceiveOptions {
-  /** Of the request, as Node and Fastify give them. */
+  /** The request headers, in the form that Node.js and Fastify provide. */
   readonly headers: Readonly<Record<string, string | readonly string[] | undefined>>
-  /** Runs what it is given in one transaction, and undoes that when it throws. */
+  /** Must run `use` in one database transaction, and roll that transaction back if `use` throws. */
   transaction<T>(use: (database: Database) => Promise<T>): Promise<T>
-  /** What to do for each operation. Throw StepRefused to say no. */
+  /** The handler for each operation. A handler throws `StepRefused` to refuse the call. */
   readonly handlers: CallHandlers
 }
 
@@ -238,8 +252,8 @@ export interface CallReply {
 }
 
 /**
- * Answers one call, behind the barrier, in one transaction: status and JSON for
- * the reply. Never throws.
+ * Handles one call in one transaction, protected by the barrier. Returns the HTTP status and the JSON body for the
+ * response. Never throws.
  *
  *   server.post('/wallet', async (request, reply) => {
  *     const { status, body } = await receiveCall({ headers: request.headers, transaction, handlers: { try, confirm, cancel } })

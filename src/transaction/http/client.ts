@@ -1,16 +1,15 @@
 /**
- * Calls services over HTTP that take part in sagas, TCC and three-phase commit.
+ * An HTTP client for services that take part in sagas, TCC and three-phase commit.
  *
  *   const http = createHttpClient({ allow: ['https://wallet.internal'] })
  *   await http.call({ url: 'https://wallet.internal/debit', body, gid, branch, operation, attempt, idempotencyKey })
  *
- * What must hold:
- * - only origins of the list are called, whatever an input was pasted into a URL;
- * - a redirect is refused, not followed: it would leave the list;
- * - an answer is bounded in bytes, in time from the first byte sent to the last
- *   one read, and in depth;
- * - calls under way, connections and retries are bounded, for each origin by itself:
- *   a service that hangs holds up no other.
+ * Invariants:
+ * - Only the origins in `allow` are called, even if untrusted input was inserted into a URL.
+ * - A redirect is refused, because it could lead to an origin that is not allowed.
+ * - A response is limited in size, in JSON nesting depth, and in time from the first byte sent to the last byte read.
+ * - Calls in flight, connections and retries are limited separately for each origin. A service that hangs therefore
+ *   does not delay calls to other services.
  */
 import type { Agent, request } from 'undici'
 import { ioTimeout } from '../../std/async/io-timeout.ts'
@@ -28,36 +27,39 @@ import { type Semaphore, SemaphoresByName } from '../../std/async/semaphore.ts'
 import { combineSignals, pauseUnlessAborted } from '../combine-signals.ts'
 
 export interface HttpClientOptions {
-  /** Origins that may be called: `https://wallet.internal:8443`. Nothing else is. */
+  /** The origins that may be called, such as `https://wallet.internal:8443`. Calls to any other origin are refused. */
   readonly allow: readonly string[]
-  /** Longest time of one attempt, to the last byte of the answer, in milliseconds. Default: 10000. */
+  /** The timeout of one attempt, up to the last byte of the response, in milliseconds. Default: 10000. */
   readonly timeoutMs?: number | undefined
-  /** Longest body of an answer. Default: 65536. */
+  /** The maximum size of a response body, in bytes. Default: 65536. */
   readonly answerBytesMax?: number | undefined
-  /** Longest body of a request. Default: 65536. */
+  /** The maximum size of a request body, in bytes. Default: 65536. */
   readonly requestBytesMax?: number | undefined
-  /** Connections to one origin. Default: 32. */
+  /** The maximum number of connections to one origin. Default: 32. */
   readonly connectionsMax?: number | undefined
-  /** Calls to one origin that are under way at once. Default: 256. */
+  /** The maximum number of concurrent calls to one origin. Default: 256. */
   readonly callsMax?: number | undefined
-  /** Calls to one origin that wait for their turn; past it 'overloaded'. Default: 1000. */
+  /** The maximum number of queued calls to one origin. Further calls fail with 'overloaded'. Default: 1000. */
   readonly waitersMax?: number | undefined
-  /** How often a call is repeated after a failure that may pass. Default: 3. Steps and participants repeat by themselves. */
+  /**
+   * How many times a call is retried after a transient failure. Default: 3. `httpStep` and `httpParticipant` ignore
+   * this option, because the orchestrator retries their calls.
+   */
   readonly retriesMax?: number | undefined
-  /** First pause before a retry, in milliseconds; doubles, with jitter. Default: 50. */
+  /** The delay before the first retry, in milliseconds. It doubles with each retry, with jitter. Default: 50. */
   readonly retryBaseMs?: number | undefined
-  /** Longest pause before a retry, in milliseconds; a service that asks for more gets this. Default: 2000. */
+  /** The maximum delay before a retry, in milliseconds. It also caps a service's `Retry-After` header. Default: 2000. */
   readonly retryMaxMs?: number | undefined
-  /** Sent with every request, such as authorization. */
+  /** Headers that are sent with every request, such as `authorization`. */
   readonly headers?: Readonly<Record<string, string>> | undefined
 }
 
 export interface HttpRequest {
-  /** Absolute; of an allowed origin. */
+  /** An absolute URL. Its origin must be in the client's `allow` list. */
   readonly url: string
-  /** Default: POST. */
+  /** The HTTP method. Default: POST. */
   readonly method?: 'POST' | 'PUT' | 'PATCH' | 'DELETE' | undefined
-  /** Sent as JSON. Default: null. */
+  /** The request body, which is sent as JSON. Default: null. */
   readonly body?: unknown
   readonly headers?: Readonly<Record<string, string>> | undefined
 }
@@ -66,23 +68,30 @@ export interface HttpCall extends HttpRequest {
   readonly gid: string
   readonly branch: string
   readonly operation: string
-  /** From 1; retries of the client count on from it. */
+  /** The attempt number, starting at 1. The client increments it for each of its own retries. */
   readonly attempt: number
   readonly idempotencyKey: string
   readonly signal?: AbortSignal | undefined
-  /** Default: that of the client. */
+  /** How many times this call is retried after a transient failure. Default: the client's `retriesMax`. */
   readonly retriesMax?: number | undefined
 }
 
 export interface HttpClient extends AsyncDisposable {
   /**
-   * Throws 'service-forbidden', 'service-refused' (4xx: `details.status`, and
-   * `details.code` when the answer names one), 'service-answer' (a redirect, no
-   * JSON, too long), 'service-failed' (5xx, 408, 425, 429, lost, too late: may
-   * pass, and may have been done), 'overloaded', 'stopping'.
+   * Sends one call to a service, and returns the response.
+   *
+   * Throws:
+   * - 'service-forbidden' if the URL is not allowed.
+   * - 'service-refused' for a 4xx status other than 408, 425 and 429. The error has `details.status`, and
+   *   `details.code` if the response contains a code.
+   * - 'service-answer' if the response is a redirect, is not JSON, or is too long.
+   * - 'service-failed' for a 5xx, 408, 425 or 429 status, a lost connection or a timeout. This failure may be
+   *   transient, and the call may have taken effect.
+   * - 'overloaded' if too many calls are queued.
+   * - 'stopping' if the client is closed.
    */
   call(call: HttpCall): Promise<HttpAnswer>
-  /** Ends the calls that are under way or wait, and the connections. */
+  /** Aborts all queued calls and calls in flight, and closes the connections. */
   close(): Promise<void>
 }
 
@@ -101,7 +110,7 @@ const limitTable = {
 type Limits = { readonly [K in keyof typeof limitTable]: number }
 
 const responseHeaderBytesMax = 16_384
-/** Headers that only the client sets. */
+/** The headers that the client sets itself. Users cannot set these headers. */
 const reservedHeaders: ReadonlySet<string> = new Set([
   ...Object.values(callHeaders),
   ...[
@@ -117,7 +126,10 @@ const reservedHeaders: ReadonlySet<string> = new Set([
   ],
 ])
 
-/** Throws 'option-unknown' and 'option-invalid'. */
+/**
+ * Creates an HTTP client for the services that take part in sagas, TCC and three-phase commit. Throws 'option-unknown'
+ * or 'option-invalid' for bad options.
+ */
 export function createHttpClient(options: HttpClientOptions): HttpClient {
   checkNames('createHttpClient', options, ['allow', 'headers', ...Object.keys(limitTable)])
   const limits = Object.fromEntries(
@@ -173,7 +185,10 @@ class UndiciClient implements HttpClient {
     }
   }
 
-  /** Calls under way fail with their connections, and hand their places to calls that are refused at once. */
+  /**
+   * Destroys the connections, which makes the calls in flight fail. Their slots pass to the queued calls, which are
+   * then refused immediately.
+   */
   close(): Promise<void> {
     return this.#lifetime.close(async () => {
       const connections = await this.#connections?.catch(() => undefined)
@@ -195,16 +210,16 @@ class UndiciClient implements HttpClient {
     if (!(await slots.acquire(signal))) throw abortError(signal)
   }
 
-  /** Loads undici with the first call: whoever coordinates databases alone does not need it. */
+  /** Loads undici on the first call, so that applications that only coordinate databases never load it. */
   async #connect(): Promise<{ readonly agent: Agent; readonly send: typeof request }> {
     const undici = await import('undici')
     const { connectionsMax, timeoutMs } = this.#limits
     const agent = new undici.Agent({
       connections: connectionsMax,
-      // One request at a time on a connection: what is lost with it is lost for one call.
+      // Send one request at a time on each connection, so that a lost connection fails only one call.
       pipelining: 1,
       connectTimeout: timeoutMs,
-      // Each attempt bounds the whole of its call.
+      // Disable undici's own timeouts, because `#attempt` applies one timeout to the whole request.
       headersTimeout: 0,
       bodyTimeout: 0,
       maxHeaderSize: responseHeaderBytesMax,
@@ -241,7 +256,7 @@ class UndiciClient implements HttpClient {
         body,
         signal: controller.signal,
       })
-      // undici hears the signal only once the request has a connection.
+      // undici reacts to the abort signal only after the request has a connection, so watch the signal here too.
       const {
         statusCode,
         headers,
@@ -266,7 +281,7 @@ class UndiciClient implements HttpClient {
       bytes += chunk.length
       if (bytes > this.#limits.answerBytesMax) {
         stream.destroy()
-        // The status of a failure says enough.
+        // For a failed request, the status code is enough, so ignore the oversized body.
         if (status >= 300) return ''
         throw new HeadraceError(
           'service-answer',
@@ -315,7 +330,7 @@ function parseOrigin(value: unknown): string {
     const url = new URL(String(value))
     if ((url.protocol === 'http:' || url.protocol === 'https:') && url.href === `${url.origin}/`) return url.origin
   } catch {
-    // Refused below.
+    // An invalid URL is reported by the error below.
   }
   throw new HeadraceError('option-invalid', `allow: ${JSON.stringify(value)} is not an origin such as https://wallet.internal:8443.`)
 }

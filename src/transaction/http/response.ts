@@ -1,15 +1,15 @@
-/** What the answer of a service means: its JSON, a refusal, or a failure after which the call may have been done. */
+/** Interprets the HTTP response of a service as a JSON result, a refusal, or a failure after which the call may have taken effect. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { jsonDepth } from '../../std/json/json-checks.ts'
 
 export interface HttpAnswer {
   readonly status: number
-  /** The JSON of the answer; null when it was empty. */
+  /** The parsed JSON body of the response. Null if the body was empty. */
   readonly body: unknown
 }
 
 const responseDepthMax = 32
-/** Statuses of failures that may pass. */
+/** The 4xx status codes that indicate a transient failure. */
 const retryableStatuses: ReadonlySet<number> = new Set([408, 425, 429])
 
 type ResponseHeaders = Readonly<Record<string, string | readonly string[] | undefined>>
@@ -41,7 +41,7 @@ export function parseResponse(url: URL, status: number, headers: ResponseHeaders
 function parseBody(url: URL, headers: ResponseHeaders, text: string, status: number): unknown {
   const type = String(headers['content-type'] ?? '')
   const encoding = headers['content-encoding'] ?? 'identity'
-  // What a refusal says is for people; that it is one is enough.
+  // The status code alone identifies a refusal. The body of a refusal is only informative, so an invalid body is not an error.
   const refused = status >= 400
   if (encoding !== 'identity' || !/^application\/([a-z.-]+\+)?json\b/i.test(type)) {
     if (refused) return null
@@ -58,7 +58,7 @@ function parseBody(url: URL, headers: ResponseHeaders, text: string, status: num
   throw new HeadraceError('service-answer', `The response from ${url.origin} is nested deeper than ${responseDepthMax}.`)
 }
 
-/** RFC 9110, section 10.2.3: seconds or a date. */
+/** Parses a `Retry-After` header, which contains either a number of seconds or a date (RFC 9110, section 10.2.3). */
 function parseRetryAfterMs(value: string | readonly string[] | undefined): number | null {
   if (typeof value !== 'string') return null
   const ms = /^\d{1,9}$/.test(value) ? Number(value) * 1_000 : Date.parse(value) - Date.now()

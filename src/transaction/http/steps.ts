@@ -1,10 +1,9 @@
 /**
- * HTTP services as steps of a saga and as participants of TCC and three-phase
- * commit. The run repeats calls, so that each attempt is in its journal; the
- * client does not.
+ * Wraps HTTP services as steps of a saga, and as participants of TCC and three-phase commit. The HTTP client does not
+ * retry these calls. The orchestrator retries them, so that each attempt is recorded in the run's journal.
  *
- * An answer of 4xx is a no, for good: the service has changed nothing. Any other
- * failure may have been done.
+ * A 4xx response (except 408, 425 and 429) is a permanent refusal, and means that the service has changed nothing.
+ * After any other failure, the call may have taken effect.
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -24,7 +23,7 @@ export interface HttpStepOptions<Input, Results, Result> extends Optional<CallLi
   readonly undo: RequestBuilder<UndoContext<Input, Results, Result>>
   readonly undoLimits?: Optional<CallLimits> | undefined
   readonly final?: false | undefined
-  /** What the answer must be. Any Standard Schema. Default: anything. */
+  /** A Standard Schema that the response body must match. Default: any body is accepted. */
   readonly result?: StandardSchemaV1<unknown, Result> | undefined
 }
 
@@ -34,7 +33,10 @@ export interface HttpFinalStepOptions<Input, Results, Result> extends Optional<C
   readonly result?: StandardSchemaV1<unknown, Result> | undefined
 }
 
-/** A step of a saga that calls a service: `saga.step('wallet', httpStep(http, { do: ({ input }) => ({ url, body }), undo }))`. */
+/**
+ * Creates a saga step that calls an HTTP service. Example: `saga.step('wallet', httpStep(http, { do: ({ input }) => ({
+ * url, body }), undo }))`.
+ */
 export function httpStep<Input, Results, Result = unknown>(
   client: HttpClient,
   options: HttpStepOptions<Input, Results, Result>,
@@ -64,7 +66,10 @@ export interface HttpParticipantOptions<Input, Result> {
   readonly result?: StandardSchemaV1<unknown, Result> | undefined
 }
 
-/** A participant of a TCC that is a service: `tcc.participant('wallet', httpParticipant(http, { try, confirm, cancel }))`. */
+/**
+ * Creates a TCC participant that calls an HTTP service. Example: `tcc.participant('wallet', httpParticipant(http, {
+ * try, confirm, cancel }))`.
+ */
 export function httpParticipant<Input, Result = unknown>(
   client: HttpClient,
   options: HttpParticipantOptions<Input, Result>,
@@ -79,7 +84,10 @@ export function httpParticipant<Input, Result = unknown>(
   }
 }
 
-/** `mayRefuse`: a no of the service is one of the step. Where it must not say no, it is a failure that is not repeated. */
+/**
+ * Sends one attempt of a call. If `mayRefuse` is true, a refusal by the service is thrown as `StepRefused`. Otherwise
+ * the operation must not be refused, and a refusal is a failure that is not retried.
+ */
 async function send(client: HttpClient, context: CallContext, request: HttpRequest, mayRefuse: boolean): Promise<unknown> {
   const { gid, branch, operation, attempt, idempotencyKey, signal } = context
   try {

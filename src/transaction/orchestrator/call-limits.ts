@@ -1,29 +1,32 @@
-/** How often and how long something of a run is called: the bounds of a step, a try, a confirm, a cancel. */
+/** The retry limits and the timeout for one call of a run, such as a saga step or a TCC `try`, `confirm` or `cancel`. */
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Optional } from '../../std/options/optional.ts'
 
 export interface CallLimits {
-  /** How often it is called again after a failure that may pass. */
+  /** How many times the call is retried after a transient failure. */
   readonly retriesMax: number
-  /** First pause before it is called again; doubles, with jitter. Milliseconds. */
+  /** The delay before the first retry, in milliseconds. It doubles with each retry, with jitter. */
   readonly retryBaseMs: number
-  /** Longest pause before it is called again, in milliseconds; a service that asks for more gets this. */
+  /** The maximum delay before a retry, in milliseconds. It also caps the delay that a service requests. */
   readonly retryMaxMs: number
-  /** Longest time of one attempt, in milliseconds; then its signal aborts, and the attempt has failed. */
+  /** The timeout of one attempt, in milliseconds. When it expires, the attempt's signal aborts and the attempt counts as failed. */
   readonly timeoutMs: number
 }
 
 const hour = 3_600_000
 
-/** Of what goes forward, and may fail. */
+/** The default limits for forward operations, such as `do` and `try`, which are allowed to fail. */
 export const forwardLimits: CallLimits = Object.freeze({ retriesMax: 5, retryBaseMs: 100, retryMaxMs: 10_000, timeoutMs: 30_000 })
-/** Of what must succeed in the end: undo, confirm, cancel. */
+/** The default limits for the operations that must succeed eventually: `undo`, `confirm` and `cancel`. */
 export const finishLimits: CallLimits = Object.freeze({ retriesMax: 20, retryBaseMs: 100, retryMaxMs: 30_000, timeoutMs: 30_000 })
 
 export const callLimitNames = ['retriesMax', 'retryBaseMs', 'retryMaxMs', 'timeoutMs'] as const
 
-/** Throws 'option-unknown' and 'option-invalid', naming whose option it is. */
+/**
+ * Validates call limits and fills in the defaults. Throws 'option-unknown' or 'option-invalid'. The message includes
+ * `owner`, which names the step or participant.
+ */
 export function checkCallLimits(owner: string, options: Optional<CallLimits>, defaults: CallLimits): CallLimits {
   checkNames(owner, options, callLimitNames)
   const limits = {

@@ -1,4 +1,7 @@
-/** What an orchestrator runs: a saga, a TCC or a three-phase commit, as data and one function. */
+/**
+ * The definition that an orchestrator executes: a saga, a TCC transaction or a three-phase commit. Each definition
+ * consists of data and a `drive` function.
+ */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { runNamePattern } from './log-contract.ts'
@@ -11,23 +14,26 @@ export type RunKind = 'saga' | 'tcc' | 'three-phase'
 
 export interface RunFinish {
   readonly status: 'completed' | 'undone'
-  /** Why it was undone. */
+  /** The error that caused the run to be undone. Null if the run completed. */
   readonly error: RunError | null
 }
 
 export interface RunDefinition<Name extends string = string, Input = unknown, Results = unknown> {
   readonly kind: RunKind
   readonly name: Name
-  /** The kind, a slash and the name: what the log knows it by. */
+  /** The name that identifies this definition in the saga log: the kind, a slash and the name. */
   readonly storedName: string
   readonly input: StandardSchemaV1<unknown, Input>
-  /** Goes on from what the journal says, to the end. Throws ParkRun and RunLeft. */
+  /**
+   * Continues the run from the state in its journal until the run ends. Throws `ParkRun` if the run needs an operator,
+   * and `RunLeft` if this process must stop working on the run.
+   */
   drive(run: OwnedRun): Promise<RunFinish>
-  /** The results of a run that completed. */
+  /** Returns the results of a completed run. */
   results(state: RunState): Results
 }
 
-/** Names of steps and participants: they go into headers and keys. */
+/** The valid names of steps and participants. The names are restricted because they are used in HTTP headers and idempotency keys. */
 const branchPattern = /^[a-zA-Z][a-zA-Z0-9_-]{0,39}$/
 const branchesMax = 100
 
@@ -46,7 +52,7 @@ export function checkFunction(owner: string, name: string, value: unknown): void
   if (typeof value !== 'function') throw new HeadraceError('saga-invalid', `${owner} needs a function ${name}.`)
 }
 
-/** Throws 'saga-invalid' for a value that is not a definition, such as its name. */
+/** Throws 'saga-invalid' if the value is not a run definition, for example if the caller passed the definition's name instead. */
 export function checkDefinition(method: string, definition: { readonly storedName: string }): void {
   if (typeof definition?.storedName === 'string') return
   const hint = typeof definition === 'string' ? ', not its name' : ''
@@ -58,7 +64,10 @@ export function checkKeys(owner: string, value: unknown, knownKeys: readonly str
   checkNames(owner, value, knownKeys)
 }
 
-/** The name under which the log keeps runs of a definition. Throws 'saga-invalid'. */
+/**
+ * Returns the name under which the saga log stores the runs of a definition. Throws 'saga-invalid' if the name or the
+ * input schema is invalid.
+ */
 export function storedName(kind: RunKind, name: unknown, input: unknown): string {
   const stored = `${kind}/${String(name)}`
   if (typeof name !== 'string' || !runNamePattern.test(stored) || !isStorable(stored)) {

@@ -1,37 +1,40 @@
-/** What a person asks of a saga log: which runs there are, how far they came, why one is parked, and to let it go on. No orchestrator is needed for it. */
+/**
+ * Operator tools for a saga log: list the runs, show their progress, show why a run is parked, and redrive a parked
+ * run. These functions need no orchestrator.
+ */
 import type { ListRequest, SagaLog, StoredRun } from './log-contract.ts'
 import type { RunView } from './orchestrator-contract.ts'
 import { parseRecord, type RunRecord } from './journal.ts'
 import { viewOf } from './run-view.ts'
 
-/** A call of a step or participant. */
+/** A call to a saga step or to a participant. */
 export interface RunCall {
   readonly branch: string
   readonly operation: string
-  /** How often it was begun. */
+  /** The number of attempts that were started for this call. */
   readonly attempts: number
 }
 
 export interface RunListing extends RunView {
-  /** What was begun and has not ended; of a parked run, what it was parked for. */
+  /** The calls that have started and not yet ended. For a parked run, the call that caused the run to be parked. */
   readonly at: readonly RunCall[]
-  /** How often anything of it was called. */
+  /** The total number of attempts over all calls of the run. */
   readonly calls: number
 }
 
 export interface RunStory extends RunListing {
-  /** Its journal, in order. */
+  /** The records of the run's journal, in order. */
   readonly records: readonly RunRecord[]
 }
 
-/** Runs in the order of their ids, with how far each came. Reads the journal of each. */
+/** Lists runs with their progress, ordered by id. Reads the journal of every listed run. */
 export async function listRuns(log: SagaLog, request: ListRequest): Promise<RunListing[]> {
   const listings: RunListing[] = []
   for (const run of await log.list(request)) listings.push(listingOf(run, await recordsOf(log, run.id)))
   return listings
 }
 
-/** One run with its journal; null when there is none with this id. */
+/** Returns one run with its journal, or null if no run has this id. */
 export async function showRun(log: SagaLog, id: string): Promise<RunStory | null> {
   const [run] = await log.read([id])
   if (run === undefined) return null
@@ -40,9 +43,9 @@ export async function showRun(log: SagaLog, id: string): Promise<RunStory | null
 }
 
 /**
- * Lets a parked run try again what it was parked for, with its bounds counted
- * anew: it has no owner then, and a process whose orchestrator knows it takes it
- * at its next look. False when it is not parked.
+ * Resumes a parked run, so that it retries the call that caused it to be parked. The retry counts are reset. The run
+ * then has no owner, and an orchestrator that has the run's definition claims it at its next poll. Returns false if the
+ * run is not parked.
  */
 export function redriveRun(log: SagaLog, id: string): Promise<boolean> {
   const record: RunRecord = { kind: 'redriven', at: Date.now() }

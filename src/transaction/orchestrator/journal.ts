@@ -1,17 +1,16 @@
 /**
- * The journal of a run, and what it tells.
+ * Defines the journal of a run, and derives the run's state from the journal.
  *
- * Before anything is called, a record says so; what is not in the journal was
- * not called. Read from the start, the records give the state of the run: which
- * calls were begun, which ended and how, and what was decided. Nothing else is
- * kept, so any process goes on from where the journal ends.
+ * A record is written before every call, so a call that is not in the journal was never made. Replaying the records
+ * gives the state of the run: which calls were started, how each call ended, and what was decided. A run has no other
+ * state, so any process can continue the run from the end of its journal.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage, fieldOf, isInstance } from '../../std/errors/thrown.ts'
 
-/** Why something failed, as it is kept. */
+/** The stored description of a failure in a run. */
 export interface RunError {
-  /** The step or participant; empty when it was the run as a whole. */
+  /** The name of the step or participant that failed. Empty if the failure concerns the whole run. */
   readonly branch: string
   readonly operation: string
   readonly code: string
@@ -21,25 +20,25 @@ export interface RunError {
 export type Decision = 'forward' | 'back'
 
 export type RunRecord =
-  /** Is about to be called; the answer may never be known. */
+  /** The call is about to be made. Its result may never be recorded. */
   | { readonly kind: 'call'; readonly branch: string; readonly operation: string; readonly attempt: number }
   | { readonly kind: 'done'; readonly branch: string; readonly operation: string; readonly result?: unknown }
-  /** Will not be called again. `certain`: it is known that the call had no effect. */
+  /** The call has failed and will not be retried. `certain` is true if the call is known to have had no effect. */
   | { readonly kind: 'failed'; readonly branch: string; readonly operation: string; readonly error: RunError; readonly certain: boolean }
-  /** From here on there is one way only. */
+  /** The run has decided to complete ('forward') or to undo its calls ('back'). This decision is final. */
   | { readonly kind: 'decided'; readonly decision: Decision; readonly error?: RunError }
   | { readonly kind: 'parked'; readonly error: RunError }
-  /** `at`: milliseconds since 1970, for people. */
+  /** An operator has redriven the run. `at` is the time in milliseconds since 1970, and is only informational. */
   | { readonly kind: 'redriven'; readonly at?: number }
 
 export interface CallState {
-  /** All that were begun. */
+  /** The total number of attempts that were started for this call. */
   readonly attempts: number
-  /** Those since the last redrive: what bounds are counted in. */
+  /** The number of attempts since the last redrive. The retry limit applies to this count. */
   readonly tries: number
   readonly done: boolean
   readonly result: unknown
-  /** Set when it will not be called again. */
+  /** The final failure of the call. Null unless the call has failed and will not be retried. */
   readonly failed: { readonly error: RunError; readonly certain: boolean } | null
 }
 
@@ -52,7 +51,7 @@ export class RunState {
   #decision: Decision | null = null
   #error: RunError | null = null
 
-  /** What the journal of a run tells. Throws 'data-corrupt' when it cannot be read. */
+  /** Rebuilds the state of a run from its journal records. Throws 'data-corrupt' if a record cannot be parsed. */
   static of(records: readonly string[]): RunState {
     const state = new RunState()
     for (const text of records) state.apply(parseRecord(text))
@@ -63,12 +62,12 @@ export class RunState {
     return this.#decision
   }
 
-  /** Why the run went back. */
+  /** The error that caused the run to be undone, or null if there is none. */
   get error(): RunError | null {
     return this.#error
   }
 
-  /** What was ever called, as branch and operation. */
+  /** The branch and operation of every call that the run has ever started. */
   get called(): { readonly branch: string; readonly operation: string }[] {
     return [...this.#calls.keys()].map((key) => {
       const [branch = '', operation = ''] = key.split('/')
@@ -80,7 +79,7 @@ export class RunState {
     return this.#calls.get(`${branch}/${operation}`) ?? initialCallState
   }
 
-  /** Whether the call may have had an effect: it was begun, and nobody knows that it had none. */
+  /** Returns true if the call may have had an effect: it was started, and it is not known to have failed without effect. */
   maybe(branch: string, operation: string): boolean {
     const { attempts, failed } = this.call(branch, operation)
     return attempts > 0 && failed?.certain !== true
@@ -119,7 +118,7 @@ export class RunState {
   }
 }
 
-/** Throws 'data-corrupt'. */
+/** Parses one journal record. Throws 'data-corrupt' if the text is not valid JSON. */
 export function parseRecord(text: string): RunRecord {
   try {
     return JSON.parse(text) as RunRecord
@@ -128,7 +127,7 @@ export function parseRecord(text: string): RunRecord {
   }
 }
 
-/** Any error in the words of a record. */
+/** Converts any thrown value into the `RunError` that a journal record stores. */
 export function runError(error: unknown, branch = '', operation = ''): RunError {
   return { branch, operation, code: codeOf(error), message: errorMessage(error, messageLengthMax) }
 }
@@ -141,12 +140,11 @@ function codeOf(error: unknown): string {
 const codePattern = /^[a-z0-9][a-z0-9-]{0,63}$/
 
 /**
- * Thrown by a step or a try that says no, for good, and has changed nothing:
- * `throw new StepRefused('sold-out', 'There is no seat left.')`. It is not
- * called again, and need not be undone.
+ * A saga step or a TCC `try` throws this error to refuse permanently, without having changed anything. The call is not
+ * retried, and does not need to be undone. Example: `throw new StepRefused('sold-out', 'There is no seat left.')`.
  */
 export class StepRefused extends Error {
-  /** Lower-case letters, digits and dashes, at most 64. */
+  /** The reason for the refusal: at most 64 lower-case letters, digits and dashes. */
   readonly code: string
 
   constructor(code: string, message?: string) {
@@ -160,13 +158,16 @@ export class StepRefused extends Error {
     this.code = code
   }
 
-  /** By its shape, so that two copies of the package in one process understand each other. */
+  /**
+   * Returns true if `error` is a `StepRefused`. Checks the fields instead of the class, so that it also recognises
+   * errors from a second copy of the package in the same process.
+   */
   static is(error: unknown): error is StepRefused {
     return isInstance(error, Error) && fieldOf(error, 'name') === 'StepRefused' && typeof fieldOf(error, 'code') === 'string'
   }
 }
 
-/** Ends the work on a run until a person redrives it. */
+/** Thrown to park a run. No process works on the run until an operator redrives it. */
 export class ParkRun extends Error {
   readonly error: RunError
 
@@ -178,8 +179,8 @@ export class ParkRun extends Error {
 }
 
 /**
- * This process works on the run no longer: it has another owner (`taken`), the
- * log does not answer (`log`), or the process is closing (`closing`).
+ * Thrown when this process stops working on a run. `why` is `taken` if the run has another owner, `log` if the saga log
+ * does not respond, or `closing` if the process is shutting down.
  */
 export class RunLeft extends Error {
   readonly why: 'taken' | 'log' | 'closing'

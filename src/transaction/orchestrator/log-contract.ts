@@ -1,52 +1,53 @@
 /**
- * What sagas, TCC and three-phase commit ask of a durable log.
+ * The contract of the durable log that sagas, TCC and three-phase commit use.
  *
- * A *run* is one saga (or one TCC, or one three-phase commit) that was started.
- * Its *records* are its journal: what was about to be called, and how it ended.
- * A run that goes on has at most one *owner*, a process that calls its steps.
+ * A *run* is one started saga, TCC transaction or three-phase commit. Its *records* form its journal, which lists each
+ * call that was about to be made, and how the call ended. A running run has at most one *owner*, the process that calls
+ * its steps.
  *
- * What must hold on every engine:
- * - `start`, `append`, `claim` and `redrive` resolve only when they are durable.
- * - `claim` and `redrive` raise the epoch of the run. `append` is refused with
- *   'saga-taken' under another epoch than the run has, in the same transaction:
- *   so two processes never both write to a run, whatever either of them
- *   believes about the other. No clock of anybody takes part.
- * - Records of a run have the numbers 1, 2, 3 … without a gap; an append is
- *   there as a whole or not at all.
+ * Every engine must guarantee the following:
+ * - `start`, `append`, `claim` and `redrive` resolve only when their changes are durable.
+ * - `claim` and `redrive` increase the epoch of the run. `append` checks the epoch in the same transaction as its
+ *   write, and fails with 'saga-taken' if the run has a different epoch. Two processes therefore never both write to a
+ *   run, even if each assumes that the other is dead. This guarantee depends on no clock.
+ * - The records of a run are numbered 1, 2, 3 … without gaps. An append is atomic.
  * - `start` is idempotent by id.
- * - Every call ends within a bound, with an error of the table when it cannot
- *   do its work. After an error of `append` other than 'saga-taken' it may have
- *   happened: claim the run again, and read.
+ * - Every call ends within a bounded time. A call that cannot do its work fails with a code from Headrace's error
+ *   table. If `append` fails with any error other than 'saga-taken', the append may still have been applied. The caller
+ *   must then claim the run again and read its records.
  */
 
 export type RunStatus = 'running' | 'completed' | 'undone' | 'parked'
 
-/** 1 to 128 visible ASCII characters. */
+/** A run id has 1 to 128 visible ASCII characters. */
 export const runIdPattern = /^[\x21-\x7e]{1,128}$/
-/** The kind, a slash, and the name of the definition. */
+/** The stored name of a run consists of its kind, a slash, and the name of its definition. */
 export const runNamePattern = /^[a-z0-9-]{1,16}\/[a-zA-Z][a-zA-Z0-9._-]{0,63}$/
-/** Who owns runs: letters, digits, dots, dashes and colons. */
+/** The name of a process that owns runs consists of letters, digits, dots, dashes and colons. */
 export const runOwnerPattern = /^[A-Za-z0-9.:-]{1,100}$/
 
 export interface NewRun {
   readonly id: string
   readonly name: string
-  /** Names it to the outside for ever; `gidPattern`. */
+  /** The permanent id by which other services identify the run. It matches `gidPattern`. */
   readonly gid: string
-  /** JSON. */
+  /** The input of the run, as JSON. */
   readonly input: string
-  /** Who runs it from the start, under epoch 1; '' for whoever claims it. */
+  /** The process that owns the run from its start, under epoch 1. If empty, any process can claim the run. */
   readonly owner: string
 }
 
 export interface StoredRun extends NewRun {
   readonly status: RunStatus
   readonly epoch: number
-  /** How many records it has. */
+  /** The number of records in the run's journal. */
   readonly records: number
-  /** JSON: why it went back or was parked. Null otherwise. */
+  /** The error that caused the run to be undone or parked, as JSON. Otherwise null. */
   readonly error: string | null
-  /** Milliseconds since 1970, for people and for retention; no protocol looks at it. */
+  /**
+   * The start time of the run, in milliseconds since 1970. A run's timestamps are used only for display and retention,
+   * and no protocol depends on them.
+   */
   readonly startedAt: number
   readonly changedAt: number
 }
@@ -55,81 +56,102 @@ export interface RunWrite {
   readonly id: string
   /** The epoch under which the writer owns the run. */
   readonly epoch: number
-  /** How many records the run has, as far as the writer knows. */
+  /** The number of records that the writer expects the run to have before this write. */
   readonly after: number
-  /** JSON each; may be empty. */
+  /** The records to append, each as JSON. The list may be empty. */
   readonly records: readonly string[]
-  /** Ends or parks the run; it then has no owner. Default: it goes on. */
+  /** If set, the write also ends or parks the run, and the run then has no owner. By default, the run continues. */
   readonly end?: { readonly status: Exclude<RunStatus, 'running'>; readonly error: string | null }
 }
 
 export interface ClaimRequest {
   readonly owner: string
-  /** Takes runs of these owners; '' is nobody. */
+  /** Only runs of these owners are claimed. The empty string selects runs without an owner. */
   readonly from: readonly string[]
-  /** Takes runs of these names. */
+  /** Only runs with these definition names are claimed. */
   readonly names: readonly string[]
   readonly limit: number
-  /** But for these runs. Default: none. */
+  /** The ids of runs that must not be claimed. Default: none. */
   readonly except?: readonly string[]
 }
 
 export interface ListRequest {
   readonly status?: RunStatus | undefined
   readonly names?: readonly string[] | undefined
-  /** Runs after this id, in the order of their ids. */
+  /** Lists only the runs whose id sorts after this id. Use it to fetch the next page. */
   readonly after?: string | undefined
   readonly limit: number
 }
 
-/** Runs of one name and status. */
+/** The count of the runs that have the same name and status. */
 export interface RunCensus {
   readonly name: string
   readonly status: 'running' | 'parked'
-  /** At least 1. */
+  /** The number of runs with this name and status. Always at least 1. */
   readonly count: number
-  /** When the oldest of them was started, in milliseconds since 1970. */
+  /** The start time of the oldest counted run, in milliseconds since 1970. */
   readonly oldestStartedAt: number
 }
 
 export interface OwnerHeartbeat {
   readonly owner: string
-  /** Grows while the owner lives. An owner of runs that never said so has 0. */
+  /**
+   * The owner's heartbeat counter, which increases while the owner is alive. It is 0 for a process that owns runs but
+   * has never sent a heartbeat.
+   */
   readonly beats: number
 }
 
 export interface SagaLog {
-  /** 'memory', 'sqlite', 'postgres', 'mysql'. */
+  /** The engine that stores the log: 'memory', 'sqlite', 'postgres' or 'mysql'. */
   readonly engine: string
-  /** Makes the run unless the id is there. `run` is what is there now. */
+  /** Creates the run, unless a run with this id already exists. In both cases, the returned `run` is the run that the log now stores. */
   start(run: NewRun): Promise<{ readonly created: boolean; readonly run: StoredRun }>
-  /** Gives running runs to an owner, oldest change first, each under a higher epoch. */
+  /** Assigns running runs to an owner, and increases the epoch of each run. The least recently changed runs are claimed first. */
   claim(request: ClaimRequest): Promise<StoredRun[]>
   append(write: RunWrite): Promise<void>
-  /** The runs with these ids that are there, in no particular order. */
+  /** Returns the runs with these ids, in no particular order. Unknown ids are skipped. */
   read(ids: readonly string[]): Promise<StoredRun[]>
-  /** The records of a run, in order. */
+  /** Returns the journal records of a run, in order. */
   records(id: string): Promise<string[]>
   list(request: ListRequest): Promise<StoredRun[]>
-  /** Counts the runs that go on or are parked, by name and status, in no particular order; of these names, or of all. */
+  /**
+   * Counts the running and parked runs, grouped by name and status, in no particular order. If `names` is given, counts
+   * only the runs with these names.
+   */
   census(names?: readonly string[]): Promise<RunCensus[]>
-  /** Lets a parked run go on under no owner and a higher epoch, with one more record. False when it is not parked. */
+  /**
+   * Resumes a parked run: appends `record`, increases the epoch, and leaves the run without an owner. Returns false if
+   * the run is not parked.
+   */
   redrive(id: string, record: string): Promise<boolean>
-  /** Tells that `owner` lives; answers all owners of running runs, and all that ever said so and did not leave. */
+  /**
+   * Records a heartbeat of `owner`. Returns the heartbeat counters of all owners of running runs, and of all processes
+   * that have sent a heartbeat and have not been removed by `leave`.
+   */
   beat(owner: string): Promise<OwnerHeartbeat[]>
-  /** Gives all runs of an owner free, and forgets the owner. */
+  /** Releases all runs of an owner, and deletes the owner's heartbeat. */
   leave(owner: string): Promise<void>
-  /** Drops runs that completed or were undone before this moment (milliseconds since 1970), with their records; of these names, or of all. Returns how many. */
+  /**
+   * Deletes the runs that completed or were undone before `before` (milliseconds since 1970), together with their
+   * records. If `names` is given, deletes only the runs with these names. Returns the number of deleted runs.
+   */
   prune(before: number, limit: number, names?: readonly string[]): Promise<number>
   close(): Promise<void>
 }
 
-/** The tables of a log in a database. They are not named headrace_…, since the app's own transactions insert into the first one. */
+/**
+ * The tables of a saga log in a database. Their names do not start with `headrace_`, because the app's own transactions
+ * insert into `saga_run`.
+ */
 export const runTable = 'saga_run'
 export const recordTable = 'saga_record'
 export const ownerTable = 'saga_owner'
 
-/** One row of `saga_run`. Type, not interface, so that it is a row of the verbs. */
+/**
+ * One row of `saga_run`. This is a type alias instead of an interface, so that TypeScript accepts it as a row in
+ * database methods such as `insertMany`.
+ */
 export type RunRow = {
   readonly id: string
   readonly name: string
@@ -149,7 +171,7 @@ export function newRunRow({ id, name, gid, input, owner }: NewRun, now: number):
   return { id, name, gid, input, status: 'running', owner, epoch, records: 0, error: null, started_at: now, changed_at: now }
 }
 
-/** A row as an engine gives it back: integers may come as bigint or text. */
+/** Converts a row of `saga_run` into a `StoredRun`. Depending on the engine, integers may arrive as bigint or text. */
 export function parseRunRow(row: Readonly<Record<string, unknown>>): StoredRun {
   return {
     id: String(row['id']),
@@ -166,7 +188,7 @@ export function parseRunRow(row: Readonly<Record<string, unknown>>): StoredRun {
   }
 }
 
-/** A row of a census as an engine gives it back. */
+/** Converts a result row of the query that counts runs into a `RunCensus`. */
 export function parseRunCountRow(row: Readonly<Record<string, unknown>>): RunCensus {
   return {
     name: String(row['name']),

@@ -1,17 +1,23 @@
-/** The transactions of a saga log in a database. A commit whose answer is lost is asked for by its marker. */
+/**
+ * Runs the database transactions of a saga log. Each transaction writes a commit marker, a row that proves how the
+ * transaction ended. If the response to a commit is lost, that marker determines the result.
+ */
 import { randomBytes } from 'node:crypto'
 import type { Database } from '../../databases/contract.ts'
 import type { BranchEnd, Participant } from '../../databases/participant-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { retry, isRetryable } from '../../std/async/retry.ts'
 
-/** Markers of commits that are over, dropped together. */
+/** The commit markers of finished transactions are deleted in batches of this size. */
 const cleanupBatchSize = 50
-/** Markers that wait to be dropped while that fails; past it the oldest stay in the database. */
+/**
+ * The maximum number of commit markers that stay queued for deletion while deleting fails. Beyond this limit, the
+ * oldest markers remain in the database.
+ */
 const markersMax = 1_000
-/** How often a transaction that was undone is repeated. */
+/** How many times a rolled-back transaction is retried. */
 const conflictsMax = 5
-/** The least time that the server lets a transaction idle, in milliseconds. */
+/** The minimum time for which the database server allows a transaction to be idle, in milliseconds. */
 const idleMsMin = 1_000
 const backoffOptions = { baseMs: 10, maxMs: 500, signal: undefined }
 
@@ -21,7 +27,10 @@ export class LogTransactions {
   readonly #settleWaitMs: number
   readonly #prefix = `sagalog_${randomBytes(8).toString('hex')}`
   #sequence = 0
-  /** Gids of commits whose markers nobody asks for any more. Those of a process that dies stay, a row each. */
+  /**
+   * The gids of finished transactions whose commit markers can be deleted. If the process dies, these markers remain in
+   * the database, as one row each.
+   */
   #finishedGids: string[] = []
 
   constructor(participant: Participant, statementTimeoutMs: number, settleWaitMs: number) {
@@ -30,7 +39,10 @@ export class LogTransactions {
     this.#settleWaitMs = settleWaitMs
   }
 
-  /** One transaction, repeated when it is known to be undone by a conflict or in its commit, and once when its session ended before. */
+  /**
+   * Runs `work` in one transaction. Retries the transaction if it is known to have been rolled back, either by a
+   * conflict or during its commit. Also retries once if the session was lost before the commit.
+   */
   run<T>(work: (database: Database) => Promise<T>): Promise<T> {
     let isRolledBack = false
     let sessionsLost = 0
@@ -39,7 +51,8 @@ export class LogTransactions {
       this.#sequence += 1
       const gid = `${this.#prefix}_${this.#sequence.toString(36)}`
       const statementTimeoutMs = this.#statementTimeoutMs
-      // No code of the user runs in it. The session of a machine that is lost would keep its runs from being taken over.
+      // A short idle timeout is safe, because no user code runs in this transaction. Without it, the session of a lost machine
+      // would hold its locks and prevent the takeover of its runs.
       const branch = await this.#participant.begin({ gid, statementTimeoutMs, idleMsMax: Math.max(statementTimeoutMs, idleMsMin) })
       let result: { readonly value: T } | null = null
       try {
@@ -49,9 +62,11 @@ export class LogTransactions {
         await branch.abort()
         const code = HeadraceError.is(error) ? error.code : null
         const end = code === 'transaction-unknown' ? await this.#settle(gid) : null
-        // A commit that was sent is 'transaction-unknown'. The server also ends the session of a process that was busy for too long.
+        // 'engine-unavailable' means that no commit was sent, because a lost commit fails with 'transaction-unknown'. One retry
+        // is useful, because the server also terminates the session of a process that was busy for too long.
         const isFirstLoss = code === 'engine-unavailable' && ++sessionsLost === 1
-        // The marker of one that was undone stays: its commit may still arrive, and must find the marker taken.
+        // The commit marker of a rolled-back transaction is not deleted. Its commit may still arrive, and must fail because the
+        // marker already exists.
         isRolledBack = code === 'sql-conflict' || end === 'aborted' || isFirstLoss
         if (end !== 'committed' || result === null) throw error
       }
@@ -62,7 +77,7 @@ export class LogTransactions {
     return retry(runAttempt, { ...backoffOptions, shouldRetry: (_, attempt) => isRolledBack && attempt <= conflictsMax })
   }
 
-  /** Drops the markers of the commits that are over. Never rejects. */
+  /** Deletes the commit markers of finished transactions. Never rejects. */
   async deleteMarkers(): Promise<void> {
     const gids = this.#finishedGids.splice(0)
     try {
@@ -72,7 +87,10 @@ export class LogTransactions {
     }
   }
 
-  /** Null when the database does not tell in time. */
+  /**
+   * Determines the result of a commit whose response was lost. Returns null if the database does not report the result
+   * within `settleWaitMs`.
+   */
   #settle(gid: string): Promise<BranchEnd | null> {
     return retry(() => this.#participant.settle(gid), {
       ...backoffOptions,

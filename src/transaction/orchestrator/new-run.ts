@@ -1,4 +1,4 @@
-/** A run that is to be started: its names and its input, checked. */
+/** Builds a new run: validates its id and its input, and computes its gid. */
 import { createHash } from 'node:crypto'
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import type { Database } from '../../databases/contract.ts'
@@ -19,12 +19,15 @@ function checkRunId(id: unknown): asserts id is string {
   )
 }
 
-/** The name of a run to the outside: the same whoever starts it, so that it is the same run. */
+/**
+ * Returns the gid by which other services identify a run. The gid is deterministic, so every process that starts the
+ * same run computes the same gid.
+ */
 function runGid(deployment: string, stored: string, id: string): string {
   return `${deployment}_${createHash('sha256').update(`${stored}\0${id}`).digest('hex').slice(0, digestLength)}`
 }
 
-/** Throws 'input-invalid', 'saga-id-invalid'. */
+/** Validates the id and the input, and returns the run to store. Throws 'input-invalid' or 'saga-id-invalid'. */
 export async function newRun(
   definition: RunDefinition,
   deployment: string,
@@ -66,17 +69,16 @@ function serializeInput(label: string, input: unknown, bytesMax: number): string
 }
 
 export interface EnqueueOptions {
-  /** That of the orchestrator. */
+  /** The name of the deployment. It must match the orchestrator's `deployment` option. */
   readonly deployment: string
-  /** Default: 65,536. */
+  /** The maximum size of the input as JSON, in bytes. Default: 65,536. */
   readonly inputBytesMax?: number | undefined
 }
 
 /**
- * Starts a run in a transaction of the app: it is started if and only if that
- * commits. The database must be the one with the tables of the log. Returns
- * false when the id is known. Afterwards `orchestrator.wake()` saves the wait
- * for the next look.
+ * Starts a run inside one of the app's own transactions, so that the run starts if and only if that transaction
+ * commits. `database` must contain the tables of the saga log. Returns false if a run with this id already exists.
+ * After the commit, call `orchestrator.wake()` to avoid waiting for the next poll.
  */
 export async function enqueueSaga<Input>(
   database: Database,

@@ -1,4 +1,4 @@
-/** The bounds of an orchestrator, with their units in their names, and the check of them. */
+/** Defines and validates the limits of an orchestrator. The name of each limit includes its unit. */
 import { checkBounds, checkNames, numberOption as number } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Optional } from '../../std/options/optional.ts'
@@ -60,7 +60,7 @@ interface OptionsToCheck extends Optional<OrchestratorLimits> {
   readonly node?: string | undefined
 }
 
-/** Throws 'option-unknown' and 'option-invalid'. */
+/** Validates the options of an orchestrator, and returns its limits. Throws 'option-unknown' or 'option-invalid'. */
 export function checkOrchestratorOptions(options: OptionsToCheck): OrchestratorLimits {
   checkNames('createOrchestrator', options, optionNames)
   checkDeployment(options.deployment)

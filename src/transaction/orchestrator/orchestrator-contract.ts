@@ -1,4 +1,4 @@
-/** What an orchestrator offers: runs are started, waited for, looked at, redriven. */
+/** The public interface of an orchestrator, which starts, awaits, inspects and redrives runs. */
 import type { Optional } from '../../std/options/optional.ts'
 import type { RunStatus, SagaLog } from './log-contract.ts'
 import type { TransactionClock } from '../clock.ts'
@@ -7,33 +7,39 @@ import type { OrchestratorLimits } from './options.ts'
 import type { RunError } from './journal.ts'
 
 export interface OrchestratorOptions extends Optional<OrchestratorLimits> {
-  /** 1 to 12 lower-case letters and digits, the same for all processes on one log: part of the gids. */
+  /**
+   * The name of the deployment, which is part of every gid: 1 to 12 lower-case letters and digits. All processes that
+   * share a log must use the same name.
+   */
   readonly deployment: string
   readonly log: SagaLog
-  /** Sagas, TCCs and three-phase commits. Runs of others are left alone. */
+  /**
+   * The definitions of the sagas, TCC transactions and three-phase commits that this orchestrator executes. It ignores
+   * the runs of other definitions.
+   */
   // biome-ignore lint/suspicious/noExplicitAny: each has its own input and results.
   readonly runs: readonly RunDefinition<string, any, any>[]
   /**
-   * A name that this process keeps over restarts, and no other process has: 1 to
-   * 40 letters, digits, dots and dashes. The runs of its last life are then taken
-   * up at once. Default: a new name, so that others wait for leaseMs.
+   * A unique name for this process that stays the same across restarts: 1 to 40 letters, digits, dots and dashes. With
+   * this name, a restarted process resumes its earlier runs immediately. Default: a new name on each start, so the
+   * earlier runs are taken over only after `leaseMs`.
    */
   readonly node?: string | undefined
-  /** Works on runs by itself. Default: true. Without it, it only starts, tells and redrives them. */
+  /** If true, this orchestrator executes runs. If false, it only starts, reports and redrives runs. Default: true. */
   readonly work?: boolean | undefined
-  /** Default: the monotonic clock of the process. */
+  /** The clock for timeouts and pauses. Default: the monotonic clock of the process. */
   readonly clock?: TransactionClock | undefined
-  /** Spreads retries. Default: Math.random. */
+  /** The random number generator that adds jitter to retries. Default: Math.random. */
   readonly random?: (() => number) | undefined
 }
 
-/** How a run ended. A parked one may go on after redrive(). */
+/** The result of a run. A parked run can continue after `redrive()`. */
 export type RunEnd<Results> =
   | { readonly status: 'completed'; readonly results: Results }
   | { readonly status: 'undone'; readonly error: RunError }
   | { readonly status: 'parked'; readonly error: RunError }
 
-/** A run, as it is looked at. */
+/** A read-only snapshot of a run. */
 export interface RunView {
   readonly id: string
   readonly kind: string
@@ -42,53 +48,62 @@ export interface RunView {
   readonly status: RunStatus
   readonly input: unknown
   readonly error: RunError | null
-  /** Who works on it; empty when nobody does. */
+  /** The name of the process that owns the run. Empty if no process owns the run. */
   readonly owner: string
-  /** Milliseconds since 1970. */
+  /** The start time of the run, in milliseconds since 1970. */
   readonly startedAt: number
   readonly changedAt: number
 }
 
 export interface WaitOptions {
-  /** Ends the waiting, not the run; its reason is thrown. */
+  /** Cancels the wait, but not the run. `wait` then throws the signal's reason. */
   readonly signal?: AbortSignal | undefined
 }
 
 export interface StartedRun<Results> {
   readonly id: string
-  /** False when the id was known: the run goes on, or has ended. */
+  /** False if a run with this id already existed. That run may still be in progress, or may have ended. */
   readonly created: boolean
   wait(options?: WaitOptions): Promise<RunEnd<Results>>
 }
 
 export interface Orchestrator extends AsyncDisposable {
   /**
-   * Starts a run; resolves when it is durable. Idempotent by id: the same id with
-   * the same input is the same run, with another input 'id-reused'. Throws
-   * 'input-invalid', 'saga-id-invalid', 'overloaded', 'stopping', and what the log throws.
+   * Starts a run, and resolves when the run is stored durably. The call is idempotent: the same id with the same input
+   * returns the existing run. The same id with a different input throws 'id-reused'. Also throws 'input-invalid',
+   * 'saga-id-invalid', 'overloaded', 'stopping', and any error from the log.
    */
   start<Input, Results>(definition: RunDefinition<string, Input, Results>, id: string, input: unknown): Promise<StartedRun<Results>>
-  /** Waits for the end of a run, whichever process works on it. Throws 'saga-unknown'. */
+  /** Waits until a run ends, even if another process executes it. Throws 'saga-unknown' if the run does not exist. */
   wait<Input, Results>(definition: RunDefinition<string, Input, Results>, id: string, options?: WaitOptions): Promise<RunEnd<Results>>
-  /** Null when there is no such run. */
+  /** Returns the run with this id, or null if there is no such run. */
   get(id: string): Promise<RunView | null>
-  /** Runs by status, in the order of their ids; `after` goes on from an id. Default: 100 of any status. */
+  /**
+   * Lists runs in the order of their ids, optionally filtered by `status`. To get the next page, pass the last id as
+   * `after`. Default: 100 runs of any status.
+   */
   list(request?: {
     readonly status?: RunStatus | undefined
     readonly after?: string | undefined
     readonly limit?: number | undefined
   }): Promise<RunView[]>
-  /** Runs that wait for a person. */
+  /** Lists the parked runs, which wait for an operator. */
   parked(request?: { readonly after?: string | undefined; readonly limit?: number | undefined }): Promise<RunView[]>
-  /** The journal of a run, for people. */
+  /** Returns the journal records of a run, for inspection by an operator. */
   history(id: string): Promise<unknown[]>
-  /** Lets a parked run try again what it was parked for. False when it is not parked. */
+  /** Resumes a parked run, so that it retries the call that caused it to be parked. Returns false if the run is not parked. */
   redrive(id: string): Promise<boolean>
-  /** Looks for runs that nobody owns now, as after a commit with enqueueSaga. */
+  /** Polls immediately for runs without an owner. Call this, for example, after committing a transaction that used `enqueueSaga`. */
   wake(): void
-  /** Drops those of its `runs` that ended longer ago than retentionMs; with `work` also done every pruneEveryMs. Returns how many. */
+  /**
+   * Deletes the runs of this orchestrator's definitions that ended more than `retentionMs` ago, and returns their
+   * number. If `work` is true, this also happens automatically every `pruneEveryMs`.
+   */
   prune(): Promise<number>
   readonly counts: { readonly working: number; readonly waiting: number; readonly waiters: number }
-  /** Begins no call any more, waits for those under way up to closeTimeoutMs, and leaves the rest to others. */
+  /**
+   * Stops starting new calls, and waits up to `closeTimeoutMs` for the calls in flight. Then releases the unfinished
+   * runs to other processes.
+   */
   close(): Promise<void>
 }

@@ -1,18 +1,17 @@
 /**
- * Works on runs: sagas, TCCs, three-phase commits.
+ * The orchestrator executes runs: sagas, TCC transactions and three-phase commits.
  *
  *   const orchestrator = createOrchestrator({ deployment: 'shop', log, runs: [trip] })
  *   const started = await orchestrator.start(trip, 'trip-1', { person: 'ann' })
  *   const end = await started.wait()
  *
- * A run belongs to one process at a time, which it is told by the log. When the
- * process dies, another one takes the run over and goes on from its journal.
+ * The saga log assigns each run to one process at a time. If that process dies, another process takes the run over and
+ * continues from its journal.
  *
- * What must hold:
- * - whatever a lost answer of the log leaves unknown is found out by claiming: a
- *   run that the log gives to this process, and this process does not know of, is
- *   claimed again;
- * - no more runs are worked on, wait in line, or are waited for than the limits say.
+ * Invariants:
+ * - If a response from the log is lost, the log may have assigned a run to this process without the process knowing. A
+ *   *sweep* (`run-claims.ts`) finds such runs and claims them again.
+ * - The numbers of executing runs, queued runs and waiting callers never exceed their limits.
  */
 import { type DiagnosticEvents, publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -46,13 +45,16 @@ const listMax = 1_000
 
 const closedError = (): HeadraceError => new HeadraceError('stopping', 'The orchestrator is closed.')
 
-/** Starts to work at once, unless `work` is false. The log stays open when it closes. Throws 'option-unknown', 'option-invalid'. */
+/**
+ * Creates an orchestrator, which starts executing runs immediately unless `work` is false. Closing the orchestrator
+ * does not close the log. Throws 'option-unknown' or 'option-invalid' for bad options.
+ */
 export function createOrchestrator(options: OrchestratorOptions): Orchestrator {
   const limits = checkOrchestratorOptions(options)
   return new LogOrchestrator(options, limits)
 }
 
-/** A run that this process works on, or that waits here for its turn. */
+/** A run that this process is executing, or has queued for execution. */
 interface RunEntry {
   readonly epoch: number
   run: OwnedRun | null
@@ -74,9 +76,12 @@ class LogOrchestrator implements Orchestrator {
   readonly #entries = new Map<string, RunEntry>()
   readonly #claims: RunClaims
   readonly #wakeup = new Wakeup()
-  /** Until `close()`: then no call is begun any more. */
+  /** Ends when `close()` is called. No new call is started after that. */
   readonly #lifetime = new Lifetime(closedError)
-  /** Until the runs are left: so long their ends are waited for. */
+  /**
+   * Ends later than `#lifetime`, when `close()` has abandoned the remaining runs. Until then, callers of `wait()` can
+   * still receive their results.
+   */
   readonly #waitersLifetime = new Lifetime(closedError)
   #starting = 0
 
@@ -169,7 +174,7 @@ class LogOrchestrator implements Orchestrator {
       if (run === null || run.name !== definition.storedName) throw unknownRunError()
       if (run.status !== 'completed') return { status: run.status as 'undone' | 'parked', error: errorOf(run) }
       const records = await withAbort(this.#log.records(id), options.signal, () => Promise.reject<never>(options.signal?.reason))
-      // It was pruned meanwhile.
+      // The run has no records, so it was pruned after it completed.
       if (records.length === 0) throw unknownRunError()
       return { status: 'completed', results: definition.results(RunState.of(records)) }
     } finally {
@@ -199,7 +204,7 @@ class LogOrchestrator implements Orchestrator {
 
   async redrive(id: string): Promise<boolean> {
     if (!(await this.#lifetime.call(() => redriveRun(this.#log, id)))) return false
-    // It is redriven, whether or not its name can be read.
+    // The redrive has already succeeded. This read only provides the run's name for the diagnostic event, so ignore a failure.
     const [run] = await this.#log.read([id]).catch(() => [])
     if (run !== undefined) this.#publishEvent(run, 'redriven', null)
     this.wake()
@@ -234,7 +239,7 @@ class LogOrchestrator implements Orchestrator {
     await deadline.wait(this.#lifetime.settled())
     for (const entry of this.#entries.values()) this.#abandonEntry(entry, new RunLeft('closing'))
     this.#waitersLifetime.end()
-    // Starts and claims under way may yet give runs to this process, which its last sign must free.
+    // Starts and claims in flight may still assign runs to this process. Wait for them, so that `leave()` below releases those runs too.
     await deadline.waitWithGrace(this.#lifetime.settled())
     await deadline.waitWithGrace(this.#ownership.leave())
   }
@@ -251,13 +256,13 @@ class LogOrchestrator implements Orchestrator {
     return { created, run }
   }
 
-  /** Looks for runs to work on, and for the ends that callers wait for. */
+  /** Polls the log for runs to claim, and for the results of the runs that callers are waiting for. */
   async #pollLoop(): Promise<void> {
     const { pollMs, logRetryBaseMs, logRetryMaxMs } = this.#limits
     const { signal } = this.#lifetime
     const pause = (ms: number, until: AbortSignal): Promise<void> => this.#clock.pause(ms, until)
     for (let failures = 0; !signal.aborted; ) {
-      // Side by side: a log that refuses writes may still tell who has ended.
+      // Run the polls concurrently and independently. A log that refuses writes may still be able to report which runs have ended.
       const polls = await Promise.allSettled([
         this.#isWorker && this.#claims.poll(),
         this.#waiters.poll((id) => this.#entries.has(id)),
@@ -271,12 +276,12 @@ class LogOrchestrator implements Orchestrator {
     }
   }
 
-  /** In a loop of its own: it may take long, and no run must wait for it. */
+  /** Deletes old runs periodically. This is a separate loop, because pruning can take a long time and must not delay any run. */
   async #pruneLoop(): Promise<void> {
     for (;;) {
       await this.#clock.pause(this.#limits.pruneEveryMs, this.#lifetime.signal)
       if (this.#lifetime.isClosed) return
-      // What is left goes with the next round.
+      // Ignore a failure. The next round deletes the remaining old runs.
       await this.prune().catch(() => undefined)
     }
   }
@@ -288,7 +293,7 @@ class LogOrchestrator implements Orchestrator {
   }
 
   #acceptRun(stored: StoredRun): void {
-    // The last sign of this process frees it.
+    // The orchestrator is closing, so do not execute the run. `Ownership.leave` releases it to other processes.
     if (this.#lifetime.isClosed) return
     const existing = this.#entries.get(stored.id)
     if (existing !== undefined) {
@@ -305,19 +310,21 @@ class LogOrchestrator implements Orchestrator {
     entry.run?.leave(reason)
   }
 
-  /** Never throws. */
+  /** Waits for a free slot, then executes the run. Never throws. */
   async #executeRun(stored: StoredRun, entry: RunEntry): Promise<void> {
     const hasSlot = await this.#slots.acquire(entry.abortController.signal)
     try {
       if (hasSlot) await this.#drive(stored, entry)
     } catch (error) {
       const abandoned = error instanceof RunLeft ? error : null
-      // Whoever has taken it may be this process, by a claim whose answer was lost.
+      // The log may still assign the run to this process, so schedule a sweep to claim it again. This holds even if the run was
+      // taken over, because the new owner may be this process, through a claim whose response was lost.
       if (abandoned?.why !== 'closing') this.#scheduleSweep()
       if (abandoned?.why === 'log') this.#publishEvent(stored, 'lost', runError(abandoned.cause).code)
       if (abandoned?.why === 'taken') this.#publishEvent(stored, 'lost', 'saga-taken')
     } finally {
-      // In the turn of the doubt: a sweep leaves out the runs that are known here.
+      // Remove the entry in the same event loop turn in which the sweep was scheduled. A sweep skips the runs in `#entries`, so
+      // it would otherwise miss this run.
       if (this.#entries.get(stored.id) === entry) this.#entries.delete(stored.id)
       if (hasSlot) this.#slots.release()
       if (this.#claims.canClaimMore) this.wake()
@@ -327,7 +334,8 @@ class LogOrchestrator implements Orchestrator {
   async #drive(stored: StoredRun, entry: RunEntry): Promise<void> {
     const definition = this.#definitions.get(stored.name)
     if (definition === undefined) return
-    // A sweep that finds it would take it away in the middle of its first call.
+    // Wait for a sweep in flight. The sweep could claim this run again under a higher epoch, which would abort the run in the
+    // middle of its first call.
     if (this.#claims.sweeping !== null) await withAbort(this.#claims.sweeping, entry.abortController.signal)
     const records = stored.records === 0 ? [] : await this.#log.records(stored.id)
     if (entry.abortController.signal.aborted) throw new RunLeft('closing')
@@ -353,7 +361,7 @@ class LogOrchestrator implements Orchestrator {
       this.#onRunEnded(stored, status, error)
     } catch (error) {
       if (isInstance(error, RunLeft)) {
-        // What is known already need not be done again by the next owner.
+        // Persist the results that are already known, so that the next owner does not repeat those calls.
         if (error.why === 'closing' && !run.left.aborted) await run.flush()
         throw error
       }

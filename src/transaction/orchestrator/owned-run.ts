@@ -1,13 +1,12 @@
 /**
- * A run in the hands of its owner: its state, its journal, and how something of
- * it is called.
+ * A run that this process owns. `OwnedRun` holds the run's state, writes its journal, and calls its steps and
+ * participants.
  *
- * What must hold:
- * - A record of a call is in the log before the call is made. `note` puts records
- *   in line, `flush` writes what stands there; side by side, one append carries
- *   the records of all.
- * - When an append keeps failing, nobody of this process goes on with the run: what is
- *   in the log is not known, so it is claimed anew, under a higher epoch, and read.
+ * Invariants:
+ * - The record of a call is in the log before the call is made. `note` buffers records, and `flush` writes the buffer.
+ *   The records of concurrent calls share one append.
+ * - If an append keeps failing, this process stops working on the run, because the content of the log is then unknown.
+ *   The run must be claimed again under a higher epoch, and its journal must be reread.
  */
 import { setMaxListeners } from 'node:events'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -22,20 +21,20 @@ import { combineSignals, pauseUnlessAborted } from '../combine-signals.ts'
 import type { CallLimits } from './call-limits.ts'
 import { ParkRun, type RunError, runError, RunLeft, type RunRecord, RunState, StepRefused } from './journal.ts'
 
-/** What every call is told. */
+/** The context that is passed to every call of a step or participant. */
 export interface CallContext {
   /** The id of the run. */
   readonly id: string
-  /** The name of the run to the outside: the same for all of its calls, for ever. */
+  /** The permanent id by which other services identify the run. It is the same for all calls of the run. */
   readonly gid: string
   /** The name of the step or participant. */
   readonly branch: string
   readonly operation: string
-  /** From 1; grows with each call, over restarts too. */
+  /** The attempt number, starting at 1. It increases with each attempt of this call, even across restarts. */
   readonly attempt: number
-  /** The same for all attempts of this call, and for no other call. */
+  /** A key that is the same for all attempts of this call, and different for every other call. */
   readonly idempotencyKey: string
-  /** Aborts when the time of the call is up, or its result is not needed any more. */
+  /** Aborts when the attempt times out, or when its result is no longer needed. */
   readonly signal: AbortSignal
 }
 
@@ -44,7 +43,7 @@ export interface CallSpec {
   readonly operation: string
   readonly limits: CallLimits
   run(context: CallContext): unknown
-  /** Ends the attempts; the one under way is told, and waited for within its time. */
+  /** Stops further attempts when it aborts. The attempt in flight is notified through its own signal, and is awaited until its timeout. */
   readonly signal?: AbortSignal
 }
 
@@ -58,11 +57,14 @@ export interface RunDependencies {
   readonly random: () => number
   readonly recordsMax: number
   readonly resultBytesMax: number
-  /** Aborts when no call may be begun any more. */
+  /** Aborts when the orchestrator starts closing. No new call may start after that. */
   readonly closing: AbortSignal
 }
 
-/** How a write to the log is repeated before the run is left. Leaving forgets results, so their calls are made again. */
+/**
+ * The retry policy for a write to the saga log. If all retries fail, this process abandons the run. The unwritten
+ * results are then lost, so their calls are repeated.
+ */
 const appendRetries = { max: 3, baseMs: 20, maxMs: 200 }
 
 export class OwnedRun {
@@ -71,7 +73,7 @@ export class OwnedRun {
   readonly kind: string
   readonly name: string
   readonly input: unknown
-  /** Milliseconds since 1970. */
+  /** The start time of the run, in milliseconds since 1970. */
   readonly startedAt: number
   readonly state: RunState
   readonly #dependencies: RunDependencies
@@ -81,7 +83,7 @@ export class OwnedRun {
   #pending: string[] = []
   #appendInFlight: Promise<void> | null = null
 
-  /** Throws 'data-corrupt' when the journal cannot be read. */
+  /** Rebuilds the run's state from its records. Throws 'data-corrupt' if the journal cannot be parsed. */
   constructor(run: StoredRun, records: readonly string[], dependencies: RunDependencies) {
     const [kind = '', name = ''] = run.name.split('/')
     this.id = run.id
@@ -90,7 +92,7 @@ export class OwnedRun {
     this.name = name
     this.input = JSON.parse(run.input)
     this.startedAt = run.startedAt
-    // Each call of a group listens.
+    // Remove the listener limit, because each of the run's concurrent calls adds a listener to this signal.
     setMaxListeners(0, this.#abandonController.signal)
     this.state = RunState.of(records)
     this.#dependencies = dependencies
@@ -98,24 +100,24 @@ export class OwnedRun {
     this.#recordCount = records.length
   }
 
-  /** Aborts when this process does not own the run any more. */
+  /** A signal that aborts when this process no longer owns the run. */
   get left(): AbortSignal {
     return this.#abandonController.signal
   }
 
-  /** Gives the run up: its calls are aborted, and nothing is written any more. */
+  /** Abandons the run. Its calls are aborted, and this process writes no more records for it. */
   leave(why: RunLeft): void {
     this.#abandonController.abort(why)
   }
 
-  /** Calls back after `ms`, unless it is cancelled; at once when there is no time to wait. */
+  /** Calls `callback` after `ms`, unless the timer is cancelled first. If `ms` is zero or negative, calls `callback` synchronously. */
   after(ms: number, callback: () => void): { cancel(): void } {
     if (ms > 0) return { cancel: startTimeout(this.#dependencies.clock, ms, callback) }
     callback()
     return { cancel: () => undefined }
   }
 
-  /** Puts a record in line; it counts at once for this process, and is durable after `flush`. */
+  /** Buffers a journal record. The record changes the in-memory state immediately, and becomes durable with the next `flush`. */
   note(record: RunRecord): void {
     this.state.apply(record)
     this.#pending.push(JSON.stringify(record))
@@ -124,9 +126,12 @@ export class OwnedRun {
     this.#publishEvent('turned', { branch, operation }, 0, code, 0)
   }
 
-  /** Resolves when everything noted is in the log. Throws RunLeft. */
+  /**
+   * Resolves when all buffered records are stored in the log. Throws `RunLeft` if this process has abandoned the run,
+   * or if the write fails.
+   */
   async flush(): Promise<void> {
-    // Those who note in the same turn go together.
+    // Yield once, so that records that concurrent calls buffer in the same turn are written in one append.
     await Promise.resolve()
     while (this.#pending.length > 0 || this.#appendInFlight !== null) {
       this.left.throwIfAborted()
@@ -138,7 +143,7 @@ export class OwnedRun {
     this.left.throwIfAborted()
   }
 
-  /** Writes what is in line, and the end. */
+  /** Writes the buffered records together with the final status of the run. */
   async end(status: 'completed' | 'undone' | 'parked', error: RunError | null): Promise<void> {
     if (this.#appendInFlight !== null) await this.#appendInFlight
     this.left.throwIfAborted()
@@ -148,7 +153,10 @@ export class OwnedRun {
     crashPoint('saga.after-end')
   }
 
-  /** Calls until it is done, refused, or out of bounds. What the log already knows is not called again. */
+  /**
+   * Makes a call, and retries it until it succeeds, is refused, or reaches its limits. If the journal already has the
+   * call's result, returns that result without calling again.
+   */
   async call(spec: CallSpec): Promise<CallResult> {
     const { branch, operation, limits } = spec
     let lastError: unknown = new HeadraceError(
@@ -183,7 +191,7 @@ export class OwnedRun {
       const isFinal =
         refused || (HeadraceError.is(lastError) && !lastError.retryable) || attemptsSinceRedrive >= limits.retriesMax || isAborted(spec)
       this.#publishEvent(isFinal ? 'failed' : 'retry', spec, attempt, runError(lastError).code, ms)
-      // A refusal proves that nothing was done only if no earlier attempt may have done it.
+      // A refusal proves that the call had no effect only on the first attempt. On a retry, an earlier attempt may have had an effect.
       if (isFinal) return this.#failedResult(spec, lastError, refused && attempt === 1)
       await this.#pause(spec, attemptsSinceRedrive, lastError)
     }
@@ -211,7 +219,10 @@ export class OwnedRun {
     }
   }
 
-  /** A result as it will be read from the log. */
+  /**
+   * Serializes and parses a result, so that it has the same form as when it is read from the log. Returns an error if
+   * the result is not JSON or is too large.
+   */
   #checkResult(value: unknown, branch: string): { readonly value: unknown } | { readonly error: unknown } {
     if (value === undefined) return { value }
     try {
@@ -267,7 +278,10 @@ export class OwnedRun {
     crashPoint('saga.after-append')
   }
 
-  /** Safe to repeat: the log refuses a write whose first try has arrived, since the run has more records then. */
+  /**
+   * Appends to the log, with retries. Retrying is safe: if an earlier attempt was applied, the run has more records
+   * than the write expects, and the log refuses the duplicate.
+   */
   async #write(write: RunWrite): Promise<void> {
     const { log, clock, random } = this.#dependencies
     const { max, baseMs, maxMs } = appendRetries
@@ -288,7 +302,8 @@ export class OwnedRun {
       })
     } catch (error) {
       if (!mayHaveArrived || !isTakenOver(error)) throw error
-      // Under this epoch nobody else writes.
+      // Check whether an earlier attempt was applied. No other process writes under this epoch, so a matching record count and
+      // status prove that it was.
       const [run] = await log.read([write.id])
       const { epoch, after, records, end } = write
       if (run?.epoch !== epoch || run.records !== after + records.length || run.status !== (end?.status ?? 'running')) throw error
@@ -310,7 +325,10 @@ const isTakenOver = (error: unknown): boolean => HeadraceError.is(error) && erro
 
 const isAborted = ({ signal }: CallSpec): boolean => signal?.aborted === true
 
-/** Waits for all, then throws what the first one threw: nobody is left calling behind the back of the others. */
+/**
+ * Waits until all promises have settled, then throws the error of the first rejected promise in the list. Unlike
+ * `Promise.all`, this leaves no call running after a failure.
+ */
 export async function settleAllOrThrow<T>(promises: readonly Promise<T>[]): Promise<T[]> {
   const ends = await Promise.allSettled(promises)
   return ends.map((end) => {
@@ -319,7 +337,7 @@ export async function settleAllOrThrow<T>(promises: readonly Promise<T>[]): Prom
   })
 }
 
-/** Notes that a call is not made again, unless that is known. */
+/** Records in the journal that a call has failed and will not be retried, unless the journal already has that record. */
 export function recordFailure(run: OwnedRun, { error, certain }: CallResult & { readonly kind: 'failed' }): void {
   const { branch, operation } = error
   if (run.state.call(branch, operation).failed === null) run.note({ kind: 'failed', branch, operation, error, certain })

@@ -1,13 +1,13 @@
 /**
- * Which processes live, as far as this one can see: without comparing clocks.
- * A process counts its beats in the log; one whose count stays the same for
- * `leaseMs` of our own monotonic time is taken for dead. To be wrong about that
- * costs a call that is made twice, never two writers: epochs see to that.
+ * Detects which orchestrator processes are alive, without comparing their clocks. Each process increments a heartbeat
+ * counter in the saga log. A process is considered dead if its counter does not change for `leaseMs`, measured by the
+ * observer's monotonic clock. A wrong verdict can cause a duplicate call, but epochs ensure that a run never has two
+ * writers.
  *
- * - Only time in which we looked counts. While the log was away, or this process
- *   stood still, the others may have been as mute as this one.
- * - Beats wait for nothing else that this process does, and go on until its last
- *   run is left.
+ * - Only the time during which this process could observe the counters counts towards `leaseMs`. While the log was
+ *   unavailable or this process was paused, the other processes may have been unable to send heartbeats too.
+ * - Heartbeats never wait for other work of this process. They continue until the process has stopped working on its
+ *   last run.
  */
 import { backoffMs } from '../../std/async/backoff.ts'
 import { detach } from '../../std/async/detach.ts'
@@ -19,13 +19,16 @@ import type { OrchestratorLimits } from './options.ts'
 
 export interface OwnershipOptions {
   readonly owner: string
-  /** The names of our own earlier lives, up to their last colon. */
+  /**
+   * The prefix that the owner names of this node share across restarts, up to and including the last colon. Null if the
+   * `node` option is not set.
+   */
   readonly nodePrefix: string | null
   readonly log: SagaLog
   readonly limits: OrchestratorLimits
   readonly clock: TransactionClock
   readonly random: () => number
-  /** Runs of a dead process are free. */
+  /** Called after the runs of a dead process have been released and can be claimed. */
   readonly onRunsReleased: () => void
 }
 
@@ -42,13 +45,16 @@ export class Ownership {
     this.owner = options.owner
   }
 
-  /** Gives signs of life from now on, and frees the runs of those who give none. */
+  /** Starts sending heartbeats, and releasing the runs of processes whose heartbeats have stopped. */
   start(): void {
     this.#hasStarted = true
     detach(this.#lifetime.track(this.#heartbeatLoop()))
   }
 
-  /** The last sign: others need not wait then. When the log is away, they do. */
+  /**
+   * Stops the heartbeats and releases this process's runs, so that other processes can claim them immediately. If the
+   * log is unavailable, the other processes must wait for `leaseMs`.
+   */
   leave(): Promise<void> {
     return this.#lifetime.close(async () => {
       await this.#lifetime.settled()
@@ -68,12 +74,16 @@ export class Ownership {
         failures += 1
       }
       const retryMs = backoffMs(Math.max(0, failures - 1), limits.logRetryBaseMs, limits.logRetryMaxMs, random)
-      // Never later than usual: whoever comes back first looks for the others.
+      // After a failure, never wait longer than the normal heartbeat interval. The first process that reaches the log again
+      // starts timing the heartbeats of the other processes.
       await clock.pause(failures === 0 ? limits.beatMs : Math.min(limits.beatMs, retryMs), this.#lifetime.signal)
     }
   }
 
-  /** Beside the beats: the session of a dead process may hold its rows for a while. */
+  /**
+   * Releases the runs of dead processes. This runs concurrently with the heartbeat loop, because the database session
+   * of a dead process may keep its rows locked for a while.
+   */
   async #releaseRuns(dead: readonly string[]): Promise<void> {
     const { log, onRunsReleased } = this.#options
     this.#isReleasing = true
@@ -83,13 +93,13 @@ export class Ownership {
         await log.leave(owner)
         onRunsReleased()
       } catch {
-        // The next beat finds it dead again.
+        // Ignore the failure. The next heartbeat detects the dead owner again, and the release is retried.
       }
     }
     this.#isReleasing = false
   }
 
-  /** Owners whose runs may be taken over. */
+  /** Returns the owners that are considered dead, so that their runs may be taken over. */
   #findDeadOwners(heartbeats: readonly OwnerHeartbeat[]): string[] {
     const { nodePrefix, limits, clock } = this.#options
     const now = clock.now()
@@ -101,7 +111,8 @@ export class Ownership {
       const age = previousAges.get(owner) ?? new HeartbeatAge<number>()
       const ageMs = age.observe(count, now, limits.beatMs)
       this.#heartbeatAges.set(owner, age)
-      // A process without a name is host:pid:random, and a node may be named after its host.
+      // Compare the whole prefix up to the last colon. A process without a node name is called host:pid:random, and must not be
+      // mistaken for a node that is named after the same host.
       const isPreviousIncarnation = owner.slice(0, owner.lastIndexOf(':') + 1) === nodePrefix
       if (isPreviousIncarnation || ageMs >= limits.leaseMs) dead.push(owner)
     }

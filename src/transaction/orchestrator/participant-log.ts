@@ -1,14 +1,14 @@
 /**
- * A saga log in PostgreSQL, MySQL or MariaDB, over the verbs that a participant
- * of transactions has: `participantSagaLog(await postgres('sagas', …).connect())`.
+ * A saga log in PostgreSQL, MySQL or MariaDB, built on the database methods of a transaction participant. Example:
+ * `participantSagaLog(await postgres('sagas', …).connect())`.
  *
- * Writes that come while a commit is on its way go together in the next one:
- * whatever their number, they take the rows of their runs, compare the epochs,
- * and change what they may, in a handful of statements. A commit whose answer is
- * lost is asked for by its marker, so that no write is told a guess.
+ * Writes that arrive while a commit is in flight are grouped into the next commit. A few statements lock the rows of
+ * their runs, compare the epochs and apply the valid changes, regardless of the number of writes. If the response to a
+ * commit is lost, the transaction's commit marker determines the result, so the result of a write is never guessed.
  *
- * A PostgreSQL database may lack characters, so records and errors are stored there with JSON escapes. An input is stored
- * as it is, because earlier releases compare its text. If the database refuses an input, only the start of that run fails.
+ * The encoding of a PostgreSQL database may lack some characters, so records and errors are stored there with JSON
+ * escapes. An input is stored unchanged, because earlier releases compare its text. If the database refuses an input,
+ * only the start of that run fails.
  */
 import { asciiEncoding, completeEncoding, type ServerEncoding, unescapedJson } from '../../connections/postgres/encoding.ts'
 import { inaccessibleTablesSql } from '../../connections/postgres/row-security.ts'
@@ -40,30 +40,45 @@ import { Coalescer } from '../../std/async/coalescer.ts'
 import { LogTransactions } from './log-transactions.ts'
 
 export interface ParticipantSagaLogOptions {
-  /** Longest time of one statement, and between two of a transaction (a second at least), in milliseconds. Default: 5000. */
+  /**
+   * The timeout of one statement, in milliseconds. It also limits the idle time between two statements of a
+   * transaction, but that limit is at least one second. Default: 5000.
+   */
   readonly statementTimeoutMs?: number | undefined
-  /** Longest wait to find out how a commit ended whose answer was lost, in milliseconds. Default: 5000. */
+  /** The maximum time to wait for the result of a commit whose response was lost, in milliseconds. Default: 5000. */
   readonly settleWaitMs?: number | undefined
-  /** Writes that wait for the commit before them; past it 'overloaded'. Default: 10000. */
+  /**
+   * The maximum number of writes that can be queued behind the commit in progress. Further writes fail with
+   * 'overloaded'. Default: 10000.
+   */
   readonly writesMax?: number | undefined
 }
 
-/** Writes of one commit. */
+/** The maximum number of writes in one commit. */
 const batchMax = 256
 
-/** How long a log that finds no rows trusts that none are hidden from it, in milliseconds. */
+/**
+ * When a query finds no rows, the log checks whether row-level security hides them. A passed check stays valid for this
+ * many milliseconds.
+ */
 const rowSecurityCheckMs = 60_000
 const rowSecuritySql = [inaccessibleTablesSql([runTable, recordTable])]
-/** As the tag of a template gets it. */
+/** The row security query, in the form that a template tag function such as `sql` expects. */
 const rowSecurityTemplate = Object.assign([...rowSecuritySql], { raw: rowSecuritySql })
 
 type Settle = () => void
 
 interface PendingWrite {
   readonly id: string
-  /** False when it changes no run that is there: then it waits for no session that holds the row. */
+  /**
+   * True if the write locks the row of its run. False for a write that changes no existing run, so that it does not
+   * wait for a session that has locked the row.
+   */
   readonly locks: boolean
-  /** Sees the run as it is; null when there is none. Returns what to change, or throws to refuse. */
+  /**
+   * Receives the current state of the run, or null if the run does not exist. Returns the change to store, or throws to
+   * refuse the write.
+   */
   apply(run: StoredRun | null): Change
   resolve(value: unknown): void
   reject(error: unknown): void
@@ -76,7 +91,10 @@ interface Change {
   readonly value?: unknown
 }
 
-/** The participant stays open when the log is closed; its database needs `postgresSagaSql` or `mysqlSagaSql`. */
+/**
+ * Creates a saga log in the participant's database. The database must have the tables from `postgresSagaSql` or
+ * `mysqlSagaSql`. Closing the log does not close the participant.
+ */
 export function participantSagaLog(participant: Participant, options: ParticipantSagaLogOptions = {}): SagaLog {
   return new ParticipantLog(participant, options)
 }
@@ -91,7 +109,7 @@ class ParticipantLog implements SagaLog {
   #writes: PendingWrite[] = []
   readonly #coalescer = new Coalescer(() => this.#writeBatch())
   #claimCount = 0
-  /** By `performance.now()`. */
+  /** The earliest time of the next row-level security check, as a `performance.now()` value. */
   #nextRowSecurityCheckAt = 0
 
   constructor(participant: Participant, options: ParticipantSagaLogOptions) {
@@ -134,7 +152,7 @@ class ParticipantLog implements SagaLog {
   async claim({ owner, from, names, limit, except = [] }: ClaimRequest): Promise<StoredRun[]> {
     const known = new Set(except)
     const ids: string[] = []
-    // Each name has its turn at being first, or many runs of one would keep those of the others waiting.
+    // Rotate the definition name that is queried first. Otherwise a definition with many runs could starve the other definitions.
     const first = this.#claimCount++ % Math.max(1, names.length)
     for (const other of from) {
       for (const name of [...names.slice(first), ...names.slice(0, first)]) {
@@ -185,7 +203,7 @@ class ParticipantLog implements SagaLog {
     const { reader } = this.#participant
     const found: StoredRun[] = []
     let from = after
-    // Names are few, and most runs have one of them: what has another is left out here.
+    // Filter by name here instead of in SQL. There are few definition names, and most runs have one of the requested names.
     for (;;) {
       const rows =
         status === undefined
@@ -203,11 +221,11 @@ class ParticipantLog implements SagaLog {
     const rows = await this.#participant.reader.sql`select name, status, count(*) as count, min(started_at) as oldest
       from saga_run where status in ('running', 'parked') group by name, status`
     if (rows.length === 0) await this.#checkRowSecurity()
-    // Names are few: those that were not asked for are left out here.
+    // There are few definition names, so filter by name here instead of in SQL.
     return rows.map(parseRunCountRow).filter(({ name }) => names?.includes(name) ?? true)
   }
 
-  /** Throws 'engine-refused' when row-level security is the reason why no rows are found. */
+  /** Called when a query has found no rows. Throws 'engine-refused' if row-level security hides the rows from this connection. */
   async #checkRowSecurity(): Promise<void> {
     const { engine, name, reader } = this.#participant
     if (engine !== 'postgres' || performance.now() < this.#nextRowSecurityCheckAt) return
@@ -247,7 +265,8 @@ class ParticipantLog implements SagaLog {
     }
     if (expiredIds.length === 0) return 0
     return this.#transaction(async (database) => {
-      // Another process may have pruned them since, and somebody begun a new run under the same id.
+      // Check again under the lock. Since the first query, another process may have pruned a run, and a new run may have been
+      // started with the same id.
       const stillExpired = (await lockRuns(database, expiredIds))
         .filter(({ name, status, changedAt }) => ended.includes(status) && changedAt < before && (names?.includes(name) ?? true))
         .map(({ id }) => id)
@@ -299,12 +318,15 @@ class ParticipantLog implements SagaLog {
         return this.#commit(batch.slice(half))
       }
       for (const { reject } of batch) reject(error)
-      // close() does not wait for one failure after the other.
+      // If the log is closing, also reject all queued writes, so that `close()` does not wait for each remaining batch to fail in turn.
       if (this.#lifetime.isClosed) for (const { reject } of this.#writes.splice(0)) reject(error)
     }
   }
 
-  /** Of each run one write: the next one must see what it did. */
+  /**
+   * Takes the next batch of writes from the queue. A batch contains at most one write per run, because each write must
+   * see the effect of the run's previous write.
+   */
   #nextBatch(): PendingWrite[] {
     const ids = new Set<string>()
     const batch: PendingWrite[] = []
@@ -372,13 +394,19 @@ function runOf(row: Readonly<Record<string, unknown>>): StoredRun {
   return run.error === null ? run : { ...run, error: unescapedJson(run.error) }
 }
 
-/** SQLSTATE untranslatable_character. */
+/** Returns true if PostgreSQL refused a character that the database's encoding lacks (SQLSTATE untranslatable_character). */
 const isUntranslatableCharacter = (error: unknown): boolean => HeadraceError.is(error) && error.details?.['sqlState'] === '22P05'
 
-/** A server may refuse to compare any other text with the ids, and so fail a statement that others share. */
+/**
+ * Invalid run ids must not be sent to the database. The server may refuse to compare such text with the id column,
+ * which would fail a statement that other requests share.
+ */
 const isValidRunId = (id: string): boolean => runIdPattern.test(id)
 
-/** The runs of these writes that are there, by id. Rows that are missing are not locked: their insert is what collides. */
+/**
+ * Loads the existing runs that these writes refer to, and returns them by id. Missing rows are not locked, because two
+ * concurrent starts of the same run conflict at the insert.
+ */
 async function loadRuns(database: Database, writes: readonly PendingWrite[]): Promise<Map<string, StoredRun>> {
   const ids = writes.map(({ id }) => id)
   const rows = await database.selectIn<{ id: string }>(runTable, 'id', ids, { columns: ['id'], lock: false })
@@ -388,7 +416,10 @@ async function loadRuns(database: Database, writes: readonly PendingWrite[]): Pr
   return new Map([...read, ...(await lockRuns(database, idsOf(true)))].map((run) => [run.id, run]))
 }
 
-/** In the order of their ids, so that two who take the same rows do not wait for each other in a circle. */
+/**
+ * Locks and returns the runs with these ids. The rows are locked in the order of their ids, so that two transactions
+ * that lock the same rows cannot deadlock.
+ */
 async function lockRuns(database: Database, ids: readonly string[]): Promise<StoredRun[]> {
   if (ids.length === 0) return []
   const rows = await database.selectIn(runTable, 'id', [...ids].sort(), { lock: true })

@@ -1,12 +1,13 @@
 /**
- * When a process asks the log for runs, and for how many. There are two questions:
- * for runs that nobody owns, and the *sweep*, for runs that the log has given to this
- * process without its knowing, since an answer was lost.
+ * Decides when a process claims runs from the saga log, and how many. There are two kinds of claim:
+ * - A regular claim takes runs that have no owner.
+ * - A *sweep* takes runs that the log has already assigned to this process, but that the process does not know about
+ *   because a response was lost.
  *
- * What must hold:
- * - a sweep that is due is never put off or forgotten, however busy the process is:
- *   nobody else takes the runs of a process that lives;
- * - runs that are started here do not keep those that nobody owns waiting for ever.
+ * Invariants:
+ * - A scheduled sweep is never postponed or skipped, however busy the process is. No other process takes over the runs
+ *   of a live process.
+ * - Runs that are started in this process do not starve the runs that have no owner.
  */
 import { backoffMs } from '../../std/async/backoff.ts'
 import type { TransactionClock } from '../clock.ts'
@@ -20,9 +21,9 @@ export interface RunClaimsDependencies {
   readonly limits: OrchestratorLimits
   readonly clock: TransactionClock
   readonly random: () => number
-  /** The runs that this process works on, or that wait here for their turn. */
+  /** The runs that this process is executing, or has queued for execution. */
   readonly localRuns: ReadonlyMap<string, unknown>
-  /** Aborts when nothing is claimed any more. */
+  /** Aborts when the orchestrator starts closing. No runs are claimed after that. */
   readonly closing: AbortSignal
   readonly onClaimed: (run: StoredRun) => void
 }
@@ -32,9 +33,9 @@ export class RunClaims {
   #sweepAt = Number.POSITIVE_INFINITY
   #sweeping: Promise<unknown> | null = null
   #sweepAttempts = 0
-  /** Runs that have ended here since the last question for those that nobody owns. */
+  /** The number of runs that have ended in this process since the last claim of unowned runs. */
   #endedCount = 0
-  /** The last answer to that question was as long as it could be. */
+  /** True if the last claim of unowned runs returned a full batch, so more such runs may be waiting. */
   #mayBeMore = false
 
   constructor(dependencies: RunClaimsDependencies) {
@@ -45,35 +46,44 @@ export class RunClaims {
     return Math.max(1, this.#sweepAt - this.#dependencies.clock.now())
   }
 
-  /** A place is free, and runs that nobody owns seem to wait for it. */
+  /** True if this process has a free slot, and more unowned runs are probably waiting in the log. */
   get canClaimMore(): boolean {
     const { localRuns, limits } = this.#dependencies
     return this.#mayBeMore && localRuns.size < limits.runsMax
   }
 
-  /** The sweep that is under way; never rejects. It may bring a run that was started meanwhile, under a higher epoch. */
+  /**
+   * The promise of the sweep in flight, or null. It never rejects. The sweep may reclaim a run that this process has
+   * just started, and so increase that run's epoch.
+   */
   get sweeping(): Promise<unknown> | null {
     return this.#sweeping
   }
 
-  /** The log may have given this process runs that it does not know of: it sweeps, later and later while the log fails. */
+  /**
+   * Schedules a sweep, which claims the runs that the log may have assigned to this process without its knowledge. The
+   * delay grows exponentially while the log keeps failing.
+   */
   scheduleSweep(): void {
     const { limits, random } = this.#dependencies
     this.#sweepIn(backoffMs(this.#sweepAttempts, limits.logRetryBaseMs, limits.logRetryMaxMs, random))
     this.#sweepAttempts += 1
   }
 
-  /** A run has ended here, so the log works. */
+  /** Records that a run has ended in this process. This shows that the log works, so the backoff for sweeps is reset. */
   recordRunEnded(): void {
     this.#sweepAttempts = 0
     this.#endedCount += 1
   }
 
-  /** Asks what is due. True when there may be more to take at once. Throws what the log throws. */
+  /**
+   * Runs the sweep if its time has come, then claims unowned runs. Returns true if more runs may be available
+   * immediately. Rethrows errors from the log.
+   */
   async poll(): Promise<boolean> {
     const { limits, clock, localRuns } = this.#dependencies
     if (clock.now() >= this.#sweepAt) await this.#sweep()
-    // While started runs fill the line, every second place that becomes free is for the others.
+    // While locally started runs fill the queue, reserve every second slot that becomes free for unowned runs from the log.
     const share = Math.min(Math.ceil(this.#endedCount / 2), this.#queueCapacity())
     this.#endedCount = 0
     return this.#claim('', Math.max(limits.runsMax - localRuns.size, share))
@@ -82,7 +92,7 @@ export class RunClaims {
   async #sweep(): Promise<void> {
     const { owner, limits, clock } = this.#dependencies
     const capacity = this.#queueCapacity()
-    // A write that was given up may take effect at any time, so a log that has failed once is asked now and then.
+    // A write that this process gave up on may still take effect at any later time. So after the log has failed once, sweep periodically.
     this.#sweepAt = clock.now() + (capacity > 0 ? limits.leaseMs : limits.pollMs)
     const sweep = this.#claim(owner, capacity)
     this.#sweeping = sweep.catch(() => undefined)
@@ -97,13 +107,16 @@ export class RunClaims {
     this.#sweepAt = Math.min(this.#sweepAt, this.#dependencies.clock.now() + ms)
   }
 
-  /** One claim more than starts may fill, so that they cannot take all of it. */
+  /**
+   * Returns how many more runs this process can accept. The capacity is one claim batch larger than the limit for local
+   * starts, so that local starts cannot use all of it.
+   */
   #queueCapacity(): number {
     const { limits, localRuns } = this.#dependencies
     return limits.runsMax + limits.startsMax + limits.claimBatchMax - localRuns.size
   }
 
-  /** Takes runs of an owner. True when there may be more. */
+  /** Claims runs from the owner `from`, or unowned runs if `from` is empty. Returns true if more such runs may be available. */
   async #claim(from: string, capacity: number): Promise<boolean> {
     const { owner, names, log, limits, localRuns, closing, onClaimed } = this.#dependencies
     const limit = Math.min(limits.claimBatchMax, capacity)

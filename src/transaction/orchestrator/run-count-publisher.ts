@@ -1,4 +1,7 @@
-/** Tells now and then how many runs of each definition are in the log; it asks for them only while somebody listens. */
+/**
+ * Periodically publishes how many runs of each definition are in the saga log. The log is queried only while the
+ * diagnostics channel has subscribers.
+ */
 import { type DiagnosticEvents, hasSubscribers, publish } from '../../std/diagnostics.ts'
 import type { RunCensus, SagaLog } from './log-contract.ts'
 import { namesOf } from './run-view.ts'
@@ -22,7 +25,10 @@ export class RunCountPublisher {
     publish('headrace:saga-census', () => ({ deployment: this.#deployment, runs: this.#countsByNameAndStatus(found) }))
   }
 
-  /** A line for each name and status, those without a run included: what is gone is then told as 0. */
+  /**
+   * Returns one entry for each definition name and status, even if there are no such runs, so that a count that drops
+   * to 0 is still reported.
+   */
   #countsByNameAndStatus(found: readonly RunCensus[]): DiagnosticEvents['headrace:saga-census']['runs'] {
     const now = Date.now()
     return this.#names.flatMap((stored) =>

@@ -1,4 +1,4 @@
-/** A stored run, as people and callers look at it. */
+/** Converts a stored run to the form that is shown to operators and callers. */
 import type { StoredRun } from './log-contract.ts'
 import type { RunView } from './orchestrator-contract.ts'
 import type { RunError } from './journal.ts'

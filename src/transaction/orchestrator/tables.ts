@@ -1,4 +1,7 @@
-/** The tables of a saga log in PostgreSQL and MySQL: for `schema` of the database, or a migration of your own. Safe to run again. */
+/**
+ * The SQL that creates the tables of a saga log in PostgreSQL and MySQL. Use it in the database's `schema`, or in your
+ * own migration. It is safe to run more than once.
+ */
 import { sagaTables } from '../../connections/user-tables/saga-log.ts'
 import { scriptsOf } from '../../connections/migration-scripts.ts'
 

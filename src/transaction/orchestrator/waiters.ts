@@ -1,4 +1,7 @@
-/** Callers that wait for runs to end: told at once by the work of this process, else found out by asking the log. */
+/**
+ * Tracks the callers that wait for runs to finish. If this process executes the run, its callers are notified
+ * immediately. Otherwise the saga log is polled.
+ */
 import type { SagaLog, StoredRun } from './log-contract.ts'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 
@@ -17,7 +20,7 @@ export class Waiters {
     return this.#count
   }
 
-  /** The run when it goes on no longer; null when there is none. */
+  /** Resolves with the run once it is no longer running, or with null if the run does not exist. */
   async wait(id: string, signal: AbortSignal): Promise<StoredRun | null> {
     const waiter = deferred<StoredRun | null>()
     const onAbort = (): void => waiter.reject(signal.reason)
@@ -28,7 +31,7 @@ export class Waiters {
     try {
       if (signal.aborted) onAbort()
       signal.addEventListener('abort', onAbort, { once: true })
-      // It may have ended before anybody listened.
+      // The run may have finished before this waiter was registered.
       this.#log.read([id]).then(([run]) => resolveIfEnded([waiter], run), waiter.reject)
       return await waiter.promise
     } finally {
@@ -43,12 +46,13 @@ export class Waiters {
     resolveIfEnded(this.#byId.get(run.id) ?? [], run)
   }
 
-  /** Asks the log for all that are waited for. */
+  /** Queries the saga log for the runs that callers are waiting for, except the runs that this process is executing. */
   async poll(isOwn: (id: string) => boolean): Promise<void> {
     const ids = [...this.#byId.keys()].filter((id) => !isOwn(id))
     for (let from = 0; from < ids.length; from += idsPerReadMax) {
       const batch = ids.slice(from, from + idsPerReadMax)
-      // Whoever comes later may wait for a run that was started or redriven after the log was read.
+      // Resolve only the waiters that exist before the read. A later waiter may be waiting for a run that was started or redriven
+      // after the log was read.
       const waitersById = batch.map((id) => [id, [...(this.#byId.get(id) ?? [])]] as const)
       const found = new Map((await this.#log.read(batch)).map((run) => [run.id, run]))
       for (const [id, waiters] of waitersById) resolveIfEnded(waiters, found.get(id))

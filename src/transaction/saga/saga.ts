@@ -1,6 +1,6 @@
 /**
- * Sagas: steps that change things which cannot be changed together, and for each
- * step the way to undo it.
+ * Sagas. A saga is a sequence of steps whose changes cannot be made in one transaction. Each step defines how to undo
+ * it.
  *
  *   const trip = defineSaga('trip', {
  *     input: z.object({ person: z.string() }),
@@ -11,18 +11,20 @@
  *         .step('ticket', { do: ({ results }) => send(results.flight), final: true }),
  *   })
  *
- * States: forward → completed; forward → (a step failed) back → undone. A step
- * that is *final* has no way back: once one may have happened, the run only goes
- * forward. Where a run can go neither way, it is parked.
+ * States:
+ *   forward → completed
+ *   forward → (a step failed) back → undone
  *
- * What must hold:
- * - before a step is called, the journal says so;
- * - back is the reverse of forward, stage by stage, and takes every step that may
- *   have happened: one whose answer was lost, too;
- * - nothing is undone before everything that was under way has ended, or its time
- *   is up.
+ * A *final* step cannot be undone. Once a final step may have taken effect, the run can only go forward. A run that can
+ * neither complete nor be undone is parked for an operator.
  *
- * After H. Garcia-Molina and K. Salem, "Sagas" (1987).
+ * Invariants:
+ * - Each call of a step is recorded in the journal before the step is called.
+ * - Steps are undone in reverse order, one stage (a step or a group) at a time. Every step that may have taken effect
+ *   is undone, including a step whose response was lost.
+ * - No step is undone until all calls in flight have finished or timed out.
+ *
+ * Based on H. Garcia-Molina and K. Salem, "Sagas" (1987).
  */
 import { setMaxListeners } from 'node:events'
 import type { StandardSchemaV1 } from '@standard-schema/spec'
@@ -33,55 +35,58 @@ import { checkBranch, checkFunction, checkKeys, type RunDefinition, type RunFini
 import { ParkRun, type RunError, runError, type RunState } from '../orchestrator/journal.ts'
 import { settleAllOrThrow, type CallContext, type CallResult, recordFailure, type OwnedRun } from '../orchestrator/owned-run.ts'
 
-/** What a step is told. */
+/** The context that is passed to a saga step. */
 export interface StepContext<Input, Results> extends CallContext {
   readonly input: Input
-  /** Results of the steps before it, by name. */
+  /** The results of the earlier steps, by step name. */
   readonly results: Results
 }
 
 export interface UndoContext<Input, Results, Result> extends StepContext<Input, Results> {
-  /** What `do` returned; undefined when its answer was lost: then it may have happened, or not. */
+  /** The value that `do` returned. Undefined if the response of `do` was lost, in which case the step may or may not have taken effect. */
   readonly result: Result | undefined
 }
 
 interface StepBase<Input, Results, Result> extends Optional<CallLimits> {
   /**
-   * Does it. May be called again after a failure, with the same
-   * `idempotencyKey`; returns JSON. Throws StepRefused to say no for good.
+   * Performs the step, and returns a result that can be stored as JSON. After a failure, it may be called again with
+   * the same `idempotencyKey`. Throw StepRefused to fail the step without retries.
    */
   do(context: StepContext<Input, Results>): Result | Promise<Result>
 }
 
 export interface Step<Input, Results, Result> extends StepBase<Input, Results, Result> {
-  /** Undoes it; must do no harm when it was not done, or is undone already. Throws StepRefused when it cannot be undone: the run is parked. */
+  /**
+   * Undoes the step. It must be harmless if the step never took effect or was already undone. Throw StepRefused if the
+   * step cannot be undone, which parks the run for an operator.
+   */
   undo(context: UndoContext<Input, Results, Result>): unknown
-  /** Bounds of `undo`. Default: 20 retries. */
+  /** The retry and timeout limits of `undo`. Default: 20 retries. */
   readonly undoLimits?: Optional<CallLimits> | undefined
   readonly final?: false | undefined
 }
 
-/** A step without a way back. */
+/** A saga step that cannot be undone. */
 export interface FinalStep<Input, Results, Result> extends StepBase<Input, Results, Result> {
   readonly final: true
   readonly undo?: undefined
   readonly undoLimits?: undefined
 }
 
-/** Steps in their order. Each call gives a new one. */
+/** Builds the ordered list of a saga's steps. Each call returns a new builder. */
 export interface SagaSteps<Input, Results> {
   step<const Name extends string, Result>(name: Name, step: Step<Input, Results, Result>): SagaSteps<Input, With<Results, Name, Result>>
   step<const Name extends string, Result>(
     name: Name,
     step: FinalStep<Input, Results, Result>,
   ): FinalSagaSteps<Input, With<Results, Name, Result>>
-  /** Steps side by side: they see the results of the steps before the group. */
+  /** Adds a group of steps that run concurrently. Each step in the group sees the results of the steps before the group. */
   group<Added>(
     define: (group: StepGroup<Input, Results, unknown>) => StepGroup<Input, Results, Added>,
   ): SagaSteps<Input, Flat<Results & Added>>
 }
 
-/** After a final step: only final ones may follow, since nothing goes back any more. */
+/** The builder that is returned after a final step. Only final steps may follow, because the saga can no longer be undone. */
 export interface FinalSagaSteps<Input, Results> {
   step<const Name extends string, Result>(
     name: Name,
@@ -112,11 +117,11 @@ interface CheckedStep {
 
 type Stage = readonly CheckedStep[]
 
-/** Defines a saga. Throws 'saga-invalid', 'option-unknown' and 'option-invalid'. */
+/** Defines a saga. Throws 'saga-invalid', 'option-unknown' or 'option-invalid'. */
 export function defineSaga<const Name extends string, Input, Results>(
   name: Name,
   definition: {
-    /** Any Standard Schema. What it gives out is kept as JSON. */
+    /** The schema of the input. Any Standard Schema works. The schema's output is stored as JSON. */
     readonly input: StandardSchemaV1<unknown, Input>
     readonly steps: (saga: SagaSteps<Input, unknown>) => SagaSteps<Input, Results> | FinalSagaSteps<Input, Results>
   },
@@ -139,7 +144,10 @@ export function defineSaga<const Name extends string, Input, Results>(
   })
 }
 
-/** All of the interfaces above in one, since their differences are of types only; the order of final steps is checked here as well. */
+/**
+ * Implements `SagaSteps`, `FinalSagaSteps` and `StepGroup` in one class, because they differ only in their types. It
+ * also checks the placement of final steps at run time.
+ */
 class StepsBuilder {
   readonly stages: readonly Stage[]
   readonly #owner: string
@@ -204,7 +212,7 @@ async function drive(run: OwnedRun, stages: readonly Stage[]): Promise<RunFinish
   return { status: 'undone', error: run.state.error }
 }
 
-/** True when all is done; false when it was decided to go back. */
+/** Runs the steps in order. Returns true if all steps succeeded, or false if a step failed and the saga must be undone. */
 async function runForward(run: OwnedRun, stages: readonly Stage[]): Promise<boolean> {
   const { state } = run
   for (const [index, stage] of stages.entries()) {
@@ -224,7 +232,7 @@ async function runForward(run: OwnedRun, stages: readonly Stage[]): Promise<bool
         })
         if (end.kind === 'done') return
         failures.push(end)
-        // At once: the run may be left before the others have ended.
+        // Record the failure immediately, because this process may give up the run before the other steps of the group finish.
         if (end.certain && stage.length > 1) recordFailure(run, end)
         stop.abort(new HeadraceError('saga-failed', `The step '${step.name}' in the same group failed.`))
       }),
@@ -239,7 +247,7 @@ async function runForward(run: OwnedRun, stages: readonly Stage[]): Promise<bool
   return true
 }
 
-/** Whether a final step has happened, or may have. */
+/** Returns true if a final step has taken effect, or may have taken effect. */
 function mayHaveRunFinalStep(
   state: RunState,
   stages: readonly Stage[],
@@ -283,7 +291,7 @@ function resultsOf(state: RunState, stages: readonly Stage[]): Record<string, un
   return Object.freeze(results)
 }
 
-/** A step that the journal knows and the definition does not could not be undone. */
+/** Parks the run if its journal contains a step that is missing from the saga's definition, because that step could not be undone. */
 function checkDefinitionMatchesJournal(run: OwnedRun, stages: readonly Stage[]): void {
   const names = new Set(stages.flat().map(({ name }) => name))
   const missing = run.state.called.find(({ branch }) => !names.has(branch))

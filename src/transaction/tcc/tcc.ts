@@ -1,23 +1,24 @@
 /**
- * TCC: try, confirm, cancel. Each participant first reserves what it would do
- * (try); when all have, all are told to do it (confirm), else all to let it go
- * (cancel).
+ * TCC (try, confirm, cancel) transactions. First, each participant reserves the resources that it needs (`try`). If all
+ * reservations succeed, every participant applies its reservation (`confirm`). Otherwise the participants release their
+ * reservations (`cancel`).
  *
  *   const order = defineTcc('order', {
  *     input: z.object({ sku: z.string(), buyer: z.string() }),
  *     participants: (tcc) => tcc.participant('stock', { try, confirm, cancel }).participant('wallet', httpParticipant(http, { … })),
  *   })
  *
- * States: trying → (all tried) confirming → completed; trying → (one did not, or
- * time is up) cancelling → undone.
+ * States:
+ *   trying → (every `try` succeeded) confirming → completed
+ *   trying → (a `try` failed, or the deadline passed) cancelling → undone
  *
- * What must hold:
- * - the decision is in the journal before the first confirm or cancel;
- * - everyone who may have tried is cancelled: one whose answer was lost, too;
- * - confirm and cancel are repeated until they are done, or parked at their bound.
+ * Invariants:
+ * - The decision is written to the journal before the first call of `confirm` or `cancel`.
+ * - A cancellation includes every participant whose `try` may have taken effect, even if its response was lost.
+ * - `confirm` and `cancel` are retried until they succeed. If they reach their retry limit, the run is parked for an
+ *   operator.
  *
- * After P. Helland, "Life beyond Distributed Transactions" (2007), and G. Pardon,
- * "Try-Cancel/Confirm".
+ * Based on P. Helland, "Life beyond Distributed Transactions" (2007), and G. Pardon, "Try-Cancel/Confirm".
  */
 import { setMaxListeners } from 'node:events'
 import type { StandardSchemaV1 } from '@standard-schema/spec'
@@ -34,20 +35,23 @@ export interface TccTryContext<Input> extends CallContext {
 }
 
 export interface TccFinishContext<Input, Result> extends TccTryContext<Input> {
-  /** What `try` returned; in `cancel` undefined when its answer was lost: then it may have happened, or not. */
+  /**
+   * The value that `try` returned. In `cancel`, it is undefined if the response of `try` was lost, in which case the
+   * reservation may or may not exist.
+   */
   readonly result: Result
 }
 
 export interface TccParticipant<Input, Result> {
-  /** Reserves. Returns JSON. Throws StepRefused to say no. */
+  /** Reserves the resources, and returns a result that can be stored as JSON. Throw StepRefused to refuse the reservation. */
   try(context: TccTryContext<Input>): Result | Promise<Result>
-  /** Makes what was reserved true; must succeed in the end. */
+  /** Makes the reservation permanent. It must eventually succeed. */
   confirm(context: TccFinishContext<Input, Result>): unknown
-  /** Lets go what was reserved, if anything was; must succeed in the end. */
+  /** Releases the reservation, if there is one. It must eventually succeed. */
   cancel(context: TccFinishContext<Input, Result | undefined>): unknown
-  /** Bounds of `try`. Default: 5 retries. */
+  /** The retry and timeout limits of `try`. Default: 5 retries. */
   readonly tryLimits?: Optional<CallLimits> | undefined
-  /** Bounds of `confirm` and `cancel`. Default: 20 retries; then the run is parked. */
+  /** The retry and timeout limits of `confirm` and `cancel`. Default: 20 retries, after which the run is parked for an operator. */
   readonly finishLimits?: Optional<CallLimits> | undefined
 }
 
@@ -69,15 +73,18 @@ interface CheckedParticipant {
 
 const hour = 3_600_000
 
-/** Defines a TCC. Throws 'saga-invalid', 'option-unknown' and 'option-invalid'. */
+/** Defines a TCC (try, confirm, cancel) transaction. Throws 'saga-invalid', 'option-unknown' or 'option-invalid'. */
 export function defineTcc<const Name extends string, Input, Results>(
   name: Name,
   definition: {
-    /** Any Standard Schema. What it gives out is kept as JSON. */
+    /** The schema of the input. Any Standard Schema works. The schema's output is stored as JSON. */
     readonly input: StandardSchemaV1<unknown, Input>
     // biome-ignore lint/complexity/noBannedTypes: no results yet.
     readonly participants: (tcc: TccParticipants<Input, {}>) => TccParticipants<Input, Results>
-    /** Longest time from the start until it is decided, in milliseconds; past it, it is cancelled. Default: 60000. */
+    /**
+     * The maximum time from the start of a run until the decision to confirm or cancel, in milliseconds. A run that
+     * exceeds this time is cancelled. Default: 60000.
+     */
     readonly deadlineMs?: number | undefined
   },
 ): Tcc<Name, Input, Results> {
@@ -141,7 +148,10 @@ async function drive(run: OwnedRun, participants: readonly CheckedParticipant[],
   return shouldConfirm ? { status: 'completed', error: null } : { status: 'undone', error: run.state.error }
 }
 
-/** Ends with a decision in line; it is durable before the calls that follow from it, since those are written behind it. */
+/**
+ * Calls `try` on all participants, and then queues the decision for the journal. The decision is durable before any
+ * call of `confirm` or `cancel`, because each call is first written to the journal, after the decision.
+ */
 async function tryAll(run: OwnedRun, participants: readonly CheckedParticipant[], deadlineMs: number): Promise<void> {
   const stop = new AbortController()
   setMaxListeners(0, stop.signal)
@@ -161,7 +171,7 @@ async function tryAll(run: OwnedRun, participants: readonly CheckedParticipant[]
         })
         if (end.kind === 'done') return
         failures.push(end)
-        // At once: the run may be left before the others have ended.
+        // Record the failure immediately, because this process may give up the run before the calls to the other participants finish.
         if (end.certain) recordFailure(run, end)
         stop.abort(new HeadraceError('saga-failed', `The try of another participant, '${name}', failed.`))
       }),

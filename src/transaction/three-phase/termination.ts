@@ -1,31 +1,40 @@
 /**
- * How three-phase commit ends without its coordinator: what participants do who
- * hear nothing more, alone or together.
+ * The termination rules of three-phase commit. They define how participants finish, alone or together, when they
+ * receive no more calls from the coordinator.
  *
- * The point of the phase in between: nobody commits while another one may still
- * be uncertain. So the states that are there tell what must be done, as long as
- * processes stop and networks do not part. Two sides of a network that is parted
- * see different states, and may end differently: then three-phase commit is no
- * better than a guess, and TCC with a durable log is the right choice.
+ * The pre-commit phase ensures that no participant commits while another participant may still be uncertain. The states
+ * of the reachable participants therefore determine whether to commit or abort. This holds only if processes fail by
+ * stopping and the network does not partition.
  *
- * After D. Skeen, "Nonblocking Commit Protocols" (1981).
+ * The two sides of a partitioned network see different states, and may decide differently. In that case three-phase
+ * commit is no better than a guess, and TCC with a durable log is the right choice.
+ *
+ * Based on D. Skeen, "Nonblocking Commit Protocols" (1981).
  */
 
 /**
- * - `unasked`: has not voted, or voted no.
- * - `waiting`: has voted yes, and knows no more.
- * - `pre-committed`: knows that all have voted yes.
+ * The state of a participant in a three-phase commit.
+ * - `unasked`: The participant has not voted, or has voted no.
+ * - `waiting`: The participant has voted yes, and does not know the result of the vote.
+ * - `pre-committed`: The participant knows that all participants have voted yes.
  */
 export type ThreePhaseState = 'unasked' | 'waiting' | 'pre-committed' | 'committed' | 'aborted'
 
-/** What the participants that can be reached should do together, given the states of all of them. Those that are pre-committed first tell those that wait. */
+/**
+ * Returns whether the reachable participants should all commit or all abort, given the state of each of them. Before
+ * they commit, the pre-committed participants must notify the waiting participants.
+ */
 export function terminate(states: readonly ThreePhaseState[]): 'commit' | 'abort' {
   if (states.includes('committed')) return 'commit'
   if (states.includes('aborted') || states.includes('unasked')) return 'abort'
   return states.includes('pre-committed') ? 'commit' : 'abort'
 }
 
-/** What a participant may do that hears nothing for its time, and reaches nobody; null when it has ended. Safe only when processes stop and networks do not part. */
+/**
+ * Returns whether a participant may commit or abort on its own, after it has timed out and cannot reach any other
+ * process. Returns null if the participant has already committed or aborted. This is safe only if processes fail by
+ * stopping and the network does not partition.
+ */
 export function onTimeout(state: ThreePhaseState): 'commit' | 'abort' | null {
   if (state === 'committed' || state === 'aborted') return null
   return state === 'pre-committed' ? 'commit' : 'abort'

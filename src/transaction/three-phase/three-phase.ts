@@ -1,23 +1,23 @@
 /**
- * Three-phase commit, for services that can pre-commit: they end by themselves
- * when the coordinator is gone for good, by the rules of `termination.ts`.
+ * Three-phase commit, for services that support a pre-commit phase. If the coordinator is permanently lost, these
+ * services finish on their own by the rules in `termination.ts`.
  *
  *   const move = defineThreePhase('move', {
  *     input: z.object({ … }),
  *     participants: { stock: { canCommit, preCommit, doCommit, abort }, wallet: { … } },
  *   })
  *
- * States: voting → (all yes) committing: pre-commit, then do-commit → completed;
- * voting → (a no, an answer that is lost for good, time is up) aborting → undone.
+ * States:
+ *   voting → (all vote yes) committing: pre-commit, then do-commit → completed
+ *   voting → (a vote is no, a response is permanently lost, or the deadline passes) aborting → undone
  *
- * What must hold:
- * - once all have voted yes it is decided, in the journal, before the first
- *   pre-commit: from then on a participant may commit by itself, so nobody is
- *   told to abort any more;
- * - past the deadline it is not decided to commit, even when all say yes: those who
- *   voted early may have given up;
- * - nobody is told to commit before everyone who can be reached is pre-committed;
- * - whoever may have voted yes is told the end.
+ * Invariants:
+ * - When all participants have voted yes, the decision is written to the journal before the first pre-commit. After
+ *   that, a participant may commit on its own, so the coordinator never sends an abort.
+ * - After the deadline, the coordinator does not decide to commit, even if all votes are yes. A participant that voted
+ *   early may already have aborted.
+ * - The coordinator sends no commit until every reachable participant is pre-committed.
+ * - Every participant that may have voted yes is notified of the final decision.
  */
 import { setMaxListeners } from 'node:events'
 import type { StandardSchemaV1 } from '@standard-schema/spec'
@@ -34,19 +34,25 @@ export interface ThreePhaseContext<Input> extends CallContext {
 }
 
 export interface ThreePhaseParticipant<Input> {
-  /** Votes yes by returning, and can then do it until it is told otherwise; throws StepRefused to vote no. */
+  /**
+   * Votes on the transaction. Return to vote yes, or throw StepRefused to vote no. After a yes, the participant must
+   * remain able to commit until it is asked to abort.
+   */
   canCommit(context: ThreePhaseContext<Input>): unknown
-  /** Learns that all have voted yes; must succeed in the end. */
+  /** Notifies the participant that all participants have voted yes. It must eventually succeed. */
   preCommit(context: ThreePhaseContext<Input>): unknown
-  /** Does it; must succeed in the end. */
+  /** Commits the participant's changes. It must eventually succeed. */
   doCommit(context: ThreePhaseContext<Input>): unknown
-  /** Lets it go, if it was held at all; must succeed in the end. */
+  /** Releases the resources that the participant reserved, if there are any. It must eventually succeed. */
   abort(context: ThreePhaseContext<Input>): unknown
-  /** Bounds of `canCommit`. Default: 5 retries. */
+  /** The retry and timeout limits of `canCommit`. Default: 5 retries. */
   readonly voteLimits?: Optional<CallLimits> | undefined
-  /** Bounds of `preCommit`. Default: 5 retries; who does not answer then is taken for stopped, and told later. */
+  /**
+   * The retry and timeout limits of `preCommit`. Default: 5 retries. A participant that still does not respond is
+   * considered stopped, and is notified later, when the run is redriven.
+   */
   readonly preLimits?: Optional<CallLimits> | undefined
-  /** Bounds of `doCommit` and `abort`. Default: 20 retries; then the run is parked. */
+  /** The retry and timeout limits of `doCommit` and `abort`. Default: 20 retries, after which the run is parked for an operator. */
   readonly finishLimits?: Optional<CallLimits> | undefined
 }
 
@@ -63,14 +69,17 @@ interface CheckedParticipant {
 
 const hour = 3_600_000
 
-/** Defines a three-phase commit. Throws 'saga-invalid', 'option-unknown' and 'option-invalid'. */
+/** Defines a three-phase commit. Throws 'saga-invalid', 'option-unknown' or 'option-invalid'. */
 export function defineThreePhase<const Name extends string, Input>(
   name: Name,
   definition: {
-    /** Any Standard Schema. What it gives out is kept as JSON. */
+    /** The schema of the input. Any Standard Schema works. The schema's output is stored as JSON. */
     readonly input: StandardSchemaV1<unknown, Input>
     readonly participants: Readonly<Record<string, ThreePhaseParticipant<NoInfer<Input>>>>
-    /** Longest time of the vote, from the start, in milliseconds; past it, it is aborted. Default: 60000. */
+    /**
+     * The maximum time from the start of a run until the end of the vote, in milliseconds. A run that exceeds this time
+     * is aborted. Default: 60000.
+     */
     readonly deadlineMs?: number | undefined
   },
 ): ThreePhase<Name, Input> {
@@ -122,7 +131,8 @@ async function drive(run: OwnedRun, participants: readonly CheckedParticipant[],
   }
   const preCommitFailures = await callAll(run, participants, 'preCommit')
   const preCommitted = participants.filter(({ name }) => preCommitFailures.every(({ branch }) => branch !== name))
-  // Who stopped is taken out of the way of the others, and told when it is back.
+  // A participant whose pre-commit failed is considered stopped, and must not block the other participants. It is notified later,
+  // when the parked run is redriven.
   const commitFailures = await callAll(run, preCommitted, 'doCommit')
   parkOnFailure([...commitFailures, ...preCommitFailures])
   return { status: 'completed', error: null }
@@ -141,7 +151,7 @@ async function vote(run: OwnedRun, participants: readonly CheckedParticipant[], 
         const end = await callOne(run, participant, 'canCommit', stop.signal)
         if (end.kind === 'done') return
         failures.push(end)
-        // At once: the run may be left before the others have ended.
+        // Record the failure immediately, because this process may give up the run before the other participants have voted.
         if (end.certain) recordFailure(run, end)
         stop.abort(new HeadraceError('saga-failed', `'${participant.name}' did not vote yes.`))
       }),
@@ -149,7 +159,7 @@ async function vote(run: OwnedRun, participants: readonly CheckedParticipant[], 
   } finally {
     deadline.cancel()
   }
-  // The date as well: a process that stood still may hear the last yes before its timer.
+  // Check the wall clock too. A process that was paused may receive the last yes vote before its deadline timer fires.
   const isLate = stop.signal.reason === timeoutError || Date.now() > run.startedAt + deadlineMs
   const error = failures[0]?.error ?? (isLate ? runError(timeoutError, '', operations.canCommit) : undefined)
   if (error === undefined) {
@@ -160,7 +170,7 @@ async function vote(run: OwnedRun, participants: readonly CheckedParticipant[], 
   run.note({ kind: 'decided', decision: 'back', error })
 }
 
-/** The failures of those that did not do it within their bounds. */
+/** Calls the given participants concurrently. Returns the errors of the calls that did not succeed within their retry limits. */
 async function callAll(run: OwnedRun, participants: readonly CheckedParticipant[], call: Call): Promise<RunError[]> {
   const ends = await settleAllOrThrow(participants.map((each) => callOne(run, each, call)))
   return ends.flatMap((end) => (end.kind === 'failed' ? [end.error] : []))

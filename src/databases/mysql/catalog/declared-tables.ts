@@ -7,7 +7,10 @@ import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../
 import { definitionOf, definitionQuery, quoted } from './table-metadata.ts'
 import { binaryCollation, caseOnlyCollation, asciiCompatibleCharset } from '../methods/columns.ts'
 
-/** A condition on information_schema. Declared names are plain, so they need no escaping. */
+/**
+ * Returns an SQL condition that selects a table in information_schema. Declared table names are plain identifiers, so
+ * they need no escaping.
+ */
 function tableCondition(name: string, schemaColumn = 'table_schema', tableColumn = 'table_name'): string {
   const [schema, table] = splitTableName(name)
   return `${schemaColumn} = ${schema === null ? 'database()' : `'${schema}'`} and ${tableColumn} = '${table}'`
@@ -16,14 +19,20 @@ function tableCondition(name: string, schemaColumn = 'table_schema', tableColumn
 const hasTriggersSql = (name: string): string =>
   `exists (select 1 from information_schema.triggers where ${tableCondition(name, 'event_object_schema', 'event_object_table')})`
 
-/** MariaDB opens every table that it searches, so the search covers only the table's own schema. */
+/**
+ * Returns an SQL condition that is true if a cascading foreign key references the table. Only the table's own schema is
+ * searched, because MariaDB opens every table that it searches.
+ */
 const hasCascadingChildSql = (name: string): string => `exists (select 1 from information_schema.referential_constraints
   where ${tableCondition(name, 'constraint_schema', 'referenced_table_name')}
     and (delete_rule not in ('NO ACTION', 'RESTRICT') or update_rule not in ('NO ACTION', 'RESTRICT')))`
 
 const triggerGrantedSql = `privilege_type = 'TRIGGER' and replace(grantee, char(39), '') = current_user()`
 
-/** The server hides triggers from an account that lacks the TRIGGER privilege. These views omit what a role grants. */
+/**
+ * Returns a query for a table's properties. It also checks for the TRIGGER privilege, because the server hides triggers
+ * from an account that lacks it. The privilege views omit privileges that are granted through a role.
+ */
 const tableQuery = (
   name: string,
 ): string => `select concat(table_schema, '.', table_name) as identity, ${hasTriggersSql(name)} as has_triggers,
@@ -33,7 +42,10 @@ const tableQuery = (
   ${hasCascadingChildSql(name)} as has_cascading_child, table_type as kind
 from information_schema.tables t where ${tableCondition(name)}`
 
-/** In a transaction, MariaDB's information_schema omits a table that is being altered. A list of names opens no table, and omits none. */
+/**
+ * Returns a query that checks whether a table exists. In a transaction, MariaDB's information_schema omits a table that
+ * is being altered. A query that only lists names opens no table, and so omits none.
+ */
 const listedQuery = (name: string): string =>
   `select table_name from information_schema.tables where ${tableCondition(name, 'table_schema', 'cast(table_name as binary)')}`
 
@@ -47,7 +59,7 @@ export const tableCatalog: TableCatalog = {
   async describe(database, name) {
     const [table] = await runQuery(database, tableQuery(name))
     if (table === undefined && (await runQuery(database, listedQuery(name))).length === 0) return null
-    // The definition is read first, so that `verify` notices a change during the other statements.
+    // Read the definition first, so that `verify` detects an ALTER TABLE that happens during the following queries.
     const definition = definitionOf(await runQuery(database, definitionQuery(name)))
     const columns = (await runQuery(database, columnsQuery(name))).filter(({ extra }) => !/invisible/i.test(textOf(extra)))
     if (table === undefined || columns.length === 0) throw tableChangedError(name)
@@ -97,7 +109,7 @@ export const tableCatalog: TableCatalog = {
       runQuery(database, `select max(${quoted(column)}) as id from ${quoted(name).replace('.', '`.`')}`),
       runQuery(database, definitionQuery(name)),
     ])
-    // AUTO_INCREMENT does not reuse the id of a deleted row.
+    // Also read the AUTO_INCREMENT counter, so that the id of a deleted row is not reused.
     const next = /^\)[^']*? AUTO_INCREMENT=(\d+)/m.exec(String(table?.['Create Table']))?.[1] ?? '1'
     return idsAfter([above, highest?.['id'], BigInt(next) - 1n], count)
   },
@@ -119,8 +131,9 @@ function foreignKeyOf(line: string): ForeignKey {
 }
 
 /**
- * The child's side shows every cascade that changes rows which commands read. The parent's side adds cascades into
- * undeclared tables, whose foreign keys may decide whether a later write is refused.
+ * Returns the table's role in cascading foreign keys. Checking the child table finds every cascade that changes rows
+ * which commands read. Checking the parent table also finds cascades into undeclared tables, whose foreign keys may
+ * determine whether a later write is refused.
  */
 function cascadesOf({ has_cascading_child }: Row, foreignKeyLines: readonly string[]): 'parent' | 'child' | null {
   if (foreignKeyLines.some((line) => / ON (DELETE|UPDATE) (CASCADE|SET)/.test(line))) return 'child'
@@ -149,7 +162,7 @@ function valueTypeOf(column: Row): ValueType {
   }
   if (flags !== '') return types.opaque
   if (/^(var)?char$/.test(name)) return textTypeOf(column, length)
-  // The length of these types is in bytes.
+  // The TEXT types report their length in bytes, and a character takes up to four bytes.
   if (name.endsWith('text')) return textTypeOf(column, Math.min(length / 4, 1_000_000))
   switch (name) {
     case 'decimal':
@@ -180,7 +193,8 @@ function textTypeOf(column: Row, lengthMax: number): ValueType {
     if (!caseOnlyCollation.test(collation) || !/^[ -~]*$/.test(stored)) return null
     return collation.endsWith('_ci') ? stored.toLowerCase() : stored
   })
-  // CHAR drops spaces at the end, and most collations ignore them. Other character sets may lack a letter.
+  // The stored value cannot be predicted for a string with a trailing space, because CHAR strips trailing spaces and most
+  // collations ignore them. Character sets other than utf8mb4 may also lack some of the string's characters.
   const isUncertain = charset === 'utf8mb4' ? / $/ : charset.startsWith('utf8') ? / $|[\ud800-\udfff]/ : / $|[^ -~]/
   return { store: (value) => (typeof value === 'string' && isUncertain.test(value) ? unknown : store(value)), fold }
 }

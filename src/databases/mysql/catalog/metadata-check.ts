@@ -1,11 +1,9 @@
 /**
- * The tables of one transaction, and whether they are still as they are
- * remembered (`table-metadata.ts`).
+ * Verifies that the tables that a transaction uses still match their cached metadata (`table-metadata.ts`).
  *
- * The first statement on a table asks for its definition, in the same call. It
- * asks behind the statement: that keeps others from changing the table until the
- * transaction ends, so once is enough. When the table is another one by now, the
- * statement was made for the old one, and its transaction must be undone.
+ * The first statement on a table is followed by a query for the table's definition, in the same call. The statement
+ * locks the table against ALTER TABLE until the transaction ends, so one check per transaction is enough. If the
+ * definition has changed, the statement was built for the old table, and the transaction must be rolled back.
  */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { type TableMetadataCache, definitionOf, definitionQuery, type TableMetadata, nullIfInaccessible } from './table-metadata.ts'
@@ -15,7 +13,7 @@ import { type Result, rowsOf } from '../../../connections/mysql/results.ts'
 export interface MetadataCheckOptions {
   readonly name: string
   readonly catalog: TableMetadataCache
-  /** Whether several statements may go in one call. */
+  /** True if multiple statements may be sent in one call. */
   readonly multiStatements: boolean
 }
 
@@ -27,12 +25,15 @@ export class MetadataCheck {
     this.#options = options
   }
 
-  /** The transaction may have let go of tables, and others may have changed them. */
+  /**
+   * Discards the results of earlier checks. Call it when the transaction may have released its table locks, because
+   * other sessions may then alter the tables.
+   */
   invalidate(): void {
     this.#checked.clear()
   }
 
-  /** Runs statements on a table, in one call where that is possible. Throws 'sql-conflict' when the table was changed. */
+  /** Runs statements on a table, in one call if possible. Throws 'sql-conflict' if the table has been altered. */
   async send(table: TableMetadata, texts: readonly string[], connection: Connection, options: RunOptions): Promise<Result[]> {
     const isChecked = table.definition === null || this.#checked.has(table)
     const all = isChecked ? texts : [...texts, definitionQuery(table.name)]
@@ -42,7 +43,7 @@ export class MetadataCheck {
     try {
       for (const text of calls) results.push(...(await connection.run(text, options)))
     } catch (error) {
-      // It may have failed by a column, a type or a collation that the table has no more.
+      // The statement may have failed because it used a column, type or collation that the table no longer has.
       if (!isChecked && HeadraceError.is(error) && error.code === 'sql-failed') {
         const definitionResult = await connection.run(definitionQuery(table.name), options).catch(nullIfInaccessible)
         if (definitionResult !== null) this.#assertUnchanged(table, definitionResult[0])

@@ -1,15 +1,15 @@
 /**
- * What the verbs must know of a table, looked up once per table and kept.
+ * Loads and caches the metadata that the database methods need for each table:
  *
- * - Its engine: what a transaction does to a MyISAM, Aria or MEMORY table cannot
- *   be undone, so the first write to one is refused.
+ * - The storage engine. Changes to a MyISAM, Aria or MEMORY table cannot be rolled back, so the first write to such a
+ *   table is refused.
  * - The type, character set and collation of each column (`databases/mysql/methods/columns.ts`).
- * - The unique keys: an upsert under a key that is not unique would only insert.
- * - What finds a row that was just written (`databases/mysql/methods/returning.ts`).
+ * - The unique keys. An upsert on a key that is not unique would only ever insert.
+ * - The columns by which a newly written row can be read back (`databases/mysql/methods/returning.ts`).
  *
- * Another program may change the table at any time, and the server would take a
- * statement that was made for the old one: '00123' as a number becomes 123. So the
- * definition is kept, too, and compared in each transaction (`metadata-check.ts`).
+ * Another program may alter a table at any time, and the server would still accept a statement that was built for the
+ * old definition. For example, '00123' sent as a number would be stored as 123. So the definition is cached too, and is
+ * compared in each transaction (`metadata-check.ts`).
  */
 import type { Row } from '../../contract.ts'
 import { dropOldest } from '../../../std/collections/drop-oldest.ts'
@@ -24,27 +24,27 @@ import type { RunOptions, Connection } from '../../../connections/mysql/connecti
 
 export interface TableMetadata {
   readonly name: string
-  /** Null: a view, whose tables are not looked at. */
+  /** The storage engine, or null for a view. The tables behind a view are not checked. */
   readonly engine: string | null
-  /** By name in lower case. */
+  /** The columns by lowercase name. */
   readonly columns: ReadonlyMap<string, Column>
-  /** The names of the columns of `select *` that are printed short. */
+  /** The FLOAT columns of `select *` whose values the server prints with only six digits. */
   readonly floatColumns: readonly string[]
-  /** Each a list of column names in lower case, sorted. */
+  /** The unique keys. Each key is a sorted, comma-separated list of lowercase column names. */
   readonly uniqueKeys: readonly string[]
-  /** With those of expressions and prefixes, which `uniqueKeys` lacks. */
+  /** The number of unique indexes, including the indexes on expressions and prefixes that `uniqueKeys` omits. */
   readonly uniqueIndexCount: number
   /** The columns of the primary key, in lower case. */
   readonly primaryKey: readonly string[]
   /** The AUTO_INCREMENT column, in lower case. */
   readonly autoIncrement: string | null
-  /** The defaults that are expressions, by the name of their column in lower case. */
+  /** The column defaults that are expressions, by lowercase column name. */
   readonly defaults: ReadonlyMap<string, string>
-  /** The table as the server describes it; null: a view, or an account that may not see it. */
+  /** The output of SHOW CREATE TABLE. Null for a view, or if the account may not read the definition. */
   readonly definition: string | null
 }
 
-/** Tables kept per participant; past it the first looked up goes. */
+/** The maximum number of cached tables per participant. Beyond this limit, the table that was loaded first is evicted. */
 const tablesMax = 1_000
 
 export class TableMetadataCache {
@@ -59,14 +59,14 @@ export class TableMetadataCache {
     this.#charsets = new Charsets(quote)
   }
 
-  /** Looked up when one of `columns` is not known: it may have been added since. */
+  /** Returns the cached metadata of a table. Reloads it if one of `columns` is unknown, because that column may have been added since. */
   async get(name: string, columns: readonly string[], connection: Connection, options: RunOptions): Promise<TableMetadata> {
     const cached = this.#tables.get(name)
     if (cached !== undefined && columns.every((column) => cached.columns.has(column.toLowerCase()))) return cached
     const [schema, tableName] = splitTableName(name)
     const where = `table_schema = ${schema === null ? 'database()' : this.#quote(schema)} and table_name = ${this.#quote(tableName)}`
     const query = async (text: string) => rowsOf((await connection.run(text, { ...options, shape: `looking up the table ${name}` }))[0])
-    // First: what changes after it is noticed behind the first statement.
+    // Read the definition first. The check after the first statement then detects any change that happens during the following queries.
     const definition = await query(definitionQuery(name)).then(definitionOf, nullIfInaccessible)
     const [table] = await query(`select engine as engine from information_schema.tables where ${where}`)
     if (table === undefined && definition === null)
@@ -103,11 +103,11 @@ export class TableMetadataCache {
     return found
   }
 
-  /** For writing: throws 'statement-refused' when no transaction could undo it. */
+  /** Like `get`, but throws 'statement-refused' if the table's storage engine cannot roll back a write. */
   async getWritable(name: string, columns: readonly string[], connection: Connection, options: RunOptions): Promise<TableMetadata> {
     const table = await this.get(name, columns, connection, options)
     if (table.engine !== null && table.engine.toLowerCase() !== 'innodb') {
-      // The next write looks whether the advice was taken.
+      // Drop the cached metadata, so that the next write notices if the user has converted the table to InnoDB.
       this.invalidate(name)
       throw new HeadraceError(
         'statement-refused',
@@ -118,12 +118,12 @@ export class TableMetadataCache {
     return table
   }
 
-  /** Its types or keys may have changed since they were looked up. */
+  /** Drops the cached metadata of a table whose column types or keys may have changed. */
   invalidate(name: string): void {
     this.#tables.delete(name)
   }
 
-  /** Forgets what may have changed. */
+  /** Drops the cached metadata of all tables. */
   clear(): void {
     this.#tables.clear()
   }
@@ -151,25 +151,35 @@ export class TableMetadataCache {
   }
 }
 
-/** MySQL marks an expression, and escapes its quotes once more. MariaDB quotes what is none. */
+/**
+ * Returns a column's default if it is an expression. MySQL flags an expression with DEFAULT_GENERATED, and escapes its
+ * quotes a second time. MariaDB instead quotes the defaults that are not expressions.
+ */
 function defaultOf({ name, extra, otherwise: defaultValue }: Row): [name: string, expression: string][] {
   const text = defaultValue instanceof Uint8Array ? Buffer.from(defaultValue).toString() : String(defaultValue)
   if (/default_generated/i.test(String(extra))) return [[String(name).toLowerCase(), text.replace(/\\(['\\])/g, '$1')]]
   return /^\w+\(.*\)$/.test(text) ? [[String(name).toLowerCase(), text]] : []
 }
 
-/** A name that the server has given, or a plain one. */
+/** Quotes an identifier. The name must come from the server, or be a plain identifier. */
 export const quoted = (name: string): string => `\`${name.replaceAll('`', '``')}\``
 
 export const definitionQuery = (name: string): string => `show create table ${quoted(name).replace('.', '`.`')}`
 
-/** Without the next value of a counter, which each insert changes. It stands behind the columns; their comments may speak of one. Names are quoted in one way, whatever the SQL mode of the session. */
+/**
+ * Returns the normalized output of SHOW CREATE TABLE. The next AUTO_INCREMENT value is removed, because every insert
+ * changes it. The value is matched only after the column list, because a column comment may contain the same text.
+ * Identifiers are always quoted with backticks, regardless of the session's SQL mode.
+ */
 export function definitionOf([row]: readonly Row[]): string | null {
   const text = row?.['Create Table']
   return typeof text === 'string' ? text.replace(/^(\)[^']*?) AUTO_INCREMENT=\d+/m, '$1').replaceAll('"', '`') : null
 }
 
-/** Some accounts may write to a table and not see it. That it is missing is said by what is asked next. */
+/**
+ * Converts a failure to read a table's definition to null, because some accounts may write to a table but not read its
+ * definition. If the table is missing, the next query reports that.
+ */
 export function nullIfInaccessible(error: unknown): null {
   if (HeadraceError.is(error) && (error.code === 'engine-refused' || error.code === 'sql-failed')) return null
   throw error
@@ -177,9 +187,9 @@ export function nullIfInaccessible(error: unknown): null {
 
 interface KeyPart {
   readonly name: string
-  /** Null: an expression. */
+  /** The name of the column, or null if this part of the index is an expression. */
   readonly col: string | null
-  /** Not null: only the first characters count. */
+  /** The prefix length if only the first characters of the column are indexed, and otherwise null. */
   readonly part: number | null
 }
 
@@ -191,7 +201,7 @@ function uniqueKeys(parts: readonly KeyPart[]): string[] {
   )
 }
 
-/** Columns as one text, whatever their order and case. */
+/** Returns one string for a set of columns, independent of their order and letter case. */
 export const keySignatureOf = (columns: readonly string[]): string =>
   columns
     .map((column) => column.toLowerCase())

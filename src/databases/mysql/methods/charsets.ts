@@ -1,21 +1,24 @@
 /**
- * Which letters a character set has. The server turns the others into question
- * marks, or refuses the statement, depending on the server and the statement. So
- * it is asked once for each character set, and no such key is sent.
+ * Determines which characters a character set can encode. Depending on the server and the statement, an unsupported
+ * character either becomes a question mark or makes the statement fail. So the server is queried once per character
+ * set, and keys with unsupported characters are never sent.
  */
 import type { Row } from '../../contract.ts'
 import type { Quote } from './values.ts'
 
 export type CanEncode = (text: string) => boolean
 
-/** Those that the server need not be asked for; null: it has every letter. */
+/** The character sets whose characters are known without querying the server. Null means that the set can encode every character. */
 const builtInCharsets: Readonly<Record<string, CanEncode | null>> = {
   ...Object.fromEntries(['utf8mb4', 'utf16', 'utf16le', 'utf32', 'gb18030', 'binary'].map((name) => [name, null])),
   ...Object.fromEntries(['utf8', 'utf8mb3', 'ucs2'].map((name) => [name, (text: string) => !/[\ud800-\udfff]/.test(text)])),
   ascii: (text) => !/[\u0080-\uffff]/.test(text),
 }
 
-/** No other character set has a letter beyond the first plane of Unicode. */
+/**
+ * The number of code points in Unicode's Basic Multilingual Plane. Only character sets in `builtInCharsets` can encode
+ * characters beyond that plane.
+ */
 const codePointsMax = 0x10000
 const isSurrogate = (code: number): boolean => code >= 0xd800 && code <= 0xdfff
 
@@ -27,7 +30,7 @@ export class Charsets {
     this.#quote = quote
   }
 
-  /** Null: it has every letter. */
+  /** Returns a function that tests whether the character set can encode a string, or null if the set can encode every character. */
   async canEncodeFor(charset: string, query: (text: string) => Promise<Row[]>): Promise<CanEncode | null> {
     const cached = this.#encodabilityTests.get(charset)
     if (cached !== undefined) return cached

@@ -1,11 +1,10 @@
 /**
- * Values in the type of their column, and keys as their column compares them.
+ * Formats values in the type of their column, and compares keys in the same way as their column.
  *
- * The server converts whatever it is given: it compares a text with a number as
- * numbers (`'abc' = 0` is true), one double among exact numbers makes doubles of
- * all, and a letter that a character set lacks becomes a question mark, which may
- * be somebody's key. So each value is written as a literal of the column's own type,
- * and a key that no row can have is written as null, which is equal to nothing.
+ * The server implicitly converts any value. It compares a string with a number numerically, so `'abc' = 0` is true. One
+ * double among exact numbers converts them all to doubles. A character that the character set lacks becomes a question
+ * mark, which may match the key of another row. So each value is written as a literal of the column's own type. A key
+ * that no row can have is written as null, which matches nothing.
  */
 import { isDate } from '../../../std/date.ts'
 import { invalidValueError } from '../../../connections/constraint-violation.ts'
@@ -19,14 +18,14 @@ type ColumnKind = 'text' | 'exact' | 'bit' | 'double' | 'float' | 'bytes' | 'mom
 export interface Column {
   readonly name: string
   readonly kind: ColumnKind
-  /** As `information_schema` names it: 'varchar'. */
+  /** The data type as `information_schema` names it, for example 'varchar'. */
   readonly type: string
-  /** Its digits behind the point, where its type has a number of them. */
+  /** The number of digits after the decimal point, or null if the type does not define it. */
   readonly scale: number | null
   readonly isUnsigned: boolean
   readonly charset: string | null
   readonly collation: string | null
-  /** Whether its character set has all letters of a text; null: it has every letter. */
+  /** Tests whether the column's character set can encode all characters of a string. Null if it can encode every character. */
   readonly canEncode: CanEncode | null
 }
 
@@ -44,10 +43,13 @@ const typesByKind: Readonly<Record<Exclude<ColumnKind, 'other'>, string>> = {
 export const kindOf = (type: string): ColumnKind =>
   (Object.keys(typesByKind) as (keyof typeof typesByKind)[]).find((kind) => typesByKind[kind].split(' ').includes(type)) ?? 'other'
 
-/** A value to be stored in a column, or added to it. Throws 'sql-failed'. */
+/**
+ * Returns the SQL literal for a value that is stored in a column or added to it. Throws 'sql-failed' if the value does
+ * not suit the column's type.
+ */
 export function valueLiteral(column: Column, value: SqlValue | undefined, quote: Quote): string {
   const { kind, name } = column
-  // Refuses what no column takes.
+  // `literal` handles null, and throws for values that no column accepts, such as NaN.
   if (value === null || value === undefined || (typeof value === 'number' && !Number.isFinite(value))) return literal(value, name, quote)
   switch (kind) {
     case 'text':
@@ -67,7 +69,8 @@ export function valueLiteral(column: Column, value: SqlValue | undefined, quote:
     case 'double':
     case 'float': {
       const number = Number(normalizeNumber(column, value, quote))
-      // The server compares a FLOAT as the double that it is, and that is not 0.1.
+      // Round the value to single precision. The server widens a FLOAT to a double before comparing, so a stored 0.1 does not
+      // equal the double 0.1.
       const storedValue = kind === 'float' && Number.isFinite(Math.fround(number)) ? Math.fround(number) : number
       return storedValue.toExponential()
     }
@@ -80,7 +83,10 @@ export function valueLiteral(column: Column, value: SqlValue | undefined, quote:
   }
 }
 
-/** A value that rows are looked for by: 'null' when the column cannot have it. Throws 'sql-failed'. */
+/**
+ * Returns the SQL literal for a key to search for, or 'null' if the column cannot contain that value. Throws
+ * 'sql-failed' if the value does not suit the column's type.
+ */
 export function keyLiteral(column: Column, value: SqlValue | undefined, quote: Quote): string {
   if (value === null || value === undefined) return literal(value, column.name, quote)
   if (column.kind === 'exact' || column.kind === 'bit') {
@@ -93,17 +99,17 @@ export function keyLiteral(column: Column, value: SqlValue | undefined, quote: Q
   return typeof value === 'string' && column.canEncode?.(value) === false ? 'null' : text
 }
 
-/** MySQL may round such a key, and find the row of another one. */
+/** Returns true if a key has more decimal places than its column. MySQL may round such a key, and match the row of a different key. */
 const exceedsScale = ({ scale }: Column, key: string): boolean => (/\.(\d*[1-9])/.exec(key)?.[1]?.length ?? 0) > (scale ?? 0)
 
-/** Numbers and dates as texts; anything else as it is. */
+/** Converts numbers, booleans and dates to strings. Returns other values unchanged. */
 function textOf(value: SqlValue, name: string): SqlValue {
   if (typeof value === 'number') return numberText(value)
   if (typeof value === 'bigint' || typeof value === 'boolean') return String(BigInt(value))
   return isDate(value) ? `${dateText(value, name).replace(' ', 'T')}Z` : value
 }
 
-/** One spelling for each number. */
+/** Formats a number canonically, so that equal numbers produce the same string. */
 function normalizeNumber({ name, kind }: Column, value: SqlValue, quote: Quote): string {
   if (typeof value === 'string') {
     const [, sign, integerPart, fraction = ''] = /^(-?)(\d+)(?:\.(\d+))?$/.exec(checkText(value, name).trim()) ?? []
@@ -124,49 +130,58 @@ function normalizeNumber({ name, kind }: Column, value: SqlValue, quote: Quote):
 const tooLargePattern = new RegExp(`^-?\\d{${digitsMax + 1}}`)
 const isTooLarge = (number: string): boolean => number.length > digitsMax && tooLargePattern.test(number)
 
-/** An expression that gives keys, so that they are compared with each other and with the column as the column does it. */
+/**
+ * Casts an SQL expression to the column's type and collation, so that its values compare with each other and with the
+ * column by the column's rules.
+ */
 export function inColumnCollation({ kind, type, charset, collation }: Column, expression: string): string {
   if (charset !== null && collation !== null && kind === 'text') return `convert(${expression} using ${charset}) collate ${collation}`
   if (kind === 'moment') return `cast(${expression} as datetime(6))`
   if (type === 'time') return `cast(${expression} as time(6))`
-  // Types of one of the two servers, which have no character set.
+  // Some text-like types, such as JSON in MySQL or UUID in MariaDB, exist on only one of the two servers and have no character set.
   return kind === 'text' || kind === 'uuid' ? `cast(${expression} as ${type})` : expression
 }
 
-/** A literal of `valueLiteral`, rounded as its column rounds it. */
+/** Wraps a literal from `valueLiteral` in an SQL expression that rounds it as the column would. */
 export function asStored({ kind, type, scale }: Column, value: string): string {
   if (type === 'date') return `cast(cast(${value} as datetime) as date)`
   if (kind === 'moment' || type === 'time') return `cast(${value} as ${type === 'time' ? type : 'datetime'}(${scale ?? 0}))`
   return kind === 'exact' && value.includes('.') ? `round(${value}, ${scale ?? 0})` : value
 }
 
-/** Character sets that write ASCII as ASCII does, and most tables have. */
+/** Matches the common character sets, which encode ASCII characters in the same way as ASCII. */
 export const asciiCompatibleCharset = /^(ascii|latin1|utf8(mb[34])?)$/
 
-/** A key as a constant beside its column. The server converts it by itself, but not in a list of rows, and never to JSON. */
+/**
+ * Returns a key as an SQL constant to compare with its column, with a conversion where one is needed. The server
+ * usually converts a constant implicitly, but not in a list of row constructors, and never to JSON.
+ */
 export function keyConstant(column: Column, key: string): string {
   const { kind, type, charset } = column
-  // In a list of one row, MySQL would compare it as a text.
+  // Cast a TIME explicitly, because in a list with a single row MySQL would compare it as a string.
   if (type === 'time') return inColumnCollation(column, key)
   if (kind !== 'text' || charset === 'utf8mb4' || key === 'null') return key
   return charset !== null && asciiCompatibleCharset.test(charset) && /^[ -~]*$/.test(key) ? key : inColumnCollation(column, key)
 }
 
 export const binaryCollation = /^(ascii|latin1|utf8(mb[34])?)_(0900_|nopad_)?bin$/
-/** Collations of no language, in which signs of ASCII are equal in nothing but their case. */
+/** Matches the language-neutral collations, in which two different ASCII characters are equal only if they differ in letter case. */
 export const caseOnlyCollation =
   /^((ascii|utf8(mb[34])?)_(general|unicode|unicode_520|0900|uca1400)|latin1_(general|swedish))(_nopad)?(_a[is])?_c[is]$/
 
-/** A text that is the same for keys that may be one to the column; null: only the server can tell. */
+/**
+ * Normalizes a key so that keys which the column may treat as equal produce the same string. Returns null if only the
+ * server can compare the key.
+ */
 function foldKey({ kind, collation }: Column, key: string): string | null {
   if (key === 'null') return key
   switch (kind) {
     case 'text': {
       if (collation === null || !key.startsWith("'")) return null
-      // Most collations take spaces at the end for none.
+      // Most collations ignore trailing spaces.
       const text = key.slice(0, -1).trimEnd()
       if (binaryCollation.test(collation)) return text
-      // A backslash stands for a control character, which counts for nothing in some of them.
+      // A backslash may be the escape of a control character, which some collations ignore. So only the server can compare such a key.
       return caseOnlyCollation.test(collation) && /^[ -[\]-~]*$/.test(text) ? text.toLowerCase() : null
     }
     case 'moment':
@@ -181,10 +196,13 @@ function foldKey({ kind, collation }: Column, key: string): string | null {
   }
 }
 
-/** A moment that the server may be unable to read. As a constant, MariaDB would pass it over; in a derived table it is refused. */
+/**
+ * Returns true for a date or time key that the server may be unable to parse. MariaDB would silently ignore such a key
+ * as a constant, but refuses it in a derived table.
+ */
 export const isNonstandardDatetime = (column: Column, key: string): boolean => column.kind === 'moment' && foldKey(column, key) === null
 
-/** Whether keys that are written differently are different keys, for certain. Each has a literal for each column. */
+/** Returns true if the column comparison is certain to treat all these keys as different. Each key has one literal per column. */
 export function areDistinct(columns: readonly Column[], keys: readonly (readonly string[])[]): boolean {
   if (keys.length < 2 || columns.every(({ kind }) => kind === 'exact' || kind === 'bytes')) return true
   const seen = new Set<string>()
@@ -196,5 +214,5 @@ export function areDistinct(columns: readonly Column[], keys: readonly (readonly
   return seen.size === keys.length
 }
 
-/** Of a FLOAT without places of its own, the server prints six digits. */
+/** Returns true for a FLOAT column without declared decimal places. The server prints such values with only six digits. */
 export const isLossyFloat = (column: Column | undefined): boolean => column?.kind === 'float' && column.scale === null

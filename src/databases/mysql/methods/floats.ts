@@ -1,25 +1,28 @@
 /**
- * Of a FLOAT the server prints six digits, and 1234567.5 would be read as 1234570.
- * The verbs select such a column as a double. A statement of the app cannot be
- * rewritten, so it is read once more, as a prepared statement.
+ * Reads FLOAT values with full precision. The server prints a FLOAT with six digits, so 1234567.5 would be read as
+ * 1234570. The database methods avoid this by selecting such a column as a double. The app's own SQL cannot be
+ * rewritten, so it is run a second time as a prepared statement.
  */
 import type { Connection, RunOptions } from '../../../connections/mysql/connection.ts'
 import { rowsOf, shortFloatsOf } from '../../../connections/mysql/results.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row, SqlValue } from '../../contract.ts'
 
-/** How far six digits can be from their number, as a part of it. */
+/** The largest relative error of a number that is rounded to six significant digits. */
 const printedErrorMax = 5.1e-6
 
 export const hasLossyFloats = (rows: Row[]): boolean => shortFloatsOf(rows).some((name) => rows.some((row) => Boolean(row[name])))
 
-/** Takes nothing but digits from the second read: a value that has changed since stays as it was printed. */
+/**
+ * Runs the query again as a prepared statement, and copies the precise FLOAT values into `rows`. A value that has
+ * changed between the two reads keeps its first, rounded value.
+ */
 export async function restoreFloatPrecision(rows: Row[], connection: Connection, text: string, options: RunOptions): Promise<void> {
   let rereadRows: Row[]
   try {
     rereadRows = rowsOf((await connection.run(text, { ...options, prepared: true }))[0])
   } catch (error) {
-    // A server may prepare no statements, or not this one.
+    // The server may not support prepared statements, or may be unable to prepare this statement.
     if (HeadraceError.is(error) && error.code === 'sql-failed') return
     throw error
   }
@@ -33,7 +36,7 @@ export async function restoreFloatPrecision(rows: Row[], connection: Connection,
   }
 }
 
-/** The number with the fewest digits that is the same FLOAT: 0.1, and not 0.10000000149011612. */
+/** Returns the number with the fewest digits that represents the same FLOAT, for example 0.1 instead of 0.10000000149011612. */
 export function shortestFloat(value: number): number {
   for (let digits = 6; digits <= 9; digits++) {
     const short = Number(value.toPrecision(digits))

@@ -1,10 +1,10 @@
 /**
- * The statements of `insertMany` and `upsertMany`.
+ * Builds and runs the statements of `insertMany` and `upsertMany`.
  *
- * ON DUPLICATE KEY UPDATE takes whichever unique key a row meets. So where a table has
- * several, an upsert makes its statement fail for a row that is met by another key
- * than its own. That row then updates the row of its own key. If there is none it is
- * inserted alone, and the server names the key.
+ * ON DUPLICATE KEY UPDATE applies to a conflict on any unique key. So if a table has several unique keys, an upsert
+ * includes a guard that fails the statement when a row conflicts on a key other than the upsert key. That row is then
+ * written with a plain UPDATE on the upsert key. If the UPDATE matches nothing, the row is inserted alone, and the
+ * server's error names the violated key.
  */
 import { errnoOf } from '../../../connections/mysql/errors.ts'
 import { changedRows, matchedRows, type Result, rowsOf } from '../../../connections/mysql/results.ts'
@@ -13,38 +13,41 @@ import type { TableMetadata } from '../catalog/table-metadata.ts'
 import type { Literals } from './updates.ts'
 import { asStored, type Column, keyConstant } from './columns.ts'
 
-/** Rows for a table, as literals. */
+/** The rows to write to a table, with each value formatted as an SQL literal. */
 export interface LiteralRows {
   readonly table: TableMetadata
   /** The name of the table, quoted. */
   readonly target: string
-  /** The names of the columns of the rows, quoted. */
+  /** The quoted names of the rows' columns. */
   readonly names: readonly string[]
   readonly rows: readonly Literals[]
 }
 
-/** The connection of one call of a verb. */
+/** Sends the statements of one database method call on its connection. */
 export interface StatementSender {
-  /** Whether the client counts the rows that an update finds, and not those that it changes. */
+  /** True if the connection reports the number of rows that an update matched, instead of the number that it changed. */
   readonly countsFoundRows: boolean
-  /** A result for each statement; in one round trip where the pool allows it. */
+  /** Runs the statements and returns one result for each. Uses a single round trip if the pool allows it. */
   send(table: TableMetadata, texts: readonly string[], shape: string): Promise<Result[]>
-  /** Each fits into one statement. */
+  /** Splits the rows into chunks that each fit into one statement. */
   chunks(rows: readonly Literals[]): Literals[][]
 }
 
-/** No expression can signal an error, but one more than this is out of range in every SQL mode, and the message quotes it. */
+/**
+ * Used to make a statement fail on purpose, because an SQL expression cannot raise an error directly. Adding 1 to this
+ * number is out of range in every SQL mode, and the error message quotes the number.
+ */
 const uint64Max = '18446744073709551615'
 const outOfRangeErrno = 1690
 
 export const insertHead = ({ target, names }: LiteralRows): string => `insert into ${target} (${names.join(', ')}) values`
 export const valuesOf = (rows: readonly Literals[]): string => rows.map((row) => `(${row.join(', ')})`).join(', ')
 
-/** An assignment that changes nothing, and evaluates `expression` for each row that is met. */
+/** Returns an assignment that changes nothing, but evaluates `expression` for each row that has a duplicate key. */
 export const noopAssignment = (expression: string, target: string, name: string | undefined): string =>
   `${name} = if(${expression}, ${target}.${name}, ${target}.${name})`
 
-/** `updates`: the assignments for a row that exists; without any it is an error. */
+/** Inserts the rows. `updates` are the assignments to apply if a row already exists. Without them, a duplicate key is an error. */
 export async function insert(sender: StatementSender, input: LiteralRows, updates: readonly string[] = []): Promise<number> {
   const head = insertHead(input)
   const tail = updates.length === 0 ? '' : ` on duplicate key update ${updates.join(', ')}`
@@ -54,14 +57,18 @@ export async function insert(sender: StatementSender, input: LiteralRows, update
   return changed
 }
 
-/** Leaves rows whose key is there as they are; any other error is one. `guards`: assignments that change nothing. */
+/**
+ * Inserts the rows, and skips those whose key already exists. Other errors are not ignored. `guards` are extra
+ * assignments that change nothing, but may fail the statement.
+ */
 export async function insertIgnoringDuplicates(
   sender: StatementSender,
   input: LiteralRows,
   guards: readonly string[] = [],
 ): Promise<number> {
   const { table, target, names } = input
-  // Where the client counts rows that are found, an update to the same value counts like an insert: then it is counted by hand.
+  // If the connection reports matched rows, a skipped duplicate is counted like an insert. In that case the duplicates are
+  // counted in a session variable instead.
   if (!sender.countsFoundRows) return insert(sender, input, [...guards, `${names[0]} = ${target}.${names[0]}`])
   const head = insertHead(input)
   const updates = [...guards, noopAssignment('(@headrace_kept := @headrace_kept + 1) > 0', target, names[0])]
@@ -76,10 +83,10 @@ export async function insertIgnoringDuplicates(
   return input.rows.length - Number(rowsOf(results.at(-1))[0]?.['kept'] ?? 0)
 }
 
-/** What an upsert does to a row that exists, given the expression for the new value of a column. */
+/** Returns the assignments that an upsert applies to an existing row. `newValueOf` returns the SQL expression for a column's new value. */
 export type Assignments = (newValueOf: (name: string) => string) => readonly string[]
 
-/** `keyColumns`: the columns of the key, by their quoted names. */
+/** Inserts the rows, or updates them if their key exists. `keyColumns` contains the columns of that key, by their quoted names. */
 export async function upsert(
   sender: StatementSender,
   input: LiteralRows,
@@ -91,14 +98,14 @@ export async function upsert(
   const write = async (subset: LiteralRows, guards: readonly string[]): Promise<number> => {
     if (changes.length === 0) return insertIgnoringDuplicates(sender, subset, guards)
     await insert(sender, subset, [...guards, ...changes])
-    // The server counts 1 for an insert, and 2, 1 or 0 for an update: what is asked for is one for each row.
+    // The server counts 1 for an insert, and 2, 1 or 0 for an update. The caller expects a count of 1 for each row.
     return subset.rows.length
   }
   if (input.table.uniqueIndexCount < 2) return write(input, [])
 
   const matchesOwnKey = key.map((name) => `${input.target}.${name} = values(${name})`).join(' and ')
   const guard = noopAssignment(`${uint64Max} + ((${matchesOwnKey}) is not true) > 0`, input.target, key[0])
-  // A statement that fails has written nothing, so halving finds the row.
+  // A failed statement writes nothing, so the chunk can be bisected to find the row that conflicts on another key.
   const writeGuarded = async (rows: readonly Literals[]): Promise<number> => {
     try {
       return await write({ ...input, rows }, [guard])
@@ -114,7 +121,7 @@ export async function upsert(
   return count
 }
 
-/** For one row. */
+/** Upserts a single row with an UPDATE, followed by an INSERT if the UPDATE matched nothing. */
 async function updateOrInsert(
   sender: StatementSender,
   input: LiteralRows,

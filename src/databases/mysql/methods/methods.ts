@@ -1,6 +1,6 @@
 /**
- * The bulk verbs on one connection of MySQL or MariaDB: one statement for a set
- * of rows, or a few when the rows are more than one statement should take.
+ * Implements the bulk database methods, such as `insertMany`, on one MySQL or MariaDB connection. A set of rows is sent
+ * as one statement, or as a few statements if it is too large for one.
  */
 import type { Row, InternalSelectOptions, SqlValue } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
@@ -20,25 +20,28 @@ import { statementOf } from './raw-sql.ts'
 import { changedRows, matchedRows, type Result, rowsOf } from '../../../connections/mysql/results.ts'
 import type { Quote } from './values.ts'
 
-/** Rows, and values of an IN list, that one statement takes. Above 1,000, MariaDB turns a list into a join of its own. */
+/** The maximum number of rows, or of values in an IN list, per statement. MariaDB rewrites a list of more than 1,000 values into a join. */
 const rowsPerStatementMax = 900
-/** Characters of rows that one statement takes, unless the server takes less. */
+/** The maximum size of the rows in one statement, in characters. The server's packet limit may lower it. */
 const statementCharactersMax = 4 * 1024 ** 2
-/** Kept free of the server's longest packet for the words of the statement; a character may take three bytes. */
+/**
+ * The bytes of the server's maximum packet that are reserved for the statement's text other than the rows. The rest is
+ * divided by three, because a character may take three bytes.
+ */
 const headBytesMax = 64 * 1024
 
 export interface DatabaseMethodsOptions extends MetadataCheckOptions {
   readonly names: IdentifierQuoter
   readonly quote: Quote
   readonly mariadb: boolean
-  /** Called before a statement that may change something is sent. */
+  /** Called before sending a statement that may write. */
   onWrite(): void
 }
 
-/** A column that is selected to tell rows apart, and not handed on. */
+/** The alias of an extra column that is selected to detect duplicate rows. It is removed before the rows are returned. */
 const storedKeyColumn = 'headrace_key'
 
-/** On one connection: in one transaction, or for one read. */
+/** Runs database methods on one connection, either for one transaction or for a single read. */
 export class DatabaseMethods {
   readonly #options: DatabaseMethodsOptions
   readonly #metadataCheck: MetadataCheck
@@ -48,19 +51,22 @@ export class DatabaseMethods {
     this.#metadataCheck = new MetadataCheck(options)
   }
 
-  /** Rows for reads, the number of rows changed for writes. */
+  /** Runs a database method. Returns the rows for a read, and the number of changed rows for a write. */
   async run(call: MethodCall, connection: Connection, options: RunOptions): Promise<Row[] | number> {
     try {
       return await this.#run(call, connection, options)
     } catch (error) {
-      // It may have failed by what was known of a table that has changed since.
+      // The statement may have failed because the table was altered and its cached metadata is stale.
       const mayBeStaleMetadata = HeadraceError.is(error) && error.code === 'sql-failed' && error.details?.['errno'] !== errno.duplicateKey
       if (mayBeStaleMetadata && call.method !== 'sql') this.#options.catalog.invalidate(call.table)
       throw error
     }
   }
 
-  /** The transaction may have let go of tables, and others may have changed them. */
+  /**
+   * Makes the next statement on each table verify the table's definition again. Call it when the transaction may have
+   * released its table locks, because other sessions may then alter the tables.
+   */
   invalidateChecks(): void {
     this.#metadataCheck.invalidate()
   }
@@ -108,7 +114,7 @@ export class DatabaseMethods {
   }
 }
 
-/** One call of a verb. */
+/** Executes a single call of a database method. */
 class MethodExecution implements StatementSender {
   readonly #options: DatabaseMethodsOptions
   readonly #metadataCheck: MetadataCheck
@@ -136,7 +142,7 @@ class MethodExecution implements StatementSender {
     return rows
   }
 
-  /** The rows that have one of the keys in the columns `keyColumns`. */
+  /** Returns the rows whose `keyColumns` match one of the keys. */
   async select(
     name: string,
     keyColumns: readonly string[],
@@ -150,10 +156,11 @@ class MethodExecution implements StatementSender {
     const columns = keyColumns.map((each) => catalog.columnOf(table, each))
     const literals = this.#keyLiterals(columns, keys)
     const lists = inListsOf(columns, literals)
-    // Two lists find the same row when a key of each is one key to the server.
+    // Two IN lists return the same row if they contain different keys that the server treats as equal.
     const mayRepeat = lists.length > 1 && !areDistinct(columns, literals)
     const floats = lossyFloatsOf(table, options.columns)
-    // Of two columns of one name, a row has the later.
+    // Select each FLOAT again as a double under the same name. If two result columns have the same name, the row object gets the
+    // later value.
     const extraColumns = floats.map((float) => `, ${quoted(float)} + 0e0 as ${quoted(float)}`)
     if (mayRepeat) extraColumns.push(`, concat_ws(',', ${columns.map(storedText).join(', ')}) as ${storedKeyColumn}`)
     const rows: Row[] = []
@@ -216,7 +223,7 @@ class MethodExecution implements StatementSender {
     this.#options.onWrite()
     if (returning === undefined) return upsert(this, input, keyColumns, changes)
 
-    // A key with a null finds no row, so its row is a new one, and is returned as those of an insert are.
+    // A key that contains null matches no existing row. Such a row is always new, so it is inserted and read back as in `insertMany`.
     const partition = (hasNull: boolean): [LiteralRows, number[]] => {
       const positions = positionsOf(rows).filter((position) => key.some((each) => rows[position - 1]?.[each] === null) === hasNull)
       return [{ ...input, rows: positions.map((position) => input.rows[position - 1] as Literals) }, positions]
@@ -233,7 +240,7 @@ class MethodExecution implements StatementSender {
     return { name, mariadb, quote, sender: this, wanted: new Map(columns.map((each) => [each, catalog.columnOf(table, each)])) }
   }
 
-  /** Answers, for each row, how many rows of the table it finds, in all. */
+  /** Implements `updateMany` and `addMany`. Returns the total number of matches, so a table row that two input rows match counts twice. */
   async change(mode: Change['mode'], name: string, keyColumns: readonly string[], inputRows: readonly Row[]): Promise<number> {
     const { catalog, mariadb } = this.#options
     const others = nonKeyColumns(keyColumns, Object.keys(inputRows[0] ?? {}), this.#options.name)
@@ -250,12 +257,16 @@ class MethodExecution implements StatementSender {
     return found
   }
 
-  /** The count comes after the update: it sees all rows that were `matched`, and those that others have inserted since. */
+  /**
+   * Returns the number of matches, including repeated keys. The count query runs after the update, so it sees all
+   * `matched` rows and also any rows that other sessions have inserted since. Throws 'sql-conflict' if there are such
+   * new rows.
+   */
   #countMatches(table: TableMetadata, matched: number, count: Row | undefined): number {
     const repeatCount = Number(count?.['again'] ?? 0)
     if (repeatCount === 0) return matched
     const reached = Number(count?.['reached'])
-    // Many rows of a view may be one row that is matched.
+    // For a view the two counts may differ, because several rows of the view can map to one matched table row.
     if (reached === matched || table.engine === null) return reached + repeatCount
     const { name } = this.#options
     throw new HeadraceError(
@@ -267,7 +278,10 @@ class MethodExecution implements StatementSender {
     )
   }
 
-  /** The table, and the rows as literals. They all have the same columns: those that rows are looked for `keyColumns` come first. */
+  /**
+   * Loads the table's metadata and formats the rows as SQL literals. All rows have the same columns, and the
+   * `keyColumns` that identify a row come first.
+   */
   async #toLiteralRows(
     name: string,
     rows: readonly Row[],
@@ -285,12 +299,12 @@ class MethodExecution implements StatementSender {
     return { table, target, names: quotedNames, rows: rows.map(literalsOf) }
   }
 
-  /** As literals: each spelling once, and none with a null, which is equal to nothing. */
+  /** Formats keys as SQL literals. Removes duplicates, and keys that contain null, because null matches nothing. */
   #keyLiterals(columns: readonly Column[], keys: readonly (readonly SqlValue[])[]): Literals[] {
     const distinct = new Map<string, Literals>()
     for (const key of keys) {
       const literals = columns.map((column, position) => keyLiteral(column, key[position], this.#options.quote))
-      // One that the column cannot hold stays: the column may have changed, and only a statement finds that out.
+      // A key that the column cannot hold is still included. The column may have been altered, and only running a statement detects that.
       if (!key.includes(null)) distinct.set(literals.join(), literals)
     }
     return [...distinct.values()]
@@ -320,9 +334,9 @@ class MethodExecution implements StatementSender {
   }
 }
 
-/** Keys as lists for IN, of which each fits into a statement. */
+/** Formats the keys as IN lists, each small enough for one statement. */
 function inListsOf(columns: readonly Column[], keys: readonly Literals[]): string[] {
-  // MySQL finds no time in a list that has a null.
+  // Leave out null keys if possible, because MySQL matches no TIME value in a list that contains a null.
   const possible = keys.filter((key) => !key.includes('null'))
   const texts = (possible.length > 0 ? possible : keys).map((key) => {
     const text = columns.map((column, position) => keyConstant(column, key[position] as string)).join(', ')
@@ -333,10 +347,13 @@ function inListsOf(columns: readonly Column[], keys: readonly Literals[]): strin
   return lists
 }
 
-/** Those of the wanted columns that are printed short. Of a double the server prints all digits. */
+/**
+ * Returns the requested FLOAT columns that the server prints with only six digits. They must be selected as doubles,
+ * which the server prints in full.
+ */
 function lossyFloatsOf({ columns, floatColumns }: TableMetadata, wanted: readonly string[] | undefined): readonly string[] {
   return wanted === undefined ? floatColumns : wanted.filter((name) => isLossyFloat(columns.get(name.toLowerCase())))
 }
 
-/** What a row has in a column, as a text that differs for values that differ. */
+/** Returns an SQL expression that encodes a column's stored value as a string. Different values produce different strings. */
 const storedText = ({ name, kind }: Column): string => `hex(cast(${quoted(name)}${kind === 'float' ? ' + 0e0' : ''} as binary))`

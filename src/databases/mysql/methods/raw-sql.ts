@@ -1,8 +1,8 @@
 /**
- * The `sql` templates of an app on MySQL and MariaDB: which are allowed, which
- * only read, and the text that goes to the server. Values are literals in it, and
- * stand only where a literal may: inside quotes or a comment a value is refused,
- * since it could close them.
+ * Handles an app's `sql` templates on MySQL and MariaDB. It decides which statements are allowed and which are
+ * read-only, and builds the text that is sent to the server. Values are inlined as literals, so they may appear only
+ * where a literal is valid. A value inside quotes or a comment is refused, because the value could close the quotes or
+ * the comment.
  */
 import type { SqlParameter } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
@@ -16,30 +16,36 @@ const refusedStatement =
 
 export interface Statement {
   readonly text: string
-  /** With question marks for values: for messages. */
+  /** The statement with question marks in place of the values, for error messages. */
   readonly shape: string
-  /** Nothing but a read: no locks for others to wait on, no function that might write. */
+  /** True if the statement only reads: it takes no locks that block other sessions, and calls no function that might write. */
   readonly isPlainRead: boolean
-  /** Whether it may be sent twice: a plain read, or one that locks what it reads. */
+  /** Returns true if the statement is safe to run twice, because it is a plain read or a locking read. */
   isRepeatable(): boolean
-  /** The tables that it changes, as far as its first words tell. */
+  /** The table that the statement changes, as far as its first words show. Null if no table is recognised. */
   readonly changedTable: string | null
 }
 
 const lockingClause = /\b(?:for\s+(?:update|share)|lock\s+in\s+share\s+mode)(?:\s+nowait)?[\s;]*$/i
-/** Such as `_binary`: a literal takes only one. */
+/** Matches a character set introducer such as `_binary` before a value. A literal can have only one introducer. */
 const introducer = /\b_\w+\s*$/
 
 const columnIn = /(?:\b(?:where|on|and|or)\s|\()\s*[\w$.`]+\s+in\s*\(\s*$/i
 const endOfCondition = /^\s*\)\s*(?:$|[);]|(?:and|or|group|order|limit|for|lock|returning)\b)/i
 
-/** For a subquery MariaDB may read and lock every row. `id in (null) and (false)` reads none, but needs a place where AND may stand. */
+/**
+ * Defines how an empty IN list is written. With an empty subquery, MariaDB may read and lock every row.
+ * `id in (null) and (false)` reads no rows, but is valid only where an AND may follow.
+ */
 const listExpansion: ListExpansionOptions = {
   empty: (before, after) =>
     columnIn.test(before) && endOfCondition.test(after) ? 'null) and (false' : 'select null from dual where false',
 }
 
-/** The one statement of a tagged template, checked. It is meant in `sqlMode`, which the session had before it was pinned. */
+/**
+ * Validates the single statement of a tagged template, and builds its text. The statement is interpreted according to
+ * `sqlMode`, the SQL mode that the session had before Headrace overrode it.
+ */
 export function statementOf(
   templateParts: readonly string[],
   parameters: readonly SqlParameter[],
@@ -58,7 +64,7 @@ export function statementOf(
   for (const [index, value] of values.entries()) {
     const isIntroduced = value instanceof Uint8Array && introducer.test(parts[index] ?? '')
     const written = isIntroduced ? hexLiteral(value) : literal(value, `parameter ${index + 1}`, quote)
-    // With spaces around, so that it grows together with nothing: not with a quote, and not with a minus into a comment.
+    // Surround the literal with spaces, so that it cannot merge with an adjacent quote, or form a `--` comment with a preceding minus.
     text += ` ${written} ${parts[index + 1] ?? ''}`
   }
   return {
@@ -71,10 +77,9 @@ export function statementOf(
 }
 
 /**
- * `words`: the text without its comments and quoted texts, to be looked at. `parts`:
- * the text for a session in which a backslash escapes. Throws when a value would
- * stand in quotes or a comment, when there is a second statement, and on comments
- * that the server runs.
+ * Scans the parts of a template. `words` is the statement without comments and string contents, for classifying it.
+ * `parts` is the text rewritten for a session in which a backslash is an escape character. Throws if a value is inside
+ * quotes or a comment, if there is a second statement, or if there is an executable comment.
  */
 function scan(parts: readonly string[], database: string, sqlMode: ReadonlySet<string>): { words: string; parts: string[] } {
   const nameQuotes = sqlMode.has('ANSI_QUOTES') ? '`"' : '`'
@@ -125,7 +130,10 @@ function scan(parts: readonly string[], database: string, sqlMode: ReadonlySet<s
   return { words, parts: rewrittenParts }
 }
 
-/** What starts here and is no word: its length, and whether it is still open at the end. */
+/**
+ * If `text` starts with a quoted string, a quoted name or a comment, returns its length and whether it is unterminated.
+ * Otherwise returns null.
+ */
 function quotedOrComment(text: string, escapes: boolean): { readonly length: number; readonly open: boolean } | null {
   const quote = text[0]
   if (quote === "'" || quote === '"' || quote === '`') {
@@ -149,7 +157,10 @@ function quotedOrComment(text: string, escapes: boolean): { readonly length: num
   return null
 }
 
-/** Further words before a bracket that change nothing here; any other may be a function of the user's that writes. */
+/**
+ * The MySQL keywords and built-in functions that may precede a parenthesis and never write. Any other name may be a
+ * user-defined function that writes.
+ */
 const builtInCalls = functionCallPattern(
   `some case join limit offset except intersect partition like regexp between is interval if ifnull ceiling mod truncate sign sqrt power pow
   concat_ws trim ltrim rtrim left right char_length substr replace lpad rpad instr locate reverse repeat hex unhex md5 sha1 sha2
@@ -159,7 +170,10 @@ const builtInCalls = functionCallPattern(
   version database schema connection_id`,
 )
 
-/** The rule of all engines, with what only these servers have. */
+/**
+ * Returns true if the statement only reads. Extends the shared `isPlainRead` check with the syntax that is specific to
+ * MySQL and MariaDB.
+ */
 function onlyReads(words: string): boolean {
   if (/\block\s+in\b|:=/i.test(words)) return false
   return isPlainRead([

@@ -1,13 +1,14 @@
 /**
- * `returning` on servers that may lack RETURNING. Only MariaDB has it, and that does
- * not tell which rows were ignored. So rows are written, and then read by a key:
+ * Implements the `returning` option on servers that may lack a RETURNING clause. Only MariaDB has the clause, and it
+ * does not show which rows were skipped as duplicates. So the rows are written first, and then read back by the first
+ * available key:
  *
- * - a unique key that the rows give;
- * - else the AUTO_INCREMENT column. The ids of one statement need not be consecutive,
- *   so each row is a statement of its own, whose id the server tells;
- * - else the primary key, whose defaults are asked for first and then given.
+ * - A unique key whose values the rows contain.
+ * - The AUTO_INCREMENT column. The ids of one statement need not be consecutive, so each row is inserted by a separate
+ *   statement, for which the server reports the id.
+ * - The primary key. Its default expressions are evaluated first, and the values are then inserted explicitly.
  *
- * The statements of single rows go in one round trip, where the pool allows that.
+ * The single-row statements are sent in one round trip if the pool allows it.
  */
 import type { ResultSetHeader } from 'mysql2/promise'
 import { type Result, rowsOf } from '../../../connections/mysql/results.ts'
@@ -26,11 +27,11 @@ export interface ReturningContext {
   readonly mariadb: boolean
   readonly quote: Quote
   readonly sender: StatementSender
-  /** The columns to return, by the names that the caller has headrace_given them. */
+  /** The columns to return, by the names that the caller used for them. */
   readonly wanted: ReadonlyMap<string, Column>
 }
 
-/** `places`: of each row among those that the verb was given. */
+/** Inserts the rows and returns the requested columns. `positions` contains each row's position in the input of the database method. */
 export async function insertReturning(
   context: ReturningContext,
   original: LiteralRows,
@@ -39,7 +40,8 @@ export async function insertReturning(
 ): Promise<Row[]> {
   if (context.mariadb && !ignoresDuplicates) return insertOnMariadb(context, original, positions)
   const { table } = original
-  // Rows that may be ignored go one by one anyway, and their ids hold whatever a trigger does to their keys.
+  // Prefer the AUTO_INCREMENT id if duplicates are ignored. Such rows are inserted one by one anyway, and the id stays valid even
+  // if a trigger changes the row's key.
   const providedKey = ignoresDuplicates && table.autoIncrement !== null ? null : providedUniqueKey(original)
   const autoIncrement = providedKey === null ? table.autoIncrement : null
   const input = providedKey === null && autoIncrement === null ? await withDefaultKey(context, original) : original
@@ -57,7 +59,7 @@ export async function insertReturning(
   return readByKey(context, { ...keyed, rows: keyed.rows.filter(isNew) }, key, positions.filter(isNew))
 }
 
-/** The rows that the columns `key` of these rows find. Throws 'sql-failed' when one finds none. */
+/** Reads back the stored rows that match the input rows on the `key` columns. Throws 'sql-failed' if an input row has no match. */
 export async function readByKey(
   context: ReturningContext,
   input: LiteralRows,
@@ -85,7 +87,7 @@ export async function readByKey(
   return found
 }
 
-/** It returns each row as it writes it, in the order of VALUES. */
+/** Inserts with MariaDB's RETURNING clause, which returns each row as it is written, in the order of VALUES. */
 async function insertOnMariadb(context: ReturningContext, input: LiteralRows, positions: readonly number[]): Promise<Row[]> {
   const head = insertHead(input)
   const wanted = [...selectListOf(context, ''), `0 as ${positionsColumn}`].join(', ')
@@ -96,7 +98,10 @@ async function insertOnMariadb(context: ReturningContext, input: LiteralRows, po
   return rows.map((row, at) => ({ ...row, [positionsColumn]: positions[at] as number }))
 }
 
-/** The AUTO_INCREMENT value of each row; null for one that was ignored. */
+/**
+ * Inserts each row with a separate statement. Returns the AUTO_INCREMENT value of each row, or null for a row that was
+ * skipped as a duplicate.
+ */
 async function insertEach(sender: StatementSender, input: LiteralRows, ignoresDuplicates: boolean): Promise<(bigint | null)[]> {
   const { table, target, names } = input
   const head = insertHead(input)
@@ -114,12 +119,18 @@ async function insertEach(sender: StatementSender, input: LiteralRows, ignoresDu
   return ids
 }
 
-/** The protocol has 64 bits for it, and does not say whether the first is a sign. */
+/**
+ * Formats an AUTO_INCREMENT id according to its column's signedness. The protocol sends the id as 64 bits, and does not
+ * say whether it is signed.
+ */
 function literalOfId({ columns }: TableMetadata, autoIncrement: string, id: bigint | null): string {
   return String(columns.get(autoIncrement)?.isUnsigned ? BigInt.asUintN(64, id ?? 0n) : BigInt.asIntN(64, id ?? 0n))
 }
 
-/** A unique key that all rows give. One that its column may round only where there is no AUTO_INCREMENT. */
+/**
+ * Returns a unique key for which every row has values, or null if there is none. A key that the column may round is
+ * used only if the table has no AUTO_INCREMENT column.
+ */
 function providedUniqueKey(input: LiteralRows): readonly string[] | null {
   const { table, rows } = input
   const isProvided = (name: string): boolean => {

@@ -1,26 +1,24 @@
 /**
- * The statements of `updateMany` and `addMany`, for rows that fit into one.
+ * Builds the statements of `updateMany` and `addMany`, for a chunk of rows that fits into one statement.
  *
- * The rows come along as a derived table, joined to the table by its key, in the
- * collation of the key column: compared in another one, every row of the table
- * would be read and locked.
+ * The rows are sent as a derived table, which is joined to the target table on the key. The join uses the collation of
+ * the key column, because with any other collation the server would read and lock every row of the table.
  *
- * The server changes a row once in a statement, however many rows find it. The
- * result must be as if they had come one after the other. So unless all keys are
- * distinct for certain, the server groups the rows by key first: additions are
- * summed, and of assignments the last counts. The groups keep the order of the rows,
- * which is the order of the locks.
+ * The server updates a row only once per statement, even if several input rows match it. But the result must be the
+ * same as if the input rows were applied one by one. So unless all keys are certain to be distinct, the server first
+ * groups the input rows by key: additions are summed, and the last assignment wins. The groups keep the order of the
+ * input rows, which determines the order of the locks.
  */
 import { areDistinct, type Column, inColumnCollation, keyConstant, isNonstandardDatetime } from './columns.ts'
 
-/** A literal for each column: first those of the key. */
+/** One row as SQL literals, one per column. The key columns come first. */
 export type Literals = readonly string[]
 
 interface KeyedTable {
   /** The name of the table, quoted. */
   readonly target: string
   readonly key: readonly Column[]
-  /** The names of all columns, quoted: first those of the key. */
+  /** The quoted names of all columns. The key columns come first. */
   readonly names: readonly string[]
   readonly mariadb: boolean
 }
@@ -29,14 +27,17 @@ export interface Change extends KeyedTable {
   readonly mode: 'set' | 'add'
 }
 
-/** `count`, where keys may be given twice: how many rows of the table are `reached`, and how often one is found `again`. */
+/**
+ * Returns the UPDATE statement. If keys may repeat, also returns a `count` query. Its `reached` column is the number of
+ * matched table rows, and its `again` column is the number of repeated matches.
+ */
 export function changeStatements(change: Change, rows: readonly Literals[]): [update: string] | [update: string, count: string] {
   const { mode, target, key, names } = change
   const keyOf = (row: Literals): Literals => row.slice(0, key.length)
   const last = new Map<string, Literals>()
   for (const row of rows) {
     const text = keyOf(row).join()
-    // In the order of the last ones.
+    // Delete before setting, so that the map is ordered by the last occurrence of each key.
     last.delete(text)
     last.set(text, row)
   }
@@ -48,14 +49,17 @@ export function changeStatements(change: Change, rows: readonly Literals[]): [up
   return [distinct ? update(change, [...last.values()]) : updateFrom(change, lastRowsByKey(change, [...last.values()])), count]
 }
 
-/** Selects `wanted` of the row that each of `rows` finds. Their own columns are those of `headrace_given`. */
+/**
+ * Returns a query that selects the `wanted` columns of the table row that each of `rows` matches. The input rows are
+ * available under the alias `headrace_given`.
+ */
 export const lookupStatement = (table: KeyedTable, rows: readonly Literals[], wanted: string): string =>
   `select ${wanted} from (${derivedTable(table, table.names, rows)}) as headrace_given straight_join ${table.target} on ${joinCondition(table)}`
 
-/** For messages. */
+/** Returns the UPDATE statement with placeholders instead of values, for error messages. */
 export const changeShape = (change: Change): string => `update ${change.target} set ${assignments(change, () => '?')}`
 
-/** Of rows whose keys are distinct. */
+/** Returns the UPDATE statement for rows whose keys are distinct. */
 function update(change: Change, rows: readonly Literals[]): string {
   const { target, key, names } = change
   const [row] = rows
@@ -86,7 +90,10 @@ function joinCondition(change: KeyedTable): string {
     .join(' and ')
 }
 
-/** Rows as a select. MySQL has no list of rows that both old and new versions take, so there it is a union. */
+/**
+ * Returns a SELECT that produces the given rows. On MySQL it is a UNION ALL, because no VALUES syntax works on both old
+ * and new versions.
+ */
 function derivedTable({ mariadb }: KeyedTable, names: readonly string[], [first = [], ...others]: readonly Literals[]): string {
   const head = `select ${first.map((value, index) => `${value} as ${names[index]}`).join(', ')}`
   if (others.length === 0) return head
@@ -99,17 +106,17 @@ function numberedRows(change: Change, rows: readonly Literals[]): string {
   return derivedTable(change, [...change.names, 'headrace_place'], withPositions)
 }
 
-/** A row for each key of the select `rows`, with the columns `aggregates`. */
+/** Returns a query that groups the result of the `rows` query by key, and adds the `aggregates` columns. */
 function groupByKey(change: Change, aggregates: readonly string[], rows: string): string {
   const keys = keysOf(change, 'each_row').map((key, index) => `${key} as ${change.names[index]}`)
   return `select ${[...keys, ...aggregates].join(', ')} from (${rows}) as each_row group by ${keys.map((_, index) => index + 1).join(', ')}`
 }
 
 function sumsByKey(change: Change, rows: readonly Literals[]): string {
-  // To add null gives null, and SUM passes it over.
+  // Adding null must result in null, but SUM skips nulls, so check for them explicitly.
   const sum = (name: string): string => `if(count(each_row.${name}) = count(*), sum(each_row.${name}), null) as ${name}`
   const groups = groupByKey(change, change.names.slice(change.key.length).map(sum), numberedRows(change, rows))
-  // A derived table keeps its order only with a limit.
+  // The LIMIT is needed because the server ignores the ORDER BY of a derived table that has no LIMIT.
   return `${groups} order by min(headrace_place) limit ${rows.length}`
 }
 

@@ -1,19 +1,19 @@
 /**
- * Values on their way to MySQL and MariaDB.
+ * Formats values as SQL literals for MySQL and MariaDB.
  *
- * Statements go to the server as text, with each value as a literal: texts by the
- * escaping of the client, numbers exactly. (The server computes with a double
- * where an integer beyond 2^53 or a decimal is bound as a parameter.)
+ * Statements are sent as text, with each value inlined as a literal. Strings are escaped by the client library, and
+ * numbers are written exactly. Bound parameters are not used, because the server computes with a double if an integer
+ * above 2^53 or a decimal is bound as a parameter.
  */
 import type { SqlValue } from '../../contract.ts'
 import { isDate } from '../../../std/date.ts'
 import { invalidValueError } from '../../../connections/constraint-violation.ts'
 import { valueRefusedError } from '../../sql/validation.ts'
 
-/** Escapes a text and puts it in quotes; of the client library. */
+/** The client library's function that escapes a string and puts it in quotes. */
 export type Quote = (text: string) => string
 
-/** A value as a literal that stands anywhere an expression may. What would be stored as something else is refused. */
+/** Formats a value as a literal that is valid wherever an expression is. Throws for a value that the server would not store faithfully. */
 export function literal(value: SqlValue | undefined, where: string, quote: Quote): string {
   switch (typeof value) {
     case 'string':
@@ -32,14 +32,17 @@ export function literal(value: SqlValue | undefined, where: string, quote: Quote
   }
 }
 
-/** The bytes of the widest BIT column. So many may be meant as a number. */
+/** The size of the widest BIT column, in bytes. A byte array up to this size may be intended as a number. */
 const bitBytesMax = 8
 
-/** Beside a number it may be taken for one, and in a union MariaDB keeps its length modulo 65,536, without a warning. */
+/**
+ * Formats bytes as a plain hex literal. Next to a number, the server may interpret such a literal as a number. In a
+ * UNION, MariaDB silently truncates it to its length modulo 65,536.
+ */
 export const hexLiteral = (bytes: Uint8Array): string =>
   `x'${Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('hex')}'`
 
-/** Bytes that are nothing but bytes, of any length. */
+/** Formats bytes of any length as a literal that the server always treats as a binary string. */
 export const bytesLiteral = (bytes: Uint8Array): string => `_binary ${hexLiteral(bytes)}`
 
 export function checkText(text: string, where: string): string {
@@ -48,23 +51,26 @@ export function checkText(text: string, where: string): string {
   return text
 }
 
-/** A moment as DATETIME takes it, in UTC like the session. */
+/** Formats a date for a DATETIME column. The result is in UTC, which is the session's time zone. */
 export function dateText(date: Date, where: string): string {
   if (Number.isNaN(date.getTime())) throw valueRefusedError(date, where)
   return date.toISOString().slice(0, -1).replace('T', ' ')
 }
 
-/** The digits of the longest exact number, and those of them that may stand behind its point. */
+/** The limits of the server's DECIMAL type: the total number of digits, and the number of digits after the decimal point. */
 export const digitsMax = 65
 export const scaleMax = 30
 
-/** An exact number to the server, where it has one that long; else a double, by its exponent. */
+/**
+ * Formats a number as an exact literal if it fits the server's DECIMAL type. Otherwise uses exponent notation, which
+ * the server reads as a double.
+ */
 function numberLiteral(value: number, where: string): string {
   if (!Number.isFinite(value)) throw valueRefusedError(value, where)
   return Math.abs(value) < 1e65 ? numberText(value) : String(value)
 }
 
-/** Written out, but for a number that needs more than `scaleMax` places. */
+/** Formats a number without an exponent, unless it would need more than `scaleMax` decimal places. */
 export function numberText(value: number): string {
   if (Number.isInteger(value)) return Math.abs(value) < 1e21 ? String(value) : String(BigInt(value))
   const text = String(value)

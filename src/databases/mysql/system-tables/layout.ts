@@ -1,22 +1,25 @@
 /**
- * The two layouts of Headrace's tables in MySQL and MariaDB, both of version 1.
- * They hold the same, under other names.
+ * Defines the two layouts of Headrace's tables in MySQL and MariaDB. Both layouts are version 1 and store the same
+ * data, but some table and column names differ.
  *
- * A database keeps the layout that it was made with. ALTER TABLE would wait for
- * every prepared branch, and recovery needs the markers to end those.
+ * A database keeps the layout that it was created with. ALTER TABLE would wait for every prepared branch, while
+ * recovery needs the marker table to finish those branches.
  */
 import type { BranchEnd } from '../../participant-contract.ts'
 import { databaseNameSql, qualifyTable } from './location.ts'
 
 export interface Layout {
-  /** The tables as statements name them: with their database, unless it is the user's (`location.ts`). */
+  /**
+   * The table names as they appear in statements. They are qualified with their database, unless they are in the user's
+   * database (`location.ts`).
+   */
   readonly branches: string
   readonly decisions: string
   readonly epochs: string
   readonly meta: string
-  /** The column of `epochs` with the number of the partition. */
+  /** The column of the `epochs` table that contains the partition number. */
   readonly partitionColumn: string
-  /** The column of a marker that tells how its branch ended, and what stands in it. */
+  /** The column of a marker row that records how its branch ended. `endValues` contains the SQL literals for that column. */
   readonly endColumn: string
   readonly endValues: Readonly<Record<BranchEnd, string>>
 }
@@ -50,11 +53,11 @@ export function layoutsIn(systemDatabase: string | null): Layouts {
   }
 }
 
-/** The names of its tables, without their database. */
+/** Returns the table names of a layout, without the database qualifier. */
 export const tableNamesOf = ({ branches, decisions, epochs, meta }: Layout): string[] =>
   [branches, decisions, epochs, meta].map((table) => table.slice(table.lastIndexOf('.') + 1))
 
-/** A column of a select, for `layoutOf`. */
+/** Returns a select-list expression that detects which layout the database has. `layoutOf` interprets the result. */
 export const layoutColumn = (systemDatabase: string | null): string => `(select count(*) from information_schema.columns
   where table_schema = ${databaseNameSql(systemDatabase)} and table_name = 'headrace_branch' and column_name = 'ending') as is_first`
 

@@ -1,20 +1,24 @@
 /**
- * In which database of the server Headrace's tables are: in the user's, or in the one that
- * `headraceSchema` names. There the comment of `headrace_meta` names the user's database,
- * and the place of the tables: a copy elsewhere has the comment too, and there it says nothing.
+ * Determines which database on the server contains Headrace's tables: the user's database, or the database that
+ * `headraceSchema` names.
  *
- * What must hold:
- * - A database of the user has one set of tables. With a second one, markers and epochs would prove nothing.
- * - A set serves one database of the user: a copy on the same server never takes that of the original.
+ * In the second case, the table comment of `headrace_meta` (the *location note*) names both the user's database and the
+ * location of the tables. A copy of the tables in another database has the same comment, but the comment is ignored
+ * there because the location does not match.
  *
- * An account sees only the tables on which it has a right.
+ * Invariants:
+ * - A user database has only one set of Headrace's tables. With a second set, markers and epochs would prove nothing.
+ * - A set of tables serves only one user database. A copy of that database on the same server never uses the tables of
+ *   the original.
+ *
+ * An account sees only the tables on which it has a privilege.
  */
 import { sqlLiteral } from '../../../connections/migration-steps.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 
 export type QueryFunction = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[]>
 
-/** Throws 'option-invalid'. */
+/** Throws 'option-invalid' unless `name` is a valid database name. */
 export function checkDatabaseName(what: string, name: unknown): asserts name is string {
   if (typeof name === 'string' && /^[\w-]{1,64}$/.test(name)) return
   throw new HeadraceError('option-invalid', `${what} must name a database: up to 64 letters, digits, underscores and hyphens.`)
@@ -22,21 +26,24 @@ export function checkDatabaseName(what: string, name: unknown): asserts name is 
 
 export const quoted = (name: string): string => `\`${name.replaceAll('`', '``')}\``
 
-/** Here and below, a `location` of null is the user's database. */
+/** Qualifies a table name with its database. Throughout this file, a `location` of null means the user's database. */
 export const qualifyTable = (location: string | null, table: string): string => (location === null ? table : `${quoted(location)}.${table}`)
 
-/** Its name, as an expression in SQL. */
+/** Returns an SQL expression for the name of the database at `location`. */
 export const databaseNameSql = (location: string | null): string => (location === null ? 'database()' : sqlLiteral(location))
 
 const noteStart = 'headrace: in '
 const noteMiddle = ' for the database '
 const notePrefix = (locations: readonly string[]): string => noteStart + locations.map(quoted).join(' or ') + noteMiddle
 
-/** A statement as an expression in SQL: `statement` with the comment that names the user's database, and holds in `locations`. */
+/**
+ * Returns an SQL expression that builds `statement` with a table comment appended. The comment names the user's
+ * database, and is valid while the table is in one of `locations`.
+ */
 export const withNote = (statement: string, locations: readonly string[]): string =>
   `concat(${sqlLiteral(`${statement} comment = `)}, quote(concat(${sqlLiteral(notePrefix(locations))}, database())))`
 
-/** As the server compares names of databases, whatever the collations are. */
+/** Normalizes a database name in SQL, so that names compare as the server compares database names, regardless of collations. */
 const comparable = (name: string): string => `if(@@lower_case_table_names, cast(lower(${name}) as binary), cast(${name} as binary))`
 const sameNameSql = (a: string, b: string): string => `(${comparable(a)} = ${comparable(b)})`
 
@@ -48,18 +55,21 @@ const isOursSql = sameNameSql(servedDatabase, 'database()')
 const isInSql = (location: string | null): string => sameNameSql('table_schema', databaseNameSql(location))
 const metaTablesSql = "information_schema.tables where table_name = 'headrace_meta'"
 
-/** A condition in SQL: tables in `location` would be a second set, or those of another database. */
+/**
+ * Returns an SQL condition that is true if `location` cannot be used: the user's database has Headrace's tables
+ * elsewhere, or the tables in `location` belong to another database.
+ */
 export const isMisplacedSql = (location: string | null): string =>
   `exists (select 1 from ${metaTablesSql} and ${isOursSql} <> ${isInSql(location)})`
 
 export interface TableLocations {
-  /** The user's database. */
+  /** The name of the user's database. */
   readonly database: string
   readonly location: string
-  /** The database whose tables are in the place; null when none are. */
+  /** The user database that the tables in `location` belong to, or null if `location` contains none of Headrace's tables. */
   readonly servedDatabase: string | null
   readonly isForeign: boolean
-  /** Other databases that have tables for the user's. */
+  /** The databases other than `location` that contain Headrace's tables for the user's database. */
   readonly otherLocations: readonly string[]
 }
 
@@ -79,7 +89,10 @@ export async function findTableLocations(query: QueryFunction, location: string 
   }
 }
 
-/** Why the place cannot be used, nor tables be made there; null when it can. */
+/**
+ * Returns an error that explains why Headrace's tables cannot be used or created in the configured location. Returns
+ * null if the location is usable.
+ */
 export function locationError(
   name: string,
   { database, location, servedDatabase, isForeign, otherLocations }: TableLocations,
@@ -101,7 +114,7 @@ export function locationError(
 
 export const grantRemedy = (location: string): string => `grant select, insert, update, delete on ${quoted(location)}.* to the account`
 
-/** Throws 'tables-outdated' and 'tables-missing' unless the tables of the user's database are in `location`. */
+/** Throws 'tables-outdated' or 'tables-missing' unless `location` contains Headrace's tables for the user's database. */
 export async function assertTablesIn(query: QueryFunction, name: string, location: string): Promise<void> {
   const locations = await findTableLocations(query, location)
   const refusal = locationError(name, locations)

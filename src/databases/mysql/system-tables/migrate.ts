@@ -1,4 +1,7 @@
-/** Makes, upgrades and moves the tables, on a connection of its own with an account that may. */
+/**
+ * Creates, upgrades and moves Headrace's tables. The work runs on a dedicated connection, whose account must have the
+ * necessary privileges.
+ */
 import type { Connection, Pool } from 'mysql2/promise'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Lifetime } from '../../../std/async/lifetime.ts'
@@ -15,9 +18,9 @@ import { type QueryFunction, findTableLocations, isMisplacedSql, locationError, 
 import { createMetaWithNoteSql, systemTablesIn } from './tables.ts'
 import { lockMysqlSteps, mysqlScript, dynamicSql, runMysqlSteps } from '../../../connections/mysql/migration-steps.ts'
 
-/** How long one try waits for a table, in seconds: the shortest wait that MySQL has. */
+/** How long one attempt waits for a table lock, in seconds. This is the shortest wait that MySQL supports. */
 const schemaWaitS = 1
-/** How long it is tried while a table is in use, in milliseconds. */
+/** How long a migration is retried while a table is locked, in milliseconds. */
 const maxElapsedMs = 60_000
 
 export interface MigrateOptions {
@@ -28,7 +31,7 @@ export interface MigrateOptions {
   readonly connectTimeoutMs: number
 }
 
-/** A script cannot raise an error, so it fails by a column whose name tells why. */
+/** An SQL script cannot raise an error directly, so this statement selects a nonexistent column whose name is the error message. */
 const failingStatement = "'select `The tables of Headrace are elsewhere, or of another database: see headrace migrate --check`'"
 
 export function migrationText({ schema, headraceSchema: systemDatabase }: MigrateOptions): string {
@@ -43,18 +46,18 @@ export function migrationText({ schema, headraceSchema: systemDatabase }: Migrat
 export const migrateDatabase = (options: MigrateOptions, context: ErrorContext, lifetime: Lifetime): Promise<void> =>
   inMigrationSession(options, context, lifetime, (query) => applyMigration(query, context.name, options))
 
-/** Gives what was done, in sentences. */
+/** Moves Headrace's tables to the database `to`. Returns messages that describe what was done. */
 export async function moveDatabase(options: MigrateOptions, context: ErrorContext, lifetime: Lifetime, to: string): Promise<string[]> {
   const messages: string[] = []
   await inMigrationSession(options, context, lifetime, async (query) => {
-    // MariaDB waits for a prepared branch without a session as for a row.
+    // MariaDB applies the row lock timeout when it waits for a prepared branch that has no session.
     await query(`set session innodb_lock_wait_timeout = ${schemaWaitS}`)
     messages.push(...(await moveTables(query, context.name, options.headraceSchema, to)))
   })
   return messages
 }
 
-/** Under the lock of migrations, and again while a table is in use. */
+/** Runs `work` on a dedicated connection while holding the migration lock. Retries while another session has locked a table. */
 function inMigrationSession(
   options: MigrateOptions,
   context: ErrorContext,
@@ -68,7 +71,8 @@ function inMigrationSession(
   }
   const run = async (connection: Connection): Promise<void> => {
     const query: QueryFunction = async (text) => (await connection.query(text))[0] as Record<string, unknown>[]
-    // A COMMIT that began the next transaction would leave the rows of the schema uncommitted.
+    // Reset `completion_type`, because a COMMIT that chains a new transaction would leave the rows that the user's `schema`
+    // inserts uncommitted.
     await query(`set session lock_wait_timeout = ${schemaWaitS}, session completion_type = 0, ${inUtf8mb4}`)
     await lockMysqlSteps(query, database, schemaWaitS)
     await work(query)
@@ -103,12 +107,12 @@ async function applyMigration(
   if (!(await checkLocation()) && systemDatabase !== null) {
     await createDatabaseIfMissing(query, name, systemDatabase)
     await runDynamicSql(query, createMetaWithNoteSql(systemDatabase))
-    // The migration of another database may have been faster.
+    // Check again, because a concurrent migration of another user database may have claimed the location first.
     await checkLocation()
   }
   const layouts = layoutsIn(systemDatabase)
   const tables = systemTablesIn(systemDatabase)
-  // Step 1 would add a table that the first layout does not use.
+  // Skip migration step 1 if the database has the older layout, because the step would add a table that this layout does not use.
   const isCurrent = layoutOf((await query(`select ${layoutColumn(systemDatabase)}`))[0], layouts) === layouts.current
   await runMysqlSteps(query, isCurrent ? tables : { ...tables, steps: tables.steps.slice(1) }, `MySQL '${name}'`, schemaWaitS)
   if (schema !== null) await query(withAppSchema('', schema))

@@ -1,7 +1,7 @@
 /**
- * Moves Headrace's tables to another database of the server (`location.ts`), by one RENAME TABLE: all or none.
- * The note is written before, and is true in both places. A node that runs all the same finds its
- * tables missing, and writes nothing.
+ * Moves Headrace's tables to another database on the same server, atomically, with one RENAME TABLE. The table comment
+ * that records their location (`location.ts`) is written first, and is valid in both the old and the new database. If a
+ * node is still running during the move, it finds its tables missing and writes nothing.
  */
 import { errno, errnoOf } from '../../../connections/mysql/errors.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
@@ -10,13 +10,13 @@ import { ownerSessionsQuery } from '../orphaned-sessions.ts'
 import { type QueryFunction, findTableLocations, locationError, quoted, qualifyTable, withNote } from './location.ts'
 import { parseXaRecover } from '../prepared-branches.ts'
 
-/** Names that a refusal lists. */
+/** The maximum number of names that an error message lists. */
 const namesMax = 10
 
-/** The error of the server for an account that may not. */
+/** The server's error number for an account that is denied access to a database. */
 const databaseDeniedErrno = 1044
 
-/** Only when it is missing: the statement needs the right to create it even when it exists. */
+/** Creates the database only if it is missing. CREATE DATABASE IF NOT EXISTS requires the CREATE privilege even if the database exists. */
 export async function createDatabaseIfMissing(query: QueryFunction, name: string, location: string): Promise<void> {
   if ((await query(`select 1 from information_schema.schemata where schema_name = '${location}'`)).length > 0) return
   try {
@@ -30,13 +30,15 @@ export async function createDatabaseIfMissing(query: QueryFunction, name: string
   }
 }
 
-/** Runs the statement that an expression in SQL gives. */
+/** Evaluates an SQL expression, and runs the resulting string as a statement. */
 export const runDynamicSql = async (query: QueryFunction, text: string): Promise<unknown> =>
   query(String((await query(`select ${text} as text`))[0]?.['text']))
 
 /**
- * Only to the `location` in which the handle looks for them. Gives what was done: nothing when they are there, or nowhere.
- * Throws 'option-invalid', 'tables-outdated', and 'engine-refused' while they are in use.
+ * Moves Headrace's tables to `to`, which must be the `location` that the handle is configured with. Returns messages
+ * that describe what was done. The list is empty if the tables are already there or do not exist.
+ *
+ * Throws 'option-invalid' or 'tables-outdated' for a wrong location, and 'engine-refused' while the tables are in use.
  */
 export async function moveTables(query: QueryFunction, name: string, location: string | null, to: string): Promise<string[]> {
   const locations = await findTableLocations(query, location)
@@ -57,7 +59,7 @@ export async function moveTables(query: QueryFunction, name: string, location: s
     const examples = names.slice(0, namesMax).join(', ')
     throw new HeadraceError('engine-refused', `Headrace's tables in MySQL '${name}' were not moved: ${what} (${examples}). ${remedy}`)
   }
-  // What a prepared branch has written is not committed.
+  // Use READ UNCOMMITTED to see the marker rows of prepared branches, which are not committed yet.
   await query('set session transaction isolation level read uncommitted')
   refuse('nodes use them', await findRunningOwners(query, layout.epochs), 'Stop the nodes first.')
   refuse(
@@ -73,7 +75,7 @@ export async function moveTables(query: QueryFunction, name: string, location: s
   return [`Moved the tables of Headrace from ${from} to ${to}.`]
 }
 
-/** The deployments whose owner has a session that this account can see. */
+/** Returns the deployments whose owner has a session that is visible to this account. */
 async function findRunningOwners(query: QueryFunction, epochs: string): Promise<string[]> {
   const rows = await query(`select distinct cast(deployment as char) as deployment from ${epochs}`)
   const running: string[] = []
@@ -82,10 +84,14 @@ async function findRunningOwners(query: QueryFunction, epochs: string): Promise<
   return running
 }
 
-/** The server lists the branches of all its databases: ours are those with a marker here. */
+/**
+ * Returns the gids of this database's prepared branches. The server lists the branches of all its databases, so only
+ * the branches with a marker in this database count.
+ */
 async function findPreparedGids(query: QueryFunction, branches: string): Promise<string[]> {
   const listed = await query('xa recover').catch((error: unknown) => {
-    // MySQL, for an account that may not list them. There RENAME TABLE waits for a prepared branch.
+    // MySQL returns this error if the account may not list prepared branches. Ignoring it is safe, because on MySQL RENAME TABLE
+    // waits for a prepared branch.
     if (errnoOf(error) === errno.xaFailed) return []
     throw error
   })

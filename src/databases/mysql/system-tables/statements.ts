@@ -1,4 +1,4 @@
-/** The statements on Headrace's own tables in MySQL and MariaDB (`tables.ts`). */
+/** Builds the statements that read and write Headrace's own tables in MySQL and MariaDB (`tables.ts`). */
 import { checkInteger } from '../../../std/options/bounds.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { BranchEnd, Decision, PartitionEpoch } from '../../participant-contract.ts'
@@ -7,37 +7,50 @@ import { checkGid, decisionColumns, epochOutdatedError } from '../../sql/system-
 import type { Layout } from './layout.ts'
 import type { Quote } from '../methods/values.ts'
 
-/** Epochs that one statement takes. */
+/** The maximum number of epochs in one statement. */
 const epochsMax = 10_000
-/** With the name of a handle, which has at most 32 letters, it fits in its column. */
+/**
+ * The maximum length of a deployment name. The name must fit in its column together with the handle's name, which has
+ * at most 32 characters.
+ */
 const deploymentLengthMax = 160
 
-/** The name of a branch on the server: its gid, and the participant, since two of them may be one server. */
+/**
+ * Returns the XA id of a branch. The id contains the participant's name as well as the gid, because two participants
+ * may be on the same server.
+ */
 export const xidOf = (gid: string, participant: string): string => `'${gid}','${participant}'`
 
 export const markerInsert = (layout: Layout, gid: string, participant: string, end: BranchEnd): string =>
   `insert into ${layout.branches} (gid, participant, ${layout.endColumn}, session) values (${xidOf(gid, participant)}, ${layout.endValues[end]}, connection_id())`
 
-/** Takes the marker as aborted unless there is one; waits for a branch that has written it and not ended. */
+/**
+ * Returns a statement that inserts an 'aborted' marker unless the branch already has a marker. The statement waits for
+ * a branch that has written its marker and has not ended yet.
+ */
 export const markerSettle = (layout: Layout, gid: string, participant: string): string =>
   `insert into ${layout.branches} (gid, participant, ${layout.endColumn}, session) values (${xidOf(gid, participant)}, ${layout.endValues.aborted}, 0) on duplicate key update gid = gid`
 
 export const markerRead = (layout: Layout, gid: string, participant: string): string =>
   `select ${layout.endColumn} = ${layout.endValues.committed} as committed, session from ${layout.branches} where gid = '${gid}' and participant = '${participant}'`
 
-/** The gids of a list that the participant has committed. */
+/** Returns a query for the gids in `list` that the participant has committed. */
 export const markedRead = (layout: Layout, list: string, participant: string): string =>
   `select gid from ${layout.branches} where participant = '${participant}' and ${layout.endColumn} = ${layout.endValues.committed} and gid in (${list})`
 
 /**
- * Deletes the rows of these quoted gids, each by its key; the table is called `kept`. With `gid in (…)`
- * the server would rather scan a small table, and wait for the marker of every prepared branch.
+ * Returns a statement that deletes the rows of these quoted gids by primary key lookups. The table has the alias
+ * `kept`. With `gid in (…)`, the server would prefer to scan a small table, and would then wait for the locked marker
+ * of every prepared branch.
  */
 export const deleteByGid = (table: string, gids: readonly string[]): string =>
   `delete kept from (${gids.map((gid) => `select _ascii${gid} collate ascii_bin as gid`).join(' union all ')}) as asked
     straight_join ${table} as kept force index (primary) on kept.gid = asked.gid`
 
-/** The marker, and whether the session that wrote it is there, for a look at what is not committed. */
+/**
+ * Returns a query for the session that wrote a marker, and whether that session is still connected. Run it under READ
+ * UNCOMMITTED to see uncommitted markers.
+ */
 export const markerWriterQuery = (layout: Layout, gid: string, participant: string): string =>
   `select session, (select count(*) from information_schema.processlist where id = session) as connected
     from ${layout.branches} where gid = '${gid}' and participant = '${participant}'`
@@ -48,16 +61,15 @@ export function decisionInsert(layout: Layout, { gid, verdict, participants, dec
 }
 
 /**
- * Raises the epochs and keeps their rows until the branch ends; then reads what
- * they are.
+ * Returns two statements. The first raises the epochs, and locks their rows until the branch ends. The second reads the
+ * resulting epochs.
  *
- * - Each handle has rows of its own: the branches that one transaction has in one
- *   database must not wait for each other.
- * - The rows are kept exclusively, since MariaDB gives shared locks back when a
- *   branch is prepared.
- * - The insert comes first: reading a row that is missing would lock the gap, and
- *   two first writers would block each other.
- * - In order of key, so that two branches do not wait for each other.
+ * - Each handle has separate rows, because the branches of one transaction in the same database must not wait for each
+ *   other.
+ * - The rows are locked exclusively, because MariaDB releases shared locks when a branch is prepared.
+ * - The insert comes first. Reading a missing row would take a gap lock, and two sessions that both insert the first
+ *   row would block each other.
+ * - The rows are locked in key order, so that two branches cannot deadlock.
  */
 export function epochStatements(
   { epochs: table, partitionColumn }: Layout,
@@ -78,12 +90,12 @@ export function epochStatements(
   ]
 }
 
-/** After they were raised: throws 'epoch-outdated' when a higher epoch was seen than one of these. */
+/** Checks the stored epochs after raising them. Throws 'epoch-outdated' if a stored epoch is higher than the requested epoch. */
 export function checkEpochs(epochs: readonly PartitionEpoch[], rows: readonly Row[], name: string): void {
   refuseWhere(epochs, rows, name, (highest, epoch) => highest !== epoch)
 }
 
-/** The same before they are raised. */
+/** Checks the stored epochs before raising them. Throws 'epoch-outdated' if a stored epoch is higher than the requested epoch. */
 export function refuseOutdated(epochs: readonly PartitionEpoch[], rows: readonly Row[], name: string): void {
   refuseWhere(epochs, rows, name, (highest = 0, epoch) => highest > epoch)
 }

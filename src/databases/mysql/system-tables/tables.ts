@@ -1,7 +1,7 @@
 /**
- * Headrace's own tables in MySQL and MariaDB, as steps (`connections/migration-steps.ts`).
- * Version 1 has two layouts (`layout.ts`), and a further step must fit both,
- * and name its table by `qualifyTable`.
+ * Defines Headrace's own tables in MySQL and MariaDB, as migration steps (`connections/migration-steps.ts`). Version 1
+ * has two layouts (`layout.ts`). Any later step must work on both layouts, and must name its tables with
+ * `qualifyTable`.
  */
 import type { Tables } from '../../../connections/migration-steps.ts'
 import { systemTablesSql } from '../../sql/system-tables.ts'
@@ -13,17 +13,17 @@ const tablesOfVersion1 = systemTablesSql({
   integer: 'bigint',
   flag: 'boolean',
   now: 'timestamp(3) not null default current_timestamp(3)',
-  // Whatever the default of the server is: a marker that is not in the transaction proves nothing.
+  // Use InnoDB regardless of the server's default engine. A marker row proves a commit only if it is part of the transaction.
   options: ' engine=InnoDB',
   marker: `
   -- The connection that wrote it, while the branch is not committed; 0: nobody's branch.
   session bigint unsigned not null,`,
 })
 
-/** The first layout calls the row 'version', and has a text in it. */
+/** Selects the row that stores the version of the tables. In the older layout, the row is named 'version' and its value is a string. */
 const versionRowCondition = "name in ('tables', 'version')"
 
-/** In a database of the server; null for the user's. */
+/** Returns the definition of Headrace's tables in the given database. Null means the user's database. */
 export function systemTablesIn(systemDatabase: string | null): Tables {
   const meta = qualifyTable(systemDatabase, 'headrace_meta')
   return {
@@ -42,6 +42,9 @@ export function systemTablesIn(systemDatabase: string | null): Tables {
   }
 }
 
-/** Makes `headrace_meta` with its note, so that it is never there without. A statement as an expression in SQL. */
+/**
+ * Returns an SQL expression that builds the CREATE TABLE statement for `headrace_meta`. The statement includes the
+ * comment that names the user's database, so the table never exists without that comment.
+ */
 export const createMetaWithNoteSql = (systemDatabase: string): string =>
   withNote(systemTablesIn(systemDatabase).steps[0]?.sql.split(';', 1)[0] ?? '', [systemDatabase])

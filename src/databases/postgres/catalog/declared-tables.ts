@@ -1,4 +1,4 @@
-/** Describes the tables that an app declares with `table()`, from PostgreSQL's catalog. */
+/** Reads the definitions of the tables that an app declares with `table()` from the PostgreSQL catalog. */
 import { versionCheck } from '../../../connections/postgres/errors.ts'
 import { runQuery, columnSchemasOf } from '../../sql/table-schema.ts'
 import * as types from '../../sql/value-types.ts'
@@ -6,8 +6,9 @@ import type { ForeignKey, TableCatalog, ValueType } from '../../table-contract.t
 import { literal } from '../methods/values.ts'
 
 /**
- * Every change of a table's definition rewrites one of these catalog rows, and so changes its `xmin`. That includes
- * the foreign keys of other tables, which put triggers on their parent.
+ * Builds an SQL expression that changes whenever a table's definition changes. Every such change rewrites one of these
+ * catalog rows, which changes the row's `xmin`. This includes foreign keys from other tables, because they add triggers
+ * to the referenced table.
  */
 const versionOf = (oid: string): string => `concat_ws(' ', ${oid}::oid, (select xmin from pg_class where oid = ${oid}),
   (select sum(xmin::text::bigint) from pg_attribute where attrelid = ${oid} and attnum > 0),
@@ -97,7 +98,8 @@ export const tableCatalog: TableCatalog = {
     }
   },
 
-  // The statement may travel with COMMIT, so a difference must make it fail on the server.
+  // This statement may be sent in the same message as COMMIT. So if a table definition has changed, the statement must fail on
+  // the server, which prevents the commit.
   verify(database, tables) {
     const conditions = tables.map(
       ({ name, identity, version }) => `${oidOf(name)} = ${identity}::oid and ${versionOf(identity)} = '${version}'`,
@@ -112,11 +114,17 @@ export const tableCatalog: TableCatalog = {
   },
 }
 
-/** An entry of a B-tree holds 2,704 bytes. Only the database can tell whether a longer value fits after compression. */
+/**
+ * The maximum length of an indexed value that is assumed to fit into the index. A B-tree entry holds 2,704 bytes, and
+ * only the database knows whether a longer value fits after compression.
+ */
 const indexedLengthMax = 600
 const timestampMsMax = Date.UTC(10_000, 0, 1)
 
-/** Outside of printable ASCII, case depends on the locale. In Turkish, even the lower case of I does. */
+/**
+ * Converts a string to lower case, or returns null if the result depends on the locale. That applies to all characters
+ * outside of printable ASCII, and to the letter I, which has a different lower case in Turkish.
+ */
 const foldCase = (stored: string): string | null => (/^[ -HJ-~]*$/.test(stored) ? stored.toLowerCase() : null)
 
 function valueTypeOf({ type, labels, isExact, isIndexed }: TableDescription['columns'][number]): ValueType {

@@ -1,24 +1,34 @@
-/** The columns and unique keys of the app's tables: read once per table, and again when a statement shows that they have changed. */
+/**
+ * Caches the column types and unique keys of the app's tables. A table's metadata is read once, and is reloaded when a
+ * statement shows that the table has changed.
+ */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row } from '../../contract.ts'
 import type { PostgresConnection } from '../../../connections/postgres/connection.ts'
 
 export interface ColumnType {
-  /** As it is written in a cast. */
+  /** The type name, as it is written in a cast. */
   readonly type: string
-  /** Its values travel as an array of texts: an array of arrays is another thing, one of boxes is written without commas, and UNNEST spreads a composite. */
+  /**
+   * True if the column's values must be sent as a `text[]` parameter, and cast afterwards. This is needed for arrays
+   * (an array of arrays is one multidimensional array), for boxes (their arrays are not comma-separated), and for
+   * composite types (UNNEST expands them into columns).
+   */
   readonly viaText: boolean
-  /** Two values are equal exactly when they are the same text. */
+  /** True if two values of the column are equal exactly when their text forms are identical. */
   readonly isExact: boolean
-  /** As it is written after COLLATE, with "C" for that of the database; null: the type has none. */
+  /**
+   * The collation name, as it is written after COLLATE. "C" is used in place of the database's default collation. Null
+   * if the type has no collation.
+   */
   readonly collation: string | null
-  /** Its type brings another collation than the column has. */
+  /** True if the column's type has its own collation, and the column uses a different collation. */
   readonly overridesCollation: boolean
-  /** The expression that a new row gets where the column is not given. */
+  /** The SQL expression for the column's value in a new row that omits the column. */
   readonly defaultSql: string
-  /** `otherwise` is made of other columns. */
+  /** True for a generated column, whose `defaultSql` is computed from other columns. */
   readonly isGenerated: boolean
-  /** It may be set to itself, and neither a unique index nor a trigger names it. */
+  /** True if an UPDATE may set the column to its current value, and no unique index or trigger lists the column. */
   readonly allowsNoopUpdate: boolean
 }
 
@@ -26,18 +36,21 @@ export type TableTypes = ReadonlyMap<string, ColumnType>
 
 export interface UniqueKey {
   readonly columns: readonly string[]
-  /** Of a partial index; null: it has all rows. */
+  /** The WHERE condition of a partial index, or null if the index covers all rows. */
   readonly predicate: string | null
   readonly isPrimary: boolean
 }
 
 export interface TableMetadata {
   readonly types: TableTypes
-  /** Those that are made of columns alone. */
+  /** The unique indexes on plain columns. Indexes on expressions are not included. */
   readonly uniqueKeys: readonly UniqueKey[]
 }
 
-/** The columns of one table, by name, with their types; each has all unique keys beside it. `$1`: the quoted name. */
+/**
+ * Selects one row per column of a table, with the column's name and type. Every row also contains all unique keys of
+ * the table. `$1` is the quoted table name.
+ */
 const typesQuery = `
 select a.attname as name, format_type(a.atttypid, -1) as type, t.typcategory in ('A', 'C') or t.typdelim <> ',' as is_array,
   coalesce(c.collisdeterministic, true)
@@ -57,22 +70,28 @@ from pg_attribute a join pg_type t on t.oid = a.atttypid left join pg_collation 
   left join pg_attrdef d on d.adrelid = a.attrelid and d.adnum = a.attnum
 where a.attrelid = to_regclass($1) and a.attnum > 0 and not a.attisdropped`
 
-/** Tables kept; an app has fewer. */
+/** The maximum number of tables in the cache. An app is expected to have fewer tables. */
 const tablesMax = 1_000
 
-/** SQLSTATEs of statements that may have been made for other types, or for another table: 22 is a value that does not fit. */
+/**
+ * The SQLSTATE codes which suggest that a statement was built from outdated column types, or for a table that has since
+ * been replaced. Class 22 means that a value does not fit its type.
+ */
 const staleTypeStates = /^(22...|3F000|42703|42704|42804|42883|42P01|42P10|42P21|XX000)$/
 
-/** A row that was changed twice, and a duplicate key: an upsert may have been made for other partial indexes. */
+/**
+ * The SQLSTATE codes for a row that was changed twice and for a duplicate key. They suggest that an upsert was built
+ * for partial indexes that have since changed.
+ */
 const staleIndexStates = /^(21000|23505)$/
 
 export class TableMetadataCache {
   readonly #tables = new Map<string, TableMetadata>()
 
   /**
-   * `table` is quoted. Looked up when one of `columns` is not known: it may have
-   * been added since. Asked through the connection of the branch, which may be the
-   * only one there is.
+   * Returns the metadata of a table, whose name must be quoted. Reloads the metadata if one of `columns` is unknown,
+   * because the column may have been added recently. The catalog query uses the caller's connection, because the pool
+   * may have no other connection.
    */
   async get(table: string, columns: readonly string[], connection: PostgresConnection, deadlineMs: number): Promise<TableMetadata> {
     const cached = this.#tables.get(table)
@@ -87,7 +106,7 @@ export class TableMetadataCache {
     return found
   }
 
-  /** Forgets a table if its statement may have failed by what was remembered of it, and says whether it may have. */
+  /** Invalidates a table's cached metadata if stale metadata may have caused the error. Returns true in that case. */
   invalidateOnError(error: unknown, table: string): boolean {
     if (!HeadraceError.is(error)) return false
     const quoted = `"${table.replace('.', '"."')}"`

@@ -1,20 +1,21 @@
 /**
- * Which rows of one call are for the same key. The column says so, by its type, its
- * collation and its precision; the values of a parameter have only the first.
+ * Determines which input rows of one call have the same key. Equality depends on the key column's type, collation and
+ * precision, but the values of a parameter carry only the type.
  *
- * Collation and precision are taken from the table when the statement runs, so a
- * migration that changes them is followed at once.
+ * The generated SQL reads the collation and the precision from the table at execution time, so a migration that changes
+ * them takes effect immediately.
  */
 import type { Row } from '../../contract.ts'
 import type { ColumnType, TableTypes } from '../catalog/table-metadata.ts'
 
-/** False only when it is sure without the server that no two rows are for one key. */
+/** Returns true if two of the rows may have the same key. Returns false only if duplicates can be ruled out without querying the server. */
 export function mayHaveDuplicateKeys(key: readonly string[], rows: readonly Row[], types: TableTypes): boolean {
   if (rows.length < 2) return false
   for (const column of key) {
     const columnType = types.get(column)
     if (columnType?.isExact !== true) return true
-    // The text '01' and the number 1 are one key of a column of integers, a date and its text one of a column of texts.
+    // Different JavaScript values can be the same key. In an integer column, the string '01' equals the number 1. In a text
+    // column, a date equals its string form.
     const ambiguousType = columnType.type.includes('int') ? 'string' : 'object'
     if (rows.some((row) => typeof row[column] === ambiguousType)) return true
   }
@@ -23,29 +24,32 @@ export function mayHaveDuplicateKeys(key: readonly string[], rows: readonly Row[
   return seen.size < rows.length
 }
 
-/** Rows as a statement unnests them, numbered by `nth`. */
+/** Describes the input rows that a statement expands with UNNEST. The column `nth` numbers the rows. */
 export interface InputRows {
-  /** Quoted. */
+  /** The quoted table name. */
   readonly table: string
-  /** Plain names. */
+  /** The unquoted names of the key columns. */
   readonly key: readonly string[]
   readonly rows: readonly Row[]
   readonly types: TableTypes
-  /** The name of a column among the unnested ones. */
+  /** Returns the alias that a column has in the output of UNNEST. */
   aliasOf(column: string): string
 }
 
 export interface KeyGroups {
-  /** What follows GROUP BY. */
+  /** The list of expressions for the GROUP BY clause. */
   readonly groupBy: string
-  /** What is selected for each column of the key. */
+  /** The SELECT expression for each key column. */
   readonly keys: ReadonlyMap<string, string>
 }
 
-/** Types of which equal values cannot be told apart, unlike 'Ann' and 'ann', or 1.5 and 1.50. */
+/**
+ * The types whose equal values are always identical. In other types, equal values can differ in form, such as 'Ann' and
+ * 'ann', or 1.5 and 1.50.
+ */
 const canonicalTypes = new Set(['uuid', 'date', 'bytea', 'boolean'])
 
-/** By type, the function that rounds a value as a column of some precision does. */
+/** Maps each type to the PostgreSQL function that rounds a value to a column's precision. */
 const roundingFunctions: ReadonlyMap<string, string> = new Map([
   ['numeric', 'numeric'],
   ['timestamp without time zone', 'timestamp'],
@@ -55,7 +59,11 @@ const roundingFunctions: ReadonlyMap<string, string> = new Map([
   ['interval', 'interval'],
 ])
 
-/** Keys that are 'found' are compared as they are given. Those that are 'stored' are rounded first, and the first spelling stays. */
+/**
+ * Builds the SQL that groups the input rows by key. With 'found', the keys are used to find rows, and are compared as
+ * given. With 'stored', the keys will be inserted, so they are first rounded to the column's precision. If equal keys
+ * differ in form, the form of the first row is stored.
+ */
 export function groupsOf(input: InputRows, use: 'found' | 'stored'): KeyGroups {
   const groupBy: string[] = []
   const keys = new Map<string, string>()
@@ -71,10 +79,16 @@ export function groupsOf(input: InputRows, use: 'found' | 'stored'): KeyGroups {
   return { groupBy: groupBy.join(', '), keys }
 }
 
-/** Follows a value whose type brings another collation than its column has: the server would not choose between them. */
+/**
+ * Returns the COLLATE clause to append to a value if its type and its column have different collations. Without the
+ * clause, the server refuses to choose between the two collations.
+ */
 export const collateClause = ({ overridesCollation, collation }: ColumnType): string => (overridesCollation ? ` collate ${collation}` : '')
 
-/** A value in the collation of its column, where that may matter. An expression has the collation of its part that has one. */
+/**
+ * Returns an SQL expression for the value in its column's collation, if the collation can affect comparisons. The
+ * COALESCE works because an expression inherits the collation of the operand that has one.
+ */
 export function inColumnCollation(value: string, table: string, column: string, columnType: ColumnType): string {
   if (columnType.overridesCollation) return `${value}${collateClause(columnType)}`
   return columnType.collation === null || columnType.isExact ? value : `coalesce(${value}, (select "${column}" from ${table} where false))`
@@ -87,7 +101,10 @@ function asInColumn({ table, aliasOf }: InputRows, column: string, columnType: C
   return `pg_catalog.${round}(${value}, (select atttypmod from pg_attribute where attrelid = '${table}'::regclass and attname = '${column}'))`
 }
 
-/** GROUP BY takes nulls for equal. A unique key does not, unless it is NULLS NOT DISTINCT, which servers before 15 do not know. */
+/**
+ * Returns a GROUP BY expression that keeps rows with a null key in separate groups. GROUP BY treats nulls as equal, but
+ * a unique index does so only with NULLS NOT DISTINCT. Servers before PostgreSQL 15 do not have that option.
+ */
 function nullsDistinctSql({ table, key, aliasOf }: InputRows): string {
   const numbers = `select attnum from pg_attribute where attrelid = indrelid and attname in ('${key.join("', '")}')`
   const notDistinct = `select from pg_index i where indrelid = '${table}'::regclass and to_jsonb(i) ->> 'indnullsnotdistinct' = 'true'

@@ -1,25 +1,22 @@
 /**
- * The bulk verbs as one statement each, whatever the number of rows: the rows
- * travel as one array per column, of the type that the column has in the
- * catalog, and are unnested by the server. A row alone travels as its values: its
- * statement is planned and run faster.
+ * Translates each bulk database method, such as `insertMany`, into one statement for any number of rows. The rows are
+ * sent as one array per column, and the server expands them with UNNEST. Each array has the type that the catalog
+ * reports for its column. A single row is sent as plain values, because such a statement is faster to plan and run.
  *
- * Rows count one by one, in their order, as if each were a statement of its own:
- * of two rows for one key the later one wins, amounts to add are summed up. A
- * statement that changes a row twice cannot do that, so rows that may share a
- * key are first brought together by the server, which knows what is equal
+ * The result must be the same as if each row were written by its own statement, in order. If two rows have the same
+ * key, the later row wins, and amounts to add are summed. One statement cannot change a row twice, so rows that may
+ * share a key are merged first. The server does the merging, because only the server knows which keys are equal
  * (`duplicate-keys.ts`).
  *
- * Types are remembered, and another program may change a column at any time: a
- * value would be cast to the old type first, and lose what that does not hold. So
- * each statement names the types that it was made for, in a condition that the
- * server checks when it parses the statement, and that is true before it is
- * planned. A column of another type makes the statement fail before it has done
- * anything. The condition is no WITH, which tables with rules refuse.
+ * Column types are cached, but another program may alter a column at any time. A value would then be cast to the old
+ * type first, and could lose data. To prevent this, each statement contains a type guard: a WHERE condition that lists
+ * the expected column types. The server checks the guard when it parses the statement, and reduces it to true before
+ * planning. If a column has another type, the statement fails before it has any effect. The guard is not a WITH clause,
+ * because tables with rules reject WITH.
  *
- * RETURNING cannot name the given row that it belongs to. But the server takes one
- * given row, writes it and returns it before it takes the next. So the condition
- * notes the place of each in a setting of the transaction, and RETURNING reads that.
+ * RETURNING cannot refer to the input row that produced a result row. However, the server reads, writes and returns one
+ * input row before it reads the next. So the WHERE condition stores each input row's position in a transaction-local
+ * setting, and RETURNING reads that setting.
  */
 import type { Row, SqlValue, InternalSelectOptions } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
@@ -43,13 +40,16 @@ export interface StatementResult {
 export interface Statement {
   readonly text: string
   readonly values: readonly (string | Buffer | null)[]
-  /** Further values that it runs with, one after the other, before `values` (`partial-indexes.ts`). */
+  /**
+   * Additional parameter lists, for an upsert that runs row by row (`partial-indexes.ts`). The statement runs once with
+   * each list, in order, and finally with `values`.
+   */
   readonly earlierValues?: readonly Statement['values'][]
-  /** Whether it may return rows. */
+  /** True if the statement may return rows. */
   readonly rows: boolean
-  /** What the verb resolves with. */
+  /** Converts the statement's result into the return value of the database method. */
   read(result: StatementResult): Row[] | number
-  /** What it rejects with, where that is not the error of the server. */
+  /** Translates a server error into the error that the database method rejects with. Returns null to keep the server's error. */
   mapError?(error: unknown): HeadraceError | null
 }
 
@@ -64,7 +64,7 @@ const readAllReturned =
   }
 
 const noSuchColumn = '42703'
-/** The SQLSTATE of an ON CONFLICT that names no unique key. */
+/** The SQLSTATE code for an ON CONFLICT clause that matches no unique index. */
 const noSuchKey = '42P10'
 
 export class DatabaseMethods {
@@ -88,7 +88,7 @@ export class DatabaseMethods {
     }
   }
 
-  /** `known`: its table, as it is remembered. */
+  /** Builds the statement for a call. `metadata` is the cached metadata of the call's table. */
   statement(call: TableCall, metadata: TableMetadata): Statement {
     const { types } = metadata
     const { table } = call
@@ -140,11 +140,12 @@ export class DatabaseMethods {
     return { text: `delete from ${this.names.table(table)} as t${where}`, values: set.values, rows: false, read: readCount }
   }
 
-  /** The condition for the rows of `t` that have one of these keys, and the list of the key's columns. */
+  /** Builds the WHERE clause that matches the rows of table `t` with one of the given keys. Also returns the list of key columns. */
   #keyCondition(types: TableTypes, table: string, keys: readonly Row[]): { set: RowSet; by: string; where: string } {
     const set = this.#toRowSet(types, table, keys)
     const by = set.columns.map((column) => `t.${this.names.column(column)}`)
-    // The server may make the keys distinct, in their own collation, and then join them: a row would come once for each spelling.
+    // Compare in the column's collation. The planner may deduplicate the keys in the parameter's collation and then join them to
+    // the table. A row would then be returned once for each spelling of its key.
     const value = (column: string): string =>
       inColumnCollation(set.value(column), this.names.table(table), column, this.#columnType(types, table, column))
     const match = set.columns.map((column, index) => `${by[index]} = ${value(column)}`).join(' and ')
@@ -212,7 +213,8 @@ export class DatabaseMethods {
       return add.includes(column) ? `${name} = t.${name} + excluded.${name}` : `${name} = excluded.${name}`
     })
     const isKnown = uniqueKeys.some((each) => isOnColumns(each, key))
-    // DO NOTHING does not return the row that it meets. To set a column of a unique key would block the inserts of child rows.
+    // DO NOTHING does not return the conflicting row, so set a column to its current value instead. Prefer a column that is in no
+    // unique key, because updating a key column would block inserts of child rows.
     const onlyReturns = returning !== undefined && changes.length === 0
     const noopColumn = onlyReturns && isKnown ? [...types].find(([, { allowsNoopUpdate }]) => allowsNoopUpdate)?.[0] : undefined
     if (onlyReturns) changes.push(`${quoted(noopColumn ?? key[0] ?? '')} = t.${quoted(noopColumn ?? key[0] ?? '')}`)
@@ -227,7 +229,7 @@ export class DatabaseMethods {
       const groups = groupsOf(input, 'stored')
       const selectList = mergedSelectList(set, groups, changed, add)
       const from = `from ${set.numbered} group by ${groups.groupBy}${predicates[0] === undefined ? '' : `, ${outsideIndexSql(input, set.columns, predicates[0])}`}`
-      // OFFSET keeps the condition that notes the places from being moved ahead of the sort.
+      // OFFSET stops the planner from evaluating the condition that records the row positions before the sort.
       source =
         returning === undefined
           ? `(select ${selectList} ${from}) as s`
@@ -254,14 +256,21 @@ export class DatabaseMethods {
     return { ...statement, earlierValues: rows.slice(0, -1).map((row) => columns.map((column) => asText(row[column], column))) }
   }
 
-  /** An insert that returns these columns. `source` has the column `positions`; null: one row, which gets `alone` for it. */
+  /**
+   * Builds an INSERT that returns the given columns and the positions of the input rows. `source` must have the column
+   * `places`. If `source` is null, there is only one input row, and its position is the expression `singleRowPosition`.
+   */
   #returning(head: string, conflict: string, source: string | null, columns: readonly string[], singleRowPosition = '1'): string {
     const recordPositions = source === null ? '' : "and set_config('headrace.places', s.places::text, true) <> '' "
     const positions = source === null ? singleRowPosition : "current_setting('headrace.places')"
     return `${head}${recordPositions}${conflict} returning ${[...columns.map((column) => this.names.column(column)), positions].join(', ')} as ${positionsColumn}`
   }
 
-  /** For an upsert by a key that the table had when it was looked up. `noopColumn`: a column that it sets unasked. */
+  /**
+   * Returns an 'sql-conflict' error if an upsert failed because the table has changed since its metadata was cached,
+   * and null otherwise. Applies only to an upsert whose unique key is in the cached metadata. `noopColumn` is the
+   * column that the upsert sets to its current value in order to return existing rows.
+   */
   #tableChangedError(table: string, noopColumn: string | undefined, error: unknown): HeadraceError | null {
     if (!HeadraceError.is(error)) return null
     const state = error.details?.['sqlState']
@@ -282,13 +291,19 @@ export class DatabaseMethods {
     }
   }
 
-  /** The first condition, which names the types of these columns, on a line of its own: messages of errors leave it out. */
+  /**
+   * Builds the first condition of a WHERE clause, which makes the statement fail unless the columns still have their
+   * cached types. The condition is on a separate line, so that error messages can omit it.
+   */
   #typeGuard(types: TableTypes, table: string, columns: readonly string[], key: readonly string[] = []): string {
-    // Nothing but the same type overlaps: operators of other kinds take an int for a bigint, and a date for a moment. So does the && of intarray.
+    // The built-in array overlap operator accepts only identical element types. Other operators would accept an int in place of a
+    // bigint, or a date in place of a timestamp. So would the `&&` operator of the intarray extension.
     const same = columns.map(
       (column) => `array[${this.names.column(column)}] ${sameType} null::${this.#columnType(types, table, column).type}[]`,
     )
-    // Texts that were told apart here may be one key in another collation. Nothing can be sorted that has two collations.
+    // Also check the collations of the key columns, because strings that were treated as distinct keys may be equal in a new
+    // collation. If a collation has changed, the ORDER BY expression has two conflicting collations, and the server rejects the
+    // statement.
     const sorted = key.flatMap((column) => {
       const { isExact, collation } = this.#columnType(types, table, column)
       return isExact && collation !== null ? [`${this.names.column(column)} || (select '' collate ${collation})`] : []
@@ -328,7 +343,7 @@ export class DatabaseMethods {
     }
   }
 
-  /** Compares a column with the values of parameter 1: a list, or one. */
+  /** Builds the SQL that compares a column with parameter $1, which is either a single value or an array. */
   #isOneOf(types: TableTypes, table: string, column: string, values: readonly SqlValue[]): string {
     const columnType = this.#columnType(types, table, column)
     const { type, viaText } = columnType
@@ -337,7 +352,7 @@ export class DatabaseMethods {
     return viaText ? `in (select unnest($1::text[])::${type}${collate})` : `= any($1::${type}[]${collate})`
   }
 
-  /** The cast of a parameter that holds one column of many rows. */
+  /** Returns the placeholder, with its cast, for an array parameter that holds one column of all input rows. */
   #parameter(types: TableTypes, table: string, column: string, number: number): string {
     const { type, viaText } = this.#columnType(types, table, column)
     return `$${number}::${viaText ? 'text' : type}[]`
@@ -359,44 +374,50 @@ export class DatabaseMethods {
 
 interface RowSet {
   readonly columns: readonly string[]
-  /** The quoted columns. */
+  /** The quoted column names, separated by commas. */
   readonly list: string
-  /** Null: one row, whose values are the parameters. */
+  /** The FROM item that expands the input rows. Null if there is only one row, whose values are passed as plain parameters. */
   readonly source: string | null
   readonly numbered: string
   readonly values: readonly (string | null)[]
   aliasOf(column: string): string
-  /** A column of `source`, of the type of the table. */
+  /** Returns the SQL expression for a column of the input rows, with the type that the column has in the table. */
   value(column: string): string
-  /** All columns of it. */
+  /** Builds a SELECT of all input columns from `source`. */
   select(source: string | null): string
 }
 
-/** The given rows, each with its place. */
+/** Returns a FROM item with the input rows and their positions, or null if there is only one row. */
 const withPositions = ({ source, numbered }: RowSet): string | null =>
   source === null ? null : `(select *, nth as places from ${numbered}) as s`
 
-/** What is selected for one row per key. Of a column that is `changed`: its last value, or the sum of what is added. Of others the first. */
+/**
+ * Builds the select list that merges the input rows into one row per key. A column in `summed` gets the sum of its
+ * values. Any other column in `changed` gets its last value. The remaining columns get their first value.
+ */
 function mergedSelectList(set: RowSet, { keys }: KeyGroups, changed: readonly string[], summed: readonly string[]): string {
   const selectList = set.columns.map((column) => {
     const alias = set.aliasOf(column)
     const key = keys.get(column)
     if (key !== undefined) return key
-    // What is added to nothing is nothing, as when the rows come one by one.
+    // The sum is null if any value is null, just as if the rows were applied one by one.
     if (summed.includes(column)) return `case when bool_or(${alias} is null) then null else sum(${alias}) end as ${alias}`
     return `(array_agg(${alias} order by nth${changed.includes(column) ? ' desc' : ''}))[1] as ${alias}`
   })
   return selectList.join(', ')
 }
 
-/** One column of many rows as an array, of one row as itself. */
+/** Encodes the values of one column as a parameter: an array for several rows, or a plain value for a single row. */
 function valuesOf(values: readonly (SqlValue | undefined)[], column: string): string | null {
   return values.length === 1 ? asText(values[0], column) : arrayOf(values, column)
 }
 
 const identityClause = (setsIdentity = false): string => (setsIdentity ? 'overriding system value ' : '')
 
-/** Rows are locked in the order of the key, so that two transactions do not wait for each other. A limit must not wait for a sort of all matches. */
+/**
+ * Builds the ORDER BY, LIMIT and locking clauses of a SELECT. Rows are locked in key order, so that two transactions do
+ * not deadlock. A query with a limit is not sorted, because it would have to sort all matching rows first.
+ */
 function selectSuffix(by: string, { lock, keepsKeys, limit }: InternalSelectOptions): string {
   const locking = lock !== true ? '' : keepsKeys === true ? ' for no key update' : ' for update'
   if (limit !== undefined) return ` limit ${Math.trunc(limit)}${locking}`

@@ -1,12 +1,13 @@
 /**
- * Partial unique indexes as the key of an upsert. The server takes one only from a
- * statement that repeats its predicate, so the predicate is read from the catalog.
+ * Supports upserts whose conflict key is a partial unique index. The server uses a partial index only if the statement
+ * repeats the index predicate, so the predicate is read from the catalog.
  *
- * A given row that is outside of the index meets no other row. It is never brought
- * together with others of its key, so the predicate is also asked of the given rows.
+ * An input row that does not satisfy the predicate conflicts with no other row. Such a row must not be merged with
+ * input rows that have the same key, so the predicate is also evaluated on the input rows.
  *
- * Rows cannot be brought together at all where their sum may leave the index, or where
- * they may be in several. Then each is a statement of its own, all in one message.
+ * Input rows cannot be merged at all if their sum might no longer satisfy the predicate, or if they may belong to
+ * several partial indexes. In those cases, each row gets a separate statement, and all statements are sent in one
+ * message.
  */
 import type { Result } from '../../../connections/postgres/pipeline.ts'
 import type { Row } from '../../contract.ts'
@@ -17,7 +18,10 @@ import type { InputRows } from './duplicate-keys.ts'
 export const isOnColumns = ({ columns }: UniqueKey, key: readonly string[]): boolean =>
   columns.every((column) => key.includes(column)) && key.every((column) => columns.includes(column))
 
-/** Of the partial indexes on these columns. None where an index on them has all rows. */
+/**
+ * Returns the predicates of the partial unique indexes on the key columns. Returns an empty list if a unique index on
+ * these columns covers all rows.
+ */
 export function predicatesOf(uniqueKeys: readonly UniqueKey[], key: readonly string[]): readonly string[] {
   const predicates: string[] = []
   for (const each of uniqueKeys) {
@@ -28,7 +32,10 @@ export function predicatesOf(uniqueKeys: readonly UniqueKey[], key: readonly str
   return predicates
 }
 
-/** `added`: the columns that are summed. */
+/**
+ * Returns true if the input rows of an upsert cannot be merged, so that each row needs a separate statement. `added`
+ * lists the columns whose values are summed.
+ */
 export function mustRunRowByRow(types: TableTypes, predicates: readonly string[], added: readonly string[]): boolean {
   const [predicate] = predicates
   if (predicate === undefined) return false
@@ -37,13 +44,20 @@ export function mustRunRowByRow(types: TableTypes, predicates: readonly string[]
   return predicates.length > 1 || added.some((name) => mentions(needed, name))
 }
 
-/** A text that tells the rows of the table `t` apart; null without a primary key. */
+/**
+ * Returns an SQL expression that uniquely identifies a row of table `t` as text. The expression is NULL if the table
+ * has no primary key.
+ */
 export function identityOf(uniqueKeys: readonly UniqueKey[]): string {
   const columns = uniqueKeys.find(({ isPrimary }) => isPrimary)?.columns
   return columns === undefined ? 'null' : `row(${columns.map((column) => `t.${quoted(column)}`).join(', ')})::text`
 }
 
-/** The results of the statements of single rows, as one. Each has returned `identityOf` its row, and not its place. */
+/**
+ * Merges the results of single-row upserts into one result. Each upsert has returned the row's identity (see
+ * `identityOf`) in the positions column. This function replaces each identity with the positions of the input rows that
+ * wrote that row.
+ */
 export function mergeRowResults(results: readonly Result[]): Result {
   const written = new Map<unknown, Row>()
   for (const [at, { rows }] of results.entries()) {
@@ -56,12 +70,18 @@ export function mergeRowResults(results: readonly Result[]): Result {
   return { command: 'INSERT', rows: [...written.values()], rowCount: results.reduce((sum, { rowCount }) => sum + (rowCount ?? 0), 0) }
 }
 
-/** What follows GROUP BY beside the key. `columns`: those that are given. */
+/**
+ * Returns an extra GROUP BY expression that puts each input row into a separate group if the row does not satisfy the
+ * index predicate. `columns` lists the columns that the input rows provide.
+ */
 export function outsideIndexSql(input: InputRows, columns: readonly string[], predicate: string): string {
   return `case when (select ${predicate} is not true from ${rowToInsert(input, columns, predicate)}) then nth end`
 }
 
-/** With only the defaults that `predicate` needs: another one may take a number from a sequence. */
+/**
+ * Builds a subquery for the row as it would be inserted. Includes only the defaults that `predicate` needs, because
+ * evaluating another default could consume a sequence value.
+ */
 function rowToInsert({ types, aliasOf }: InputRows, columns: readonly string[], predicate: string): string {
   const omitted = [...types].filter(([name]) => !columns.includes(name))
   const generated = omitted.filter(([name, { isGenerated }]) => isGenerated && mentions(predicate, name))

@@ -1,11 +1,10 @@
 /**
- * Values on their way to PostgreSQL and back, in its text format, as
- * `databases/postgres/session-settings.ts` makes it.
+ * Converts values to and from PostgreSQL's text format. The format depends on the settings in
+ * `databases/postgres/session-settings.ts`.
  *
- * Integers beyond 2^53 come as bigint, bytes as Uint8Array, points in time as
- * Date (`timestamp` without a zone is read as UTC, as it is written). Numbers of
- * any precision (numeric), dates without a time, JSON and all else come as the
- * text that PostgreSQL prints: nothing is lost on the way.
+ * Integers beyond 2^53 are returned as bigint, binary data as Uint8Array, and timestamps as Date. A `timestamp` without
+ * a time zone is both written and read as UTC. Values of type numeric, dates without a time, JSON and all types without
+ * a parser are returned as the text that PostgreSQL prints, so no information is lost.
  */
 import type { SqlValue } from '../../contract.ts'
 import { isDate } from '../../../std/date.ts'
@@ -29,7 +28,10 @@ const parsers: Readonly<Record<number, (value: string) => SqlValue>> = {
   [oid.timestamptz]: (value) => parseTimestamp(value, value),
 }
 
-/** For the `types` of a query: independent of what the app has set for its own queries. */
+/**
+ * The parsers to pass as the `types` option of a `pg` query. They are independent of any parsers that the app has
+ * registered for its own queries.
+ */
 export const columnTypes = { getTypeParser: (type: number) => parsers[type] ?? text } as never
 
 function parseInt8(value: string): number | bigint {
@@ -41,19 +43,22 @@ function parseBytea(value: string): Uint8Array {
   return Uint8Array.from(Buffer.from(value.slice(2), 'hex'))
 }
 
-/** `2026-01-31 12:00:00.123456+00` is ISO 8601 but for the blank and the short zone. Before Christ and infinity stay text. */
+/**
+ * Parses a timestamp such as `2026-01-31 12:00:00.123456+00`, which is ISO 8601 except for the space and the short zone
+ * offset. BC dates and infinity are returned as text.
+ */
 function parseTimestamp(value: string, raw: string): SqlValue {
   const date = new Date(value.replace(' ', 'T').replace(/([+-]\d\d)$/, '$1:00'))
   return Number.isNaN(date.getTime()) ? raw : date
 }
 
-/** A value as the client takes it. What it would bind as something else is refused. */
+/** Converts a value into a parameter for the `pg` client. Throws for values that the client would silently convert into something else. */
 export function toParameter(value: SqlValue | undefined, column: string): string | Buffer | null {
   if (value instanceof Uint8Array) return Buffer.from(value.buffer, value.byteOffset, value.byteLength)
   return asText(value, column)
 }
 
-/** A value in PostgreSQL's text format. */
+/** Converts a value to PostgreSQL's text format. */
 export function asText(value: SqlValue | undefined, column: string): string | null {
   switch (typeof value) {
     case 'string':
@@ -78,11 +83,14 @@ export function asText(value: SqlValue | undefined, column: string): string | nu
 const controlCharacter = /[\x00-\x1f]/
 const escapedCharacters = /["\\]/g
 
-/** A text in double quotes. JSON quotes in the same way, but for control characters, and in one native call. */
+/**
+ * Quotes a string as an array element. JSON uses the same quoting except for control characters, so most strings need
+ * only one native call to `JSON.stringify`.
+ */
 const quoted = (value: string): string =>
   controlCharacter.test(value) ? `"${value.replace(escapedCharacters, '\\$&')}"` : JSON.stringify(value)
 
-/** Values as one array in PostgreSQL's own notation. https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO */
+/** Encodes values as a PostgreSQL array literal. https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO */
 export function arrayOf(values: Iterable<SqlValue | undefined>, column: string): string {
   let list = ''
   for (const value of values) {
@@ -95,12 +103,15 @@ export function arrayOf(values: Iterable<SqlValue | undefined>, column: string):
 
 const plainLiteral = /^[A-Za-z0-9_.:/@ -]*$/
 
-/** A text inside a statement that takes no parameters. Without a backslash, which means what `standard_conforming_strings` says. */
+/**
+ * Encodes a string as an SQL expression, for statements that cannot take parameters. The result never contains a
+ * backslash, because the meaning of a backslash depends on `standard_conforming_strings`.
+ */
 export function literal(value: string): string {
   return plainLiteral.test(value) ? `'${value}'` : `convert_from(decode('${Buffer.from(value, 'utf8').toString('hex')}', 'hex'), 'UTF8')`
 }
 
-/** PostgreSQL knows no sign before a year, and no year 0. */
+/** Formats a date as a PostgreSQL timestamp. Unlike ISO 8601, PostgreSQL accepts no plus or minus before the year, and has no year 0. */
 function timestampText(date: Date): string {
   const [year, text] = [date.getUTCFullYear(), date.toISOString()]
   if (year >= 1 && year <= 9_999) return text

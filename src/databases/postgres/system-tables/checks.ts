@@ -1,4 +1,4 @@
-/** The findings about Headrace's own tables in PostgreSQL: where they are, their version, and who may use them. */
+/** Checks Headrace's own tables in PostgreSQL, and reports problems with their location, their version and their access privileges. */
 import type { PostgresConnection } from '../../../connections/postgres/connection.ts'
 import { publicRoles } from '../../../connections/postgres/move-tables.ts'
 import { defaultSchema, inSchema, rowSecurityMessages, type TableLocation } from '../../../connections/postgres/schema.ts'
@@ -18,18 +18,24 @@ export interface CheckContext {
   report(findingName: string, level: Finding['level'], message: string, remedy?: string): void
 }
 
-/** By the catalog: a name with a schema needs the right to use that. */
+/**
+ * Checks the account's privileges on each table. The tables are found through the catalog, because resolving a
+ * schema-qualified name requires the USAGE privilege on the schema.
+ */
 const privilegesQuery = `select wanted.name, format('%I.%I', $3::text, wanted.name) as shown, c.oid is not null as present,
   coalesce(has_table_privilege(c.oid, wanted.rights), true) as allowed, has_schema_privilege($3::text, 'create') as may_create
 from unnest($1::text[], $2::text[]) with ordinality as wanted (name, rights, place)
 left join pg_class c on c.relname = wanted.name and c.relnamespace = (select oid from pg_namespace where nspname = $3::text) order by place`
 
-/** A row when home lacks a step. */
+/** Returns a row if the tables of home still need a migration step. `may_take` is true if the account may run the step. */
 const stepsQuery = `select pg_has_role(relowner, 'usage') and has_schema_privilege(relnamespace, 'create') as may_take from pg_class c
 where relname = 'headrace_home' and relnamespace = (select oid from pg_namespace where nspname = $1::text)
   and not exists (select from pg_attribute where attrelid = c.oid and attname = 'positions')`
 
-/** Reading counts, too: home has the secret of its nodes. Default privileges reach the tables that an upgrade adds. */
+/**
+ * Finds the public roles that can access Headrace's tables. Read access also counts, because home stores the secret
+ * that its nodes share. Default privileges also count, because they apply to the tables that an upgrade adds.
+ */
 const exposureQuery = `select ${defaultSchema} as apart, quote_ident($2::text) as schema,
   string_agg(distinct who.name, ', ') as strangers, string_agg(distinct format('%I.%I', n.nspname, c.relname), ', ') as tables
 from (select 'public' as name, 0::oid as id union all select rolname::text, oid from pg_roles where rolname in ${publicRoles}) as who,
@@ -97,7 +103,10 @@ export async function checkTables(context: CheckContext, asHome: boolean): Promi
     )
 }
 
-/** An account with another search path has not seen the home in `other`, and has made a new one. */
+/**
+ * Reports an error if the app already has a home in the schema `other`. This happens when an account with a different
+ * search path did not see that home, and created a second one.
+ */
 async function checkAbandonedTables({ systemSchema, query, report }: CheckContext, schema: string, other: string): Promise<void> {
   if (systemSchema.app === undefined) return
   const [home] = await query(
@@ -143,7 +152,7 @@ async function checkExposure({ systemSchema, query, report }: CheckContext, { sc
   )
 }
 
-/** One statement for all tables that lack the same rights. */
+/** Builds the GRANT statements for the missing privileges. Tables that lack the same privileges share one statement. */
 function grantsOf(refused: readonly (readonly [table: string, right: string])[], account: string): string {
   const tables = new Map<string, string[]>()
   for (const table of new Set(refused.map(([name]) => name))) {

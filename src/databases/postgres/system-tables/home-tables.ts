@@ -1,20 +1,24 @@
 /**
- * The tables of a home in PostgreSQL (`src/home/postgres`). Migration makes them
- * in every database: one that is not home leaves them empty.
+ * Defines the tables of a home in PostgreSQL (`src/home/postgres`). The migration creates them in every database. They
+ * stay empty in a database that is not a home.
  *
- * - headrace_home: one row, which says who owns home, and how far a log is read. Every commit of home changes it.
- * - headrace_outcome_3 to 7: ids and outcomes, in five tables that are used in turn.
- *   Tables 0 to 2 are those of version 1: they are read until their outcomes have expired.
- * - headrace_id_page: the fingerprints of those ids once more, for a new owner to read quickly.
- * - headrace_command, headrace_blocked_key, headrace_dead_letter, headrace_event:
- *   what waits.
- * - headrace_node: the nodes that share home, and their signs of life.
- * - headrace_stale: which cached answers the last batches made old.
+ * - headrace_home: a single row that records the current owner, and the position up to which a log has been read. Every
+ *   commit of home updates this row.
+ * - headrace_outcome_3 to 7: command ids and outcomes, in five tables that are used in rotation. Tables 0 to 2 belong
+ *   to version 1, and are read until their outcomes have expired.
+ * - headrace_id_page: a second copy of the fingerprints of those ids, which a new owner can load quickly.
+ * - headrace_command, headrace_blocked_key, headrace_dead_letter, headrace_event: waiting commands, blocked keys, dead
+ *   letters and unpublished events.
+ * - headrace_node: the nodes that share this home, and their heartbeats.
+ * - headrace_stale: the cached query results that the latest batches invalidated.
  */
 
-/** The tables of outcomes, which are emptied whole. */
+/** The names of the tables that store outcomes. Expired outcomes are removed by emptying a whole table. */
 export const outcomeTables = Array.from({ length: 8 }, (_, table) => `headrace_outcome_${table}`)
-/** The tables before it are those of version 1, which have their index by id. */
+/**
+ * The number of the first outcome table whose primary key is a numeric locator. The tables with lower numbers belong to
+ * version 1, and are indexed by command id.
+ */
 export const firstLocatedTable = 3
 export const idPageTable = 'headrace_id_page'
 
@@ -23,7 +27,7 @@ const locatedTables = outcomeTables.slice(firstLocatedTable)
 const outcomePrivileges = ['select', 'insert', 'delete', 'truncate'] as const
 const readWritePrivileges = ['select', 'insert', 'update', 'delete'] as const
 
-/** What the account of the app needs on each table of version 1. */
+/** The privileges that the app's account needs on each home table of version 1. */
 export const homeTablePrivilegesV1: Readonly<Record<string, readonly string[]>> = {
   headrace_home: ['select', 'insert', 'update'],
   ...Object.fromEntries(tablesOfVersion1.map((table) => [table, outcomePrivileges])),
@@ -50,7 +54,7 @@ const outcomeTable = (name: string): string => `create table if not exists ${nam
   at bigint not null
 );`
 
-/** A part of step 1. */
+/** The part of migration step 1 that creates the tables of home. */
 export const homeTablesSql = `
 -- Who owns a home in this database, and how far it is.
 create table if not exists headrace_home (
@@ -136,8 +140,9 @@ const locatedTable = (name: string): string => `create table ${name} (
 );`
 
 /**
- * The first part of step 2: finds the few among the many that wait. With `+ 0` the planner cannot take
- * the primary key instead. It locks tables in the order in which a batch writes them, headrace_home last.
+ * The first part of migration step 2. Creates partial indexes that find the few relevant rows in a large backlog. The
+ * `+ 0` in the index expressions prevents the planner from using the primary key instead. The step locks tables in the
+ * same order in which a batch writes them, with headrace_home last.
  */
 export const backlogIndexesSql = `
 -- Commands that are not parked, dead letters that block their key, and events that are set aside.
@@ -146,7 +151,7 @@ create index headrace_dead_letter_blocking on headrace_dead_letter (key, positio
 create index headrace_event_dead on headrace_event ((n + 0)) where substr(event, 1, 11) = '{"refusal":';
 `
 
-/** The second part of step 2. */
+/** The second part of migration step 2. Creates outcome tables 3 to 7, and the table of id fingerprints. */
 export const locatedOutcomesSql = `
 -- Outcomes, by a number made of when they were written and a fingerprint of their id.
 ${locatedTables.map(locatedTable).join('\n')}

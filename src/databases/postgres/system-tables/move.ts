@@ -1,6 +1,6 @@
 /**
- * Headrace's own tables as `headrace migrate --schema` moves them: not under nodes that
- * can be seen, since those of an older Headrace would not find them again.
+ * Describes Headrace's own tables for `headrace migrate --schema`, which moves them to another schema. The move is
+ * refused while running nodes are detected, because nodes of an older Headrace version would not find the moved tables.
  */
 import type { MovableTables, Run } from '../../../connections/postgres/move-tables.ts'
 import { hasTables, inSchema, nameLiteral } from '../../../connections/postgres/schema.ts'
@@ -8,10 +8,10 @@ import { stepLocks } from '../../../connections/postgres/migration-steps.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { allPrivileges, isClaimedSql, systemTablesPlacement } from './tables.ts'
 
-/** A node whose last sign of life is older has ended, in seconds. */
+/** A node counts as stopped if its last heartbeat is older than this number of seconds. */
 const heartbeatTimeoutS = 5
 
-/** `app`: whose tables they must be, where that is known. */
+/** Describes the tables to move. If `app` is given, the move is refused when the tables belong to a different app. */
 export function movableSystemTables(name: string, app: string | undefined): MovableTables {
   const refuse = (reason: string): never => {
     throw new HeadraceError('database-claimed', `PostgreSQL '${name}' ${reason} Nothing was moved.`, { details: { database: name } })
@@ -29,7 +29,8 @@ export function movableSystemTables(name: string, app: string | undefined): Mova
       if (owner === '' && is_ours === false) refuse(`has the tables of another app in ${schema}. ${remedy}`)
     }
     const liveNodesQuery = `select name from ${inSchema(schema, 'headrace_node')} where beat_at > clock_timestamp() - interval '${heartbeatTimeoutS} s' order by name`
-    // Nodes whose home is elsewhere, and coordinators, show only by their sessions. Without the app, its name for the database is not known.
+    // Transaction coordinators, and nodes whose home is in another database, can be detected only by their sessions. If the app
+    // is unknown, so is its name for this database, and sessions with any such name count.
     const sessionsQuery = `select 'session ' || pid || ' of ' || usename as name from pg_stat_activity
 where datname = current_database() and application_name ${app === undefined ? "like 'headrace:%:transactions'" : `= 'headrace:${name}:transactions'`} and pid <> pg_backend_pid() order by pid`
     const running = (has_home === true ? await queryNames(liveNodesQuery) : '') || (owner === '' ? await queryNames(sessionsQuery) : '')

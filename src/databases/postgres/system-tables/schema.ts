@@ -1,12 +1,13 @@
 /**
- * Where Headrace's own tables are in one database (`connections/postgres/schema.ts`).
+ * Tracks which schema contains Headrace's own tables in one database (see `connections/postgres/schema.ts`).
  *
- * Statements are written for the default, as in `from headrace.headrace_home`, and get the
- * schema that was found on their way out. None is sent while the tables cannot be trusted:
- * they are missing, there twice, or row-level security may hide their rows. When a table
- * is missed later, they are looked for again: they may have been moved.
+ * Statements are written for the default schema, as in `from headrace.headrace_home`. The actual schema is substituted
+ * before a statement is sent. No statement on these tables is sent while the tables are missing, exist in two schemas,
+ * or may have rows hidden by row-level security. If a table goes missing later, the schema is resolved again, because
+ * the tables may have been moved.
  *
- * Their values are ASCII or JSON, and characters that the database lacks are escaped on the way out (`connections/postgres/encoding.ts`).
+ * The values in these tables are ASCII or JSON. Characters that the database's encoding lacks are escaped before
+ * sending (`connections/postgres/encoding.ts`).
  */
 import type { PostgresConnection } from '../../../connections/postgres/connection.ts'
 import { completeEncoding, encodingOf } from '../../../connections/postgres/encoding.ts'
@@ -25,14 +26,17 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row } from '../../contract.ts'
 import { allPrivileges, systemTablesPlacement } from './tables.ts'
 
-/** The space keeps it from matching in the name of a prepared branch. */
+/** The text that is replaced with the actual schema. The leading space prevents a match inside the name of a prepared transaction. */
 const defaultPrefix = ' headrace.headrace_'
 
-/** What the catalogs tell of tables that are made. */
+/** Catalog information about Headrace's existing tables: whether the account can access them, and which layout they have. */
 export interface SchemaAccess {
-  /** The GRANT that the account lacks to use the schema. */
+  /** The GRANT statement that the account needs in order to use the schema, or null if the account already has that privilege. */
   readonly usage: string | null
-  /** As `rowSecuritySql` gives them. */
+  /**
+   * A comma-separated list of the tables whose rows may be hidden by row-level security, or null if there are none. See
+   * `rowSecuritySql`.
+   */
   readonly hidden: string | null
   readonly isFirstLayout: boolean
 }
@@ -44,7 +48,10 @@ function accessSql(schema: string): string {
   ${has('headrace_partition')} and not ${has('headrace_epoch')} as "isFirstLayout", ${rowSecuritySql(schema, allPrivileges)} as hidden`
 }
 
-/** For tables that are not made. The problem follows the name of the database. */
+/**
+ * Returns the problem and the remedy to report when Headrace's tables do not exist. The problem text is a sentence
+ * without its subject, and must be appended to the name of the database.
+ */
 export function describeMissingTables({ schema, byPath }: TableLocation): { readonly problem: string; readonly remedy: string } {
   if (byPath.length === 0)
     return {
@@ -60,7 +67,7 @@ export function describeMissingTables({ schema, byPath }: TableLocation): { read
 const isMissing = (error: unknown): error is HeadraceError => HeadraceError.is(error) && error.code === 'tables-missing'
 
 export class SystemSchema {
-  /** Whose tables they are to be, where that is known. */
+  /** The name of the app that the tables should belong to, if known. */
   readonly app: string | undefined
   readonly #name: string
   readonly #deadlineMs: number
@@ -80,28 +87,31 @@ export class SystemSchema {
     this.#deadlineMs = deadlineMs
   }
 
-  /** By the option, or by a move. */
+  /** The schema name that was set by the `headraceSchema` option, or by moving the tables. */
   get configuredName(): string | undefined {
     return this.#configuredName
   }
 
-  /** As it was found last. */
+  /** The schema in which the tables were last found. */
   get schema(): string {
     return this.#schema
   }
 
-  /** False: `resolve` comes before the next statement. */
+  /** True if the location of the tables is known. If false, call `resolve` before sending the next statement. */
   get isResolved(): boolean {
     return this.#isResolved
   }
 
-  /** The tables were made, or moved to `named`. */
+  /** Marks the cached location as stale. Call this after the tables were created, or moved to the schema `named`. */
   invalidate(named = this.#configuredName): void {
     this.#configuredName = named
     this.#isResolved = false
   }
 
-  /** As it is now. Throws 'tables-outdated' for tables that are there twice. */
+  /**
+   * Queries the current location of the tables, without using the cached location. Throws 'tables-outdated' if the
+   * tables exist in two schemas.
+   */
   async locate(connection: PostgresConnection): Promise<TableLocation> {
     const named = this.#configuredName
     return locationOf(
@@ -116,7 +126,11 @@ export class SystemSchema {
     return (await this.#queryRow(connection, accessSql(schema))) as unknown as SchemaAccess
   }
 
-  /** What is wrong with the tables is thrown by `text`, so that statements which need none go on. Each caller asks for itself: the connection of another may be silent. */
+  /**
+   * Locates the tables and checks access to them. A problem with the tables is stored and thrown later by `qualifySql`,
+   * so that statements that do not use the tables still run. Concurrent callers do not share one query, because another
+   * caller's connection may be unresponsive.
+   */
   async resolve(connection: PostgresConnection): Promise<void> {
     const database = `PostgreSQL '${this.#name}'`
     const details = { database: this.#name }
@@ -137,7 +151,7 @@ export class SystemSchema {
       this.#refusal = null
       this.#isResolved = this.#wasResolved = true
     } catch (error) {
-      // With a cause it is the server's, and tells nothing of the tables.
+      // An error with a `cause` came from the server, and says nothing about the state of the tables.
       if (!HeadraceError.is(error) || error.cause !== undefined || !refusalCodes.has(error.code)) throw error
       this.#refusal = this.#wasResolved ? unavailableError(error) : error
       this.#isResolved = false
@@ -162,7 +176,10 @@ export class SystemSchema {
     return values.map((value, index) => (typeof value === 'string' ? this.#encoding.encodeJson(value, backslashAt(index)) : value))
   }
 
-  /** For the error of a statement on these tables. A table that has gone is the fault of no command. */
+  /**
+   * Translates the error of a statement on Headrace's tables. If a table has disappeared, the error becomes
+   * 'engine-unavailable', so that no command is blamed for the failure.
+   */
   mapError(error: unknown): unknown {
     if (!isMissing(error) || !this.#wasResolved) return error
     this.#isResolved = false

@@ -1,16 +1,19 @@
-/** The statements of a branch on Headrace's own tables in PostgreSQL (`tables.ts`). */
+/** Builds the statements that transactions run on Headrace's own tables in PostgreSQL (`tables.ts`). */
 import { decisionColumns, type Exchange } from '../../sql/system-tables.ts'
 import type { Decision, PartitionEpoch } from '../../participant-contract.ts'
 import { lockIdOf, lockValues } from '../epoch-locks.ts'
 import type { PipelineStatement } from '../../../connections/postgres/pipeline.ts'
 import { arrayOf, literal } from '../methods/values.ts'
 
-/** A statement without values, whose text comes again. */
+/** Creates a statement without parameters. The same text is sent repeatedly, so it may be cached as a prepared statement. */
 export const cachedPart = (text: string): PipelineStatement => ({ text, values: [], cacheable: true, rows: false })
-/** A statement whose text has values in it. */
+/** Creates a statement that is not cached as a prepared statement, for example because its text contains literal values. */
 export const uncachedPart = (text: string): PipelineStatement => ({ text, values: [], cacheable: false, rows: false })
 
-/** Lets the end of this transaction wait for the disk. Each one asks: a reload of the server's settings changes open sessions, too. */
+/**
+ * Makes the current transaction's commit wait for the disk. Every transaction runs this statement, because a reload of
+ * the server configuration also changes `synchronous_commit` in open sessions.
+ */
 export const syncCommitPart: PipelineStatement = {
   text: "select set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)",
   values: [],
@@ -18,7 +21,10 @@ export const syncCommitPart: PipelineStatement = {
   rows: true,
 }
 
-/** The name of a branch among all prepared transactions of the cluster: databases of one cluster share a gid, but not a name. */
+/**
+ * Returns the name under which a branch is prepared. The name must be unique in the PostgreSQL cluster. Several
+ * databases of one cluster can share a gid, so the participant's name is appended.
+ */
 export const preparedName = (gid: string, participant: string): string => `${gid}.${participant}`
 
 export const markerPart = (gid: string, participant: string): PipelineStatement => ({
@@ -35,7 +41,10 @@ export const decisionPart = ({ gid, verdict, participants, decidedAt }: Decision
   rows: false,
 })
 
-/** Refuses a branch for good, unless it has its marker; answers with the marker that holds. */
+/**
+ * Builds the SQL that permanently marks a branch as aborted, unless the branch already has a commit marker. The SQL
+ * returns the stored marker.
+ */
 export function markAbortedSql(gid: string, participant: string): string {
   return `insert into headrace.headrace_branch (gid, participant, committed) values ('${gid}', ${literal(participant)}, false) on conflict (gid, participant) do nothing; ${selectMarker(gid, participant)}`
 }
@@ -44,10 +53,10 @@ export function selectMarker(gid: string, participant: string): string {
   return `select committed from headrace.headrace_branch where gid = '${gid}' and participant = ${literal(participant)}`
 }
 
-/** Those of the gids $1 that the participant $2 has committed. */
+/** Selects the gids in $1 that the participant $2 has committed. */
 export const selectMarked = 'select gid from headrace.headrace_branch where gid = any($1::text[]) and participant = $2 and committed'
 
-/** One statement, since a pooler may send the next to another server. */
+/** Implements `Participant.exchange` as a single statement, because a pooler could send a second statement to a different server. */
 export const exchangePart = ({ needs, adds, drops }: Exchange, participant: string): PipelineStatement => ({
   text: `with found as (select cardinality($1::text[]) = count(*) as whole from (
   select gid from headrace.headrace_branch where gid = any($1::text[]) and participant = $2 and committed
@@ -67,15 +76,15 @@ select whole from found`,
   rows: true,
 })
 
-/** Inserts a decision unless there is one; answers with the one that holds. */
+/** Builds the SQL that inserts a transaction's decision unless a decision already exists. The SQL returns the stored decision. */
 export function insertDecisionIfAbsentSql({ gid, verdict, participants, decidedAt }: Decision): string {
   return `insert into headrace.headrace_decision (${decisionColumns}) values ('${gid}', '${verdict}', ${literal(JSON.stringify(participants))}, ${Math.trunc(decidedAt)}) on conflict (gid) do nothing; select ${decisionColumns} from headrace.headrace_decision where gid = '${gid}'`
 }
 
 /**
- * Keeps the epochs of partitions until the branch ends, and tells them. Shared,
- * so that several branches of one owner go side by side; whoever raises an epoch
- * waits for them, or finds them by the lock of their owner, and ends them.
+ * Builds the statements that read the epochs of partitions, and lock them until the transaction ends. The locks are
+ * shared, so that several transactions of one owner can run concurrently. A process that raises an epoch either waits
+ * for these transactions, or finds them by their owner's advisory lock and terminates them.
  */
 export function lockEpochsParts(epochs: readonly PartitionEpoch[]): PipelineStatement[] {
   return [...new Set(epochs.map(({ deployment }) => deployment))].map((deployment) => {
@@ -95,7 +104,11 @@ order by part for share`,
   })
 }
 
-/** Makes and raises epochs. Changes as many rows as there are epochs, or none when one of them is too low: that is told at once, whoever holds them. */
+/**
+ * Builds the statement that inserts or raises epochs. The statement changes one row per epoch. If any epoch is lower
+ * than the stored epoch, the statement changes nothing and returns immediately, even if other transactions have locked
+ * the rows.
+ */
 export const raiseEpochsPart = (epochs: readonly PartitionEpoch[]): PipelineStatement => ({
   text: `insert into headrace.headrace_epoch as seen (deployment, part, epoch)
 with asked as (select * from unnest($1::text[], $2::bigint[], $3::bigint[]) as each (deployment, part, epoch))

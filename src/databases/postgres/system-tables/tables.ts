@@ -1,4 +1,4 @@
-/** Headrace's own tables in PostgreSQL, those of home among them, as steps (`connections/migration-steps.ts`). */
+/** Defines Headrace's own tables in PostgreSQL, including the tables of home, as migration steps (`connections/migration-steps.ts`). */
 import { defaultSchema, type TableGroup, quoteIdentifier, schemasFor } from '../../../connections/postgres/schema.ts'
 import { postgresScript, raise, stepLocks } from '../../../connections/postgres/migration-steps.ts'
 import { sqlLiteral, type Tables, type VersionRecord } from '../../../connections/migration-steps.ts'
@@ -14,7 +14,7 @@ const participantTablesSql = systemTablesSql({
   integer: 'bigint',
   flag: 'boolean',
   now: 'timestamptz not null default now()',
-  // Room for the next version of a row on its page.
+  // Leave free space in each page, so that an updated row can stay on the same page.
   options: ' with (fillfactor = 50)',
 })
 
@@ -24,8 +24,9 @@ const homeVersionWrites: Readonly<Record<number, string>> = {
 }
 
 /**
- * The steps of home are noted in a row of their own, which 0.2.0 does not read. So its nodes may start
- * and take over until a newer one has owned home; from then on a constraint of step 2 refuses them.
+ * Stores the version of the home tables in a separate row of `headrace_meta`, which Headrace 0.2.0 does not read. Nodes
+ * of 0.2.0 can therefore still start and take over until a newer node has been the owner. From then on, a constraint
+ * from migration step 2 refuses them.
  */
 const versionRecord: VersionRecord = {
   ...versionInMeta,
@@ -44,7 +45,10 @@ export const systemTables: Tables = {
   record: versionRecord,
 }
 
-/** By the row 'tables', which the steps of home leave at 1: a database that is not home works with and without them. */
+/**
+ * Returns the migration steps that are required for the version in the 'tables' row of `headrace_meta`. The steps for
+ * home leave that row at 1, because a database that is not a home works with or without those steps.
+ */
 export const systemTablesFor = (version: number): Tables =>
   version === 1 ? { ...systemTables, steps: systemTables.steps.slice(0, 1) } : systemTables
 
@@ -55,18 +59,27 @@ export const systemTablesPlacement: TableGroup = {
   option: 'headraceSchema',
 }
 
-/** Of every table that there may be: headrace_partition is of the first layout. */
+/**
+ * The required privileges on every Headrace table that may exist. `headrace_partition` exists only in databases that
+ * were set up by the first release.
+ */
 export const allPrivileges: Readonly<Record<string, readonly string[]>> = {
   ...tablePrivileges,
   ...homeTablePrivileges,
   headrace_partition: tablePrivileges.headrace_epoch,
 }
 
-/** An expression: whether the claims in a table of decisions are those of `app`; null without any. */
+/**
+ * Returns an SQL expression that is true if `app` has claimed the database, according to the given table of decisions.
+ * The expression is null if the table contains no claim.
+ */
 export const isClaimedSql = (app: string, decisions: string): string =>
   `(select bool_or(gid = '${claimGidOf(app)}') from ${decisions} where starts_with(gid, '${claimPrefix}'))`
 
-/** Statements that set `is_ours` for the tables in the schema `other`, by their home or their claims. It is null where nothing tells. */
+/**
+ * Returns PL/pgSQL that sets `is_ours` to whether the tables in the schema `other` belong to the app, judging by their
+ * home row or their claim rows. `is_ours` is null if the ownership cannot be determined.
+ */
 const ownershipCheckSql = (app: string | undefined): string =>
   app === undefined
     ? ''
@@ -77,7 +90,11 @@ const ownershipCheckSql = (app: string | undefined): string =>
   exception when insufficient_privilege or undefined_table then null;
   end;`
 
-/** Nodes go down the search path. New tables for its first schema would hide those that the app has further down. */
+/**
+ * Returns PL/pgSQL that fails the migration if the app already has tables for a later schema of the search path. Nodes
+ * use the first tables that they find along the path, so new tables for the first schema would hide the existing
+ * tables.
+ */
 const refuseHidingHome = (app: string): string => `declare other text; is_ours boolean;
 begin
   for other in select unnest(${schemasFor(systemTablesPlacement, 'base')}) from unnest(current_schemas(false)) as base loop
@@ -89,9 +106,10 @@ begin
 end;`
 
 /**
- * New tables beside those of the search path would be a second, empty home, unless those are of another
- * app. Where nothing tells whose they are, tables in a schema of their own are passed over
- * while they are unused; and without the name of the app also when an option has named that schema.
+ * Returns PL/pgSQL that fails the migration if it would create a second, empty home in addition to the tables that the
+ * search path finds. New tables are allowed if the existing tables belong to another app. Unless they are known to
+ * belong to another app, existing tables in a dedicated schema are ignored only in two cases: they are unused, or the
+ * app's name is unknown and an option has chosen their schema.
  */
 const refuseSecondHome = (
   app: string | undefined,
@@ -109,16 +127,22 @@ begin
 end;`
 
 export interface MigrationOptions {
-  /** SQL for the tables of the app. */
+  /** The SQL that creates the app's tables. */
   readonly schema?: string | undefined
   readonly headraceSchema?: string | undefined
   readonly app?: string | undefined
 }
 
-/** What another migration has committed is seen once its lock is free. */
+/**
+ * Acquires the migration lock. READ COMMITTED isolation ensures that, after waiting for the lock, this transaction sees
+ * the changes that another migration has committed.
+ */
 export const migrationLockSql = `set transaction isolation level read committed; select pg_advisory_xact_lock(${stepLocks.database});`
 
-/** One transaction: all of it, or nothing. `lockWaitMs`: how long it waits for a table; nobody is queued behind its wait for another migration. */
+/**
+ * Builds the migration script, which runs as one atomic transaction. `lockWaitMs` limits the wait for a table lock. The
+ * wait for another migration has no such limit, because that wait blocks no other statements.
+ */
 export function migrationSql({ schema, headraceSchema, app }: MigrationOptions, lockWaitMs?: number): string {
   const systemSql = postgresScript(systemTables, stepLocks.database, {
     ...systemTablesPlacement,
@@ -131,11 +155,17 @@ export function migrationSql({ schema, headraceSchema, app }: MigrationOptions, 
   return `begin;\n${transactionSettings.join(';\n')};\n${lockTimeoutSql}${withAppSchema(systemSql, schema)}commit;\n`
 }
 
-/** The step from the first layout alone, which the account of the app can take: it needs no more than the right to create tables. */
+/**
+ * Builds a script that runs only the upgrade from the table layout of the first release. The app's account can run this
+ * script, because it requires only the privilege to create tables.
+ */
 export const upgradeScript = (schema: string): string =>
   `${migrationLockSql} set local search_path = ${quoteIdentifier(schema)}; do $steps$ begin if ${isFirstLayoutSql} then ${upgradeSql} end if; end $steps$`
 
-/** All missing steps, without the schema of the app. The account must own the tables. */
+/**
+ * Builds a script that runs all pending migration steps, but not the app's schema. The account that runs the script
+ * must own the tables.
+ */
 export const stepsScript = (schema: string, lockWaitMs: number): string =>
   `begin; ${migrationLockSql} set local lock_timeout = ${lockWaitMs}; set local search_path = ${quoteIdentifier(schema)};
 ${postgresScript(systemTables, stepLocks.database)}commit;`

@@ -1,26 +1,30 @@
 /**
- * The step from the first layout of Headrace's tables in PostgreSQL, which has version 1
- * on record, too. It keeps the epochs in headrace_partition, and lacks the tables of home.
+ * Upgrades Headrace's tables in PostgreSQL from the layout of the first release. That layout also records its version
+ * as 1. It stores the epochs in headrace_partition, and lacks the tables of home.
  *
- * The upgrade only adds. headrace_epoch becomes a view of headrace_partition:
- * - a prepared branch holds locks on that table, so a rename would wait for recovery;
- * - a process of the earlier Headrace reads that table, so a copy would not refuse it.
+ * The upgrade only adds objects. headrace_epoch is created as a view of headrace_partition, for two reasons:
+ * - A prepared transaction holds locks on headrace_partition, so renaming the table would have to wait for recovery.
+ * - Processes of the earlier release read headrace_partition, so an epoch that is raised in a copy of the table would
+ *   not fence them out.
  */
 import { tablePrivileges } from '../../sql/system-tables.ts'
 import { homeTablePrivilegesV1, homeTablesSql } from './home-tables.ts'
 
 const hasTable = (name: string): string => `exists (select from pg_class where relname = '${name}' and pg_table_is_visible(oid))`
 
-/** A condition in SQL, where the search path is the schema of the tables. */
+/**
+ * An SQL condition that is true if the tables have the layout of the first release. The search path must be set to the
+ * schema of the tables.
+ */
 export const isFirstLayoutSql = `(${hasTable('headrace_partition')} and not ${hasTable('headrace_epoch')})`
 
-/** What the account of the app needs on the tables that the upgrade adds. */
+/** The privileges that the app's account needs on the tables that the upgrade adds. */
 const addedPrivileges: Readonly<Record<string, readonly string[]>> = {
   headrace_epoch: tablePrivileges.headrace_epoch,
   ...homeTablePrivilegesV1,
 }
 
-/** Whether the message of an error names one of them. */
+/** Returns true if an error message mentions one of the tables that the upgrade adds. */
 export const mentionsAddedTable = (message: string): boolean => message.split(/\W+/).some((word) => Object.hasOwn(addedPrivileges, word))
 
 const grants = Object.entries(addedPrivileges).map(

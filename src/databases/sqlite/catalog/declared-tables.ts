@@ -1,4 +1,7 @@
-/** Describes the tables that an app declares with `table()`. SQLite reports checks and collations only in the text of CREATE TABLE. */
+/**
+ * Reads the definitions of the tables that an app declares with `table()` from SQLite. Check constraints and collations
+ * are parsed from the CREATE TABLE text, because SQLite reports them nowhere else.
+ */
 import { isDate } from '../../../std/date.ts'
 import type { ReadDatabase, Row } from '../../contract.ts'
 import { runQuery, columnSchemasOf, idsAfter, tableChangedError } from '../../sql/table-schema.ts'
@@ -28,7 +31,8 @@ export const tableCatalog: TableCatalog = {
     const primaryKey = primary.map((column) => String(column['name']))
     const isRowid = primary.length === 1 && /^integer$/i.test(String(primary[0]?.['type']))
     const unique = indexes.map(({ partial, parts }) => ({ partial, parts: parseList<[string | null, string]>(parts) }))
-    // An index in another collation finds other rows than a comparison with the column does.
+    // Ignore a unique index whose collation differs from its column's collation, because the index and the column disagree about
+    // which values are equal.
     const keys = unique.filter(
       ({ partial, parts }) => !partial && parts.every(([column, collation]) => collations.get(column) === collation),
     )
@@ -87,7 +91,7 @@ export const tableCatalog: TableCatalog = {
       runQuery(database, `select max("${column}") as id from "${name}"`),
       database.sql`select 1 from sqlite_master where name = 'sqlite_sequence'`,
     ])
-    // AUTOINCREMENT promises not to reuse the id of a deleted row.
+    // AUTOINCREMENT guarantees that the id of a deleted row is never reused, so new ids must also exceed the counter in `sqlite_sequence`.
     const [used] = counters.length === 0 ? [] : await database.sql`select seq from sqlite_sequence where name = ${name} collate nocase`
     return idsAfter([above, highest?.['id'], used?.['seq']], count)
   },
@@ -104,7 +108,10 @@ function sideEffectsOf(objects: readonly Row[], create: string, definitions: rea
   return definitions.some(({ outer }) => /\bon\s+conflict\b/i.test(outer)) ? 'has an ON CONFLICT clause' : null
 }
 
-/** A column or a constraint of CREATE TABLE, without comments. `outer` also lacks string literals and all that is in brackets. */
+/**
+ * The text of one column definition or table constraint in CREATE TABLE. `full` omits SQL comments. `outer` also omits
+ * string literals and everything in parentheses.
+ */
 interface Definition {
   full: string
   outer: string
@@ -120,7 +127,7 @@ function definitionsIn(create: string): Definition[] {
     else if (last !== undefined) {
       const text = /^(--|\/\*)/.test(token) ? ' ' : token
       last.full += text
-      // A collation's name may be in any kind of quotes.
+      // Keep a single-quoted token that follows COLLATE, because a collation name may use any kind of quotes.
       if (depth === 1) last.outer += token.startsWith("'") && !/collate\s*$/i.test(last.outer) ? ' ' : text
     }
   }
@@ -135,7 +142,10 @@ const folds = new Map<unknown, (stored: string) => string>([
   ['nocase', (stored) => stored.replace(/[A-Z]/g, (letter) => letter.toLowerCase())],
 ])
 
-/** https://www.sqlite.org/datatype3.html#determination_of_column_affinity */
+/**
+ * Maps a declared column type to a value type, following SQLite's affinity rules:
+ * https://www.sqlite.org/datatype3.html#determination_of_column_affinity
+ */
 function valueTypeOf(type: string, collation: string | undefined): ValueType {
   const withSqliteConversion = (stored: ValueType): ValueType =>
     types.withConversion(stored, (value) => (isDate(value) ? value.toISOString() : types.booleanAsNumber(value)))
@@ -144,6 +154,6 @@ function valueTypeOf(type: string, collation: string | undefined): ValueType {
   if (/blob|^$|^any$/i.test(type)) return types.bytes(1, lengthMax)
   if (/real|floa|doub/i.test(type)) return types.double
   const integerType = withSqliteConversion(types.signedInteger(64))
-  // SQLite stores a decimal with a fraction as a double, so each addition rounds.
+  // Do not predict sums for decimal columns. SQLite stores a fractional decimal as a double, so every addition is rounded.
   return /dec|num|money/i.test(type) ? { store: integerType.store, fold: integerType.fold } : integerType
 }

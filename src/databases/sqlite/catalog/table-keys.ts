@@ -1,24 +1,26 @@
 /**
- * What an upsert must know of the keys of its table: the primary key, which it leaves
- * as it is, and partial unique indexes, which SQLite takes only from a statement that
- * repeats their predicate. And what `returning` must know to find a row again.
+ * Reads and caches the keys of SQLite tables.
+ *
+ * An upsert needs the primary key, because it must not change those columns. It also needs the partial unique indexes,
+ * because SQLite accepts such an index as a conflict target only if the statement repeats the index's predicate. The
+ * `returning` option needs the columns that identify a row, so that it can read the row again.
  */
 import type { Row } from '../../contract.ts'
 
-/** Names are in lower case. */
+/** A unique index of a table. Column names are in lower case. */
 interface UniqueKey {
   readonly columns: readonly string[]
-  /** Null: it has all rows. */
+  /** The WHERE clause of a partial index, or null if the index covers all rows. */
   readonly predicate: string | null
 }
 
 export interface TableKeyInfo {
   readonly primary: readonly string[]
   readonly unique: readonly UniqueKey[]
-  /** The quoted columns that tell rows apart. None: a view. */
+  /** The quoted names of the columns that identify a row. Empty for a view. */
   readonly identity: readonly string[]
   readonly hasTriggers: boolean
-  /** Of the schema that they were read from. */
+  /** The file's `schema_version` at the time when these keys were read. */
   readonly version: unknown
 }
 
@@ -29,10 +31,13 @@ from pragma_index_list(?) as list where list."unique"`
 const rowidQuery = "select 1 from pragma_table_list(?) where type = 'table' and not wr"
 const triggersQuery = "select 1 from sqlite_master where type = 'trigger' and tbl_name = ? collate nocase"
 
-/** What may hold the word, and the word. An index has no subquery, so the first one begins its predicate. */
+/**
+ * Matches the keyword WHERE, and also quoted text and comments so that a WHERE inside them is skipped. An index
+ * definition cannot contain a subquery, so the first WHERE keyword starts the index's predicate.
+ */
 const wherePattern = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?\*\/|\b(where)\b/gi
 
-/** Tables kept; an app has fewer. */
+/** The maximum number of cached tables. An app normally has fewer tables than this. */
 const tablesMax = 1_000
 
 export class TableKeys {
@@ -43,7 +48,7 @@ export class TableKeys {
     this.#query = query
   }
 
-  /** As they are now. */
+  /** Returns the table's current keys. Reads them again if the schema has changed since they were cached. */
   get(table: string): TableKeyInfo {
     const cached = this.#cache.get(table)
     const version = this.#query('pragma schema_version', [])[0]?.['schema_version']
@@ -65,7 +70,10 @@ export class TableKeys {
   }
 }
 
-/** Of the partial indexes on these columns. None where an index on them has all rows. */
+/**
+ * Returns the predicates of the partial unique indexes on the `key` columns. Returns an empty list if the primary key
+ * or a non-partial unique index has the same columns.
+ */
 export function predicatesOf({ primary, unique }: TableKeyInfo, key: readonly string[]): readonly string[] {
   if (areSame(primary, key)) return []
   const predicates = unique.filter(({ columns }) => areSame(columns, key)).map(({ predicate }) => predicate)
@@ -75,7 +83,7 @@ export function predicatesOf({ primary, unique }: TableKeyInfo, key: readonly st
 const areSame = (columns: readonly string[], key: readonly string[]): boolean =>
   columns.length === key.length && key.every((column) => columns.includes(column.toLowerCase()))
 
-/** With a line break, since it may end in a comment. */
+/** Returns the WHERE clause of a CREATE INDEX statement. A line break is appended, because the clause may end in a line comment. */
 function predicateOf(createIndex: string): string {
   const word = [...createIndex.matchAll(wherePattern)].find(([, where]) => where !== undefined)
   return `${createIndex.slice(word?.index)}\n`

@@ -1,8 +1,8 @@
 /**
- * Reads all rows of a statement, and fails with SQLite's result code.
+ * Reads all rows of a statement, and reports a failure with SQLite's result code.
  *
- * The driver's `all` throws errors without a code. Their message does not replace the code: a trigger
- * may raise any message, and a virtual table reports an inconsistent index in the words of a damaged file.
+ * The driver's `all` method throws errors without a code. The error message is not a reliable substitute: a trigger can
+ * raise any message, and a virtual table reports an inconsistent index with the same message as a corrupt file.
  */
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
 import { corruptVirtualTable, malformedMessage } from '../../../connections/sqlite/errors.ts'
@@ -15,11 +15,13 @@ export type BindValue = string | number | bigint | null | Uint8Array
 export const semicolons = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?\*\/|;/g
 
 /**
- * A statement that has failed runs once more, by a method whose errors have a code. For a write, that is safe only
- * inside a transaction: the caller rolls back everything that a failed statement has written.
+ * Returns all rows of a statement. If the statement fails, it is run again with a driver method whose errors have a
+ * result code. Repeating a write is safe only inside a transaction, where the caller rolls back everything that a
+ * failed statement has written.
  *
- * Only a code counts as proof of a damaged file. If the second run gives none, the statement alone fails. Nothing is
- * written over a damaged page that way, because SQLite refuses all further writes of a transaction that has met one.
+ * Only a result code counts as proof that the file is corrupt. If the second run yields no code, only the statement
+ * fails. This cannot cause a corrupt page to be overwritten, because SQLite refuses all further writes in a transaction
+ * that has encountered a corrupt page.
  */
 export function allRows(database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly BindValue[]): Row[] {
   try {
@@ -38,14 +40,18 @@ export function allRows(database: DatabaseSyncInstance, statement: StatementSync
   }
 }
 
-/** Whether the driver has refused an integer beyond 2^53. */
+/** Returns true if the driver failed because a result contains an integer beyond 2^53. */
 export const isTooLarge = (error: unknown): boolean => errorMessage(error).includes('too large to be represented')
 
-/** `run` stops at the first row. A write has made all its changes by then, but a read must be wrapped. Null if that is impossible, as for a write. */
+/**
+ * Wraps a read in a statement that evaluates all of its rows in one step, because the driver's `run` stops at the first
+ * row. Returns null if the statement cannot be wrapped, as is the case for a write. A write needs no wrapper, because
+ * it makes all of its changes before it returns the first row.
+ */
 function wrapAsSingleStep(database: DatabaseSyncInstance, statement: StatementSyncInstance): StatementSyncInstance | null {
   const read = statement.sourceSQL.replace(semicolons, (found) => (found === ';' ? ' ' : found))
   try {
-    // The line break and the empty comment end a comment that the read leaves open.
+    // The line break and the empty comment terminate any SQL comment that is still open at the end of the wrapped statement.
     return database.prepare(`with headrace_rows as materialized (${read}\n/**/) select count(*) from headrace_rows`)
   } catch {
     return null

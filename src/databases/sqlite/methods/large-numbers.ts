@@ -1,10 +1,11 @@
 /**
- * Whole numbers beyond 32 bits. The driver binds them as doubles, so `methods.ts` makes
- * integers of them. Releases did not, and their programs and data keep working:
+ * Backward compatibility for integers beyond 32 bits. The SQLite driver binds such numbers as doubles, so `methods.ts`
+ * converts them to integers. Earlier releases did not convert them, and programs and data from those releases must keep
+ * working:
  *
- * - an operand of arithmetic in the app's own statement stays a double, so that
- *   `used / ${5e9}` keeps its fraction;
- * - a text column got '4915112345678.0'. The verbs take such a row for the number, and warn.
+ * - An arithmetic operand in the app's own SQL is still bound as a double, so that `used / ${5e9}` keeps its fraction.
+ * - Earlier releases stored such a number in a text column as '4915112345678.0', called the legacy spelling here. The
+ *   database methods match such a row to the number, and emit a warning.
  */
 import type { Row, SqlValue } from '../../contract.ts'
 import { escapeForDisplay } from '../../../std/text/escape.ts'
@@ -16,7 +17,10 @@ export const isLargeInteger = (value: SqlValue | undefined): value is number =>
 
 const quotedOrComment = /('[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\])|--[^\n]*|\/\*[\s\S]*?\*\//g
 
-/** For each value between these parts, whether it stands next to + - * or /, in brackets of its own or in none. */
+/**
+ * Takes the SQL text around a statement's parameters. Returns, for each parameter, whether it is next to one of the
+ * operators + - * or /. Parentheses that enclose only the parameter are ignored.
+ */
 export function findArithmeticOperands(parts: readonly string[]): boolean[] {
   const bare = parts.map((part) => part.replace(quotedOrComment, (_, quoted) => (quoted === undefined ? '' : '_')).replace(/\s/g, ''))
   return bare.slice(1).map((after, index) => {
@@ -29,27 +33,30 @@ export function findArithmeticOperands(parts: readonly string[]): boolean[] {
 
 type Values = readonly (SqlValue | undefined)[]
 
-/** Names are in lower case. */
+/** The text columns of a table, and the unique keys that include them. Column names are in lower case. */
 interface TextKeyInfo {
-  /** The columns that make a text of a number. */
+  /** The columns with TEXT affinity, in which SQLite converts a number to text. */
   readonly textColumns: ReadonlySet<string>
-  /** The unique keys that have such a column. */
+  /** The unique keys that include at least one text column. */
   readonly keys: readonly (readonly string[])[]
 }
 
 const columnsQuery = 'select lower(name) as name, type from pragma_table_xinfo(?)'
 const keysQuery = `select json_group_array(lower(part.name)) as names
 from pragma_index_list(?) as list, pragma_index_info(list.name) as part where list."unique" group by list.name`
-/** https://www.sqlite.org/datatype3.html#determination_of_column_affinity */
+/** Matches the declared column types that have TEXT affinity. See https://www.sqlite.org/datatype3.html#determination_of_column_affinity */
 const textAffinity = /^(?!.*int).*(?:char|clob|text)/is
 
-/** Tables kept; an app has fewer. */
+/** The maximum number of cached tables. An app normally has fewer tables than this. */
 const tablesMax = 1_000
 
-/** The columns that this thread has warned of. */
+/** The warnings that this thread has already emitted, so that each column is reported only once. */
 const warned = new Set<string>()
 
-/** Gives the rows of a call the spelling that a release has stored their keys in. */
+/**
+ * Rewrites large integer keys in the rows of a call to their legacy spelling (such as '4915112345678.0') if an earlier
+ * release stored them that way.
+ */
 export class LegacyKeys {
   readonly #name: string
   readonly #names: IdentifierQuoter
@@ -62,7 +69,10 @@ export class LegacyKeys {
     this.#query = query
   }
 
-  /** For a verb that finds rows by these columns. Unless they are a unique key, the rows of both spellings are meant. */
+  /**
+   * Rewrites the keys for a database method that finds rows by `keyColumns`. Unless these columns form a unique key,
+   * the result matches rows in both the legacy and the current spelling.
+   */
   forLookup(table: string, keyColumns: readonly string[], rows: PackedRows): PackedRows {
     const info = this.#tableFor(table, rows)
     if (info === null) return rows
@@ -71,13 +81,16 @@ export class LegacyKeys {
     return this.#applyLegacySpelling(table, info, key, rows, isUnique)
   }
 
-  /** For a verb that may make rows: they meet the old ones in each unique key. */
+  /**
+   * Rewrites the keys for a database method that may insert rows, so that the new rows conflict with rows in the legacy
+   * spelling on every unique key.
+   */
   forInsert(table: string, rows: PackedRows): PackedRows {
     const info = this.#tableFor(table, rows)
     return info === null ? rows : info.keys.reduce((spelled, key) => this.#applyLegacySpelling(table, info, key, spelled, true), rows)
   }
 
-  /** Null: these rows cannot meet an old key. */
+  /** Returns the table's text columns and their unique keys, or null if these rows cannot match a key in the legacy spelling. */
   #tableFor(table: string, rows: PackedRows): TextKeyInfo | null {
     if (!rows.isUniform || !rows.values.some(isLargeInteger)) return null
     const info = this.#tables.get(table) ?? this.#read(table)
@@ -107,11 +120,12 @@ export class LegacyKeys {
     const spellings = columns.map((column, index) => {
       if (!textColumns.has(column) || !key.includes(column)) return null
       const numbers = rows.values.filter((value, at) => at % width === index && isLargeInteger(value))
-      // One column of several may be the first of no index: a search in it would read the whole table.
+      // Search the table here only for a single-column key. A column of a composite key may not be the first column of any index,
+      // so searching it would scan the whole table.
       return this.#legacySpellings(numbers, key.length === 1 ? { table, column } : null)
     })
     if (spellings.every((each) => each === null)) return rows
-    // A column of the key that is not given gets its default.
+    // Compare only the key columns that the rows provide. An omitted key column gets its default value.
     const providedColumns = key.filter((column) => columns.includes(column))
     const text = `select 1 from ${this.#names.table(table)} where ${providedColumns.map((column) => `${this.#names.column(column)} = ?`).join(' and ')} limit 1`
     const exists = (row: Values): boolean =>
@@ -135,7 +149,10 @@ export class LegacyKeys {
     return { ...rows, values }
   }
 
-  /** The old spellings of these numbers, or only those that a column has; null: none. */
+  /**
+   * Maps each number to its legacy spelling. If `scope` is set, includes only the spellings that exist in that column.
+   * Returns null if the map would be empty.
+   */
   #legacySpellings(numbers: Values, scope: { table: string; column: string } | null): ReadonlyMap<unknown, SqlValue | undefined> | null {
     if (numbers.length === 0) return null
     let text =

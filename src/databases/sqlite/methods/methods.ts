@@ -1,16 +1,17 @@
 /**
- * The bulk verbs on one SQLite connection: statements are built once per shape
- * and kept prepared.
+ * Implements the bulk database methods on one SQLite connection. Each distinct statement is prepared once and cached.
  *
- * SQLite has no round trip to save, but each run of a statement costs as much as
- * the row itself. Measured per row, in microseconds: inserts one by one 1.9, 32
- * in one statement 0.9, over json_each 1.4; updates one by one 2.2, over
- * json_each 2.3; reads one by one 2.6, by `in (?, …)` 2.0, over json_each 1.7.
- * So inserts go by 32, reads by json_each where JSON says the same as the
- * values, and updates one by one.
+ * SQLite has no round trips to save, but executing a statement costs about as much as processing the row itself.
+ * Measured times per row, in microseconds:
+ * - Inserts: 1.9 one by one, 0.9 with 32 rows per statement, 1.4 with json_each.
+ * - Updates: 2.2 one by one, 2.3 with json_each.
+ * - Reads: 2.6 one by one, 2.0 with `in (?, …)`, 1.7 with json_each.
  *
- * Which values are one key, the column says, by its affinity and its collation. So
- * a value is always compared with the column, and never with another value here.
+ * Therefore inserts use 32 rows per statement, reads use json_each if JSON can represent the values exactly, and
+ * updates run one by one.
+ *
+ * A column's affinity and collation determine which values are the same key. For that reason, this file always compares
+ * a value with the column, and never with another value.
  */
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
 import type { Row, InternalSelectOptions, SqlValue } from '../../contract.ts'
@@ -36,14 +37,14 @@ import { isLargeInteger, LegacyKeys, findArithmeticOperands } from './large-numb
 import { type PackedRows, packRows } from './packed-rows.ts'
 import { predicatesOf, TableKeys } from '../catalog/table-keys.ts'
 
-/** A call with its arguments, whose rows are packed. */
+/** A call of a database method, with its row arguments in the form of `PackedRows`. */
 export type PackedCall = MethodCall<PackedRows>
 
-/** Prepared statements kept per connection; the one unused for longest goes first. */
+/** The maximum number of cached prepared statements per connection. The least recently used statement is evicted first. */
 const statementsMax = 256
-/** Rows of one insert; what is left goes by the next smaller size. */
+/** The numbers of rows per INSERT statement. Rows that do not fill a statement of one size use the next smaller size. */
 const insertSizes = [32, 8, 1]
-/** SQLite takes 32,766 parameters in a statement; a wide table has fewer rows in one. */
+/** The maximum number of parameters in a multi-row INSERT, so a wide table gets fewer rows per statement. SQLite's own limit is 32,766. */
 const parametersMax = 4_096
 
 const refusedStatement =
@@ -57,7 +58,10 @@ export class DatabaseMethods {
   readonly #names: IdentifierQuoter
   readonly #database: DatabaseSyncInstance
   readonly #statements = new Map<string, StatementSyncInstance>()
-  /** Of the app's statements that have had a large number. */
+  /**
+   * Caches which parameters of an app's statement are arithmetic operands. Only statements that have received an
+   * integer beyond 32 bits have an entry.
+   */
   readonly #operands = new WeakMap<StatementSyncInstance, readonly boolean[]>()
   readonly #legacyKeys: LegacyKeys
   readonly #keys: TableKeys
@@ -80,7 +84,7 @@ export class DatabaseMethods {
     this.#keys = new TableKeys(query)
   }
 
-  /** Rows for reads, the number of rows changed for writes. */
+  /** Runs a database method. Returns the rows for a read, and the number of changed rows for a write. */
   run(call: PackedCall): PackedRows | number {
     switch (call.method) {
       case 'sql':
@@ -132,7 +136,7 @@ export class DatabaseMethods {
     return operands
   }
 
-  /** The values that a verb looks for in one column, each once. */
+  /** Returns the distinct values that a database method must look up in one column. */
   #keysIn(table: string, column: string, values: readonly SqlValue[]): PackedRows {
     const columns = [column]
     return this.#legacyKeys.forLookup(table, columns, { columns, values: [...new Set(values)], isUniform: true })
@@ -148,13 +152,16 @@ export class DatabaseMethods {
       )
     const json = asJson(values, column)
     if (json === null) return this.#selectEach(table, keys, options)
-    // The plus takes the affinity of json_each from the values, so that they get that of the column.
+    // The unary plus removes the affinity of the json_each values, so that SQLite applies the affinity of the compared column to them.
     return this.#withStatement(`${head} in (select +value from json_each(?))${limitOf(options)}`, (statement) =>
       rowsOf(this.#database, statement, [json]),
     )
   }
 
-  /** Key by key. Two keys find the same rows or no common one, so the first row that a key finds tells whether its rows are new. */
+  /**
+   * Selects rows with one query per key, without duplicates. Two keys match either the same rows or disjoint rows, so
+   * the first row that a key matches shows whether its rows are already in the result.
+   */
   #selectEach(table: string, keys: PackedRows, options: InternalSelectOptions): PackedRows {
     const by = keys.columns.map((column) => this.#names.column(column))
     const stored = `${by.map((column) => `quote(${column})`).join(" || ',' || ")} as headrace_key`
@@ -201,7 +208,10 @@ export class DatabaseMethods {
     return this.#runForEachRow(text, [...others, ...key], this.#legacyKeys.forLookup(table, key, rows))
   }
 
-  /** Rows in the order given; one that meets an earlier one of the same statement sees it. */
+  /**
+   * Upserts the rows in the given order. A row that conflicts with an earlier row of the same statement sees what the
+   * earlier row has written.
+   */
   #upsertMany(table: string, key: readonly string[], rows: PackedRows, options: InternalUpsertOptions): PackedRows | number {
     const { add, returning } = options
     const keys = this.#keys.get(table)
@@ -212,7 +222,7 @@ export class DatabaseMethods {
       return add?.includes(name) ? `${column} = ${target}.${column} + excluded.${column}` : `${column} = excluded.${column}`
     })
     const conflict = ` on conflict (${this.#names.columns(key)})`
-    // DO NOTHING does not return the row that it meets.
+    // DO NOTHING does not return the conflicting row, so use an update that changes nothing.
     if (returning !== undefined && changes.length === 0) changes.push(`"${key[0]}" = "${key[0]}"`)
     const action = ` do ${changes.length === 0 ? 'nothing' : `update set ${changes.join(', ')}`}`
     const predicates = predicatesOf(keys, key)
@@ -222,7 +232,10 @@ export class DatabaseMethods {
     return this.#insertReturning(table, head, rows, tail, returning, 'update')
   }
 
-  /** Row by row, since RETURNING has no order. Where two write one row, both get what the later one has left. */
+  /**
+   * Inserts one row per statement, because RETURNING does not guarantee the order of its rows. If two input rows write
+   * the same table row, both get the values that the later write produced.
+   */
   #insertReturning(
     table: string,
     head: string,
@@ -253,7 +266,8 @@ export class DatabaseMethods {
       positions.push(position)
       written.set(same, { row, places: positions })
     }
-    // RETURNING does not see what AFTER triggers write, and only those can set a column.
+    // RETURNING does not see what AFTER triggers write, so read the rows again. In SQLite, only an AFTER trigger can set a column
+    // of the written row.
     if (hasTriggers && identity.length > 0) {
       const rereadSql = `select ${selected} from ${this.#names.table(table)} where ${identity.map((column) => `${column} = ?`).join(' and ')}`
       for (const each of written.values()) {
@@ -288,7 +302,7 @@ export class DatabaseMethods {
     return changed
   }
 
-  /** Runs the statement for each row, with the values of `columns` in their order. */
+  /** Runs the statement once per row, and binds the row's values in the order of `columns`. */
   #runForEachRow(text: string, columns: readonly string[], { columns: inputColumns, values, isUniform }: PackedRows): number {
     if (!isUniform) throw this.#mismatchedColumnsError(text)
     const positions = columns.map((column) => inputColumns.indexOf(column))
@@ -354,7 +368,7 @@ export class DatabaseMethods {
 
 const limitOf = ({ limit }: InternalSelectOptions): string => (limit === undefined ? '' : ` limit ${Math.trunc(limit)}`)
 
-/** SQLite runs the first statement of a text and says nothing of the rest. */
+/** Returns true if the text contains at most one statement. SQLite would run only the first statement, and silently ignore the rest. */
 function isOneStatement(text: string): boolean {
   if (!text.includes(';')) return true
   for (const match of text.matchAll(semicolons)) {
@@ -363,7 +377,10 @@ function isOneStatement(text: string): boolean {
   return true
 }
 
-/** A value as the driver takes it. What it would bind as something else is refused: the driver cuts texts at a zero character, and makes null of NaN. */
+/**
+ * Converts a value to a parameter for the driver. Throws for a value that the driver would silently change: the driver
+ * truncates a string at a zero character, and binds NaN as null.
+ */
 function toParameter(value: SqlValue | undefined, column: string): BindValue {
   switch (typeof value) {
     case 'string':
@@ -375,7 +392,8 @@ function toParameter(value: SqlValue | undefined, column: string): BindValue {
       return value
     case 'number':
       if (value === (value | 0)) return value
-      // The driver binds them as doubles: a text column would keep '4915112345678.0', and a sum beyond 2^53 be rounded.
+      // The driver binds numbers beyond 32 bits as doubles. A text column would then store '4915112345678.0', and a sum beyond
+      // 2^53 would be rounded.
       if (Number.isSafeInteger(value)) return BigInt(value)
       if (Number.isNaN(value)) throw valueRefusedError(value, column)
       return hasTinyFraction(value) ? value.toExponential(18) : value
@@ -390,7 +408,10 @@ function toParameter(value: SqlValue | undefined, column: string): BindValue {
   }
 }
 
-/** The driver binds 0 for a number that is a tiny bit above 0 or -1. Such a number is bound as text, and its statement converts it back. */
+/**
+ * Detects a number that is very slightly greater than 0 or -1, for which the driver would bind 0. Such a number is
+ * bound as text, and the SQL statement converts it back to a number.
+ */
 const hasTinyFraction = (value: SqlValue | undefined): boolean =>
   typeof value === 'number' && !Number.isInteger(value) && value - Math.floor(value) < Number.EPSILON
 
@@ -401,7 +422,10 @@ function isSafe(value: bigint): boolean {
   return value <= BigInt(Number.MAX_SAFE_INTEGER) && value >= BigInt(Number.MIN_SAFE_INTEGER)
 }
 
-/** The values as a JSON list, or null when it would not say the same: of bytes, and of doubles, whose digits it rounds. */
+/**
+ * Returns the values as a JSON array, or null if JSON cannot represent them exactly. That is the case for bytes, and
+ * for doubles, whose digits would be rounded.
+ */
 function asJson(values: PackedRows['values'], column: string): string | null {
   const plain: BindValue[] = []
   for (const each of values) {
@@ -416,7 +440,10 @@ function asJson(values: PackedRows['values'], column: string): string | null {
 
 const narrowInteger = <Value>(value: Value): Value | number => (typeof value === 'bigint' && isSafe(value) ? Number(value) : value)
 
-/** The values of a statement that has one row at most. By `get`, whose errors have a code, unlike those of `all`. */
+/**
+ * Runs a statement that returns at most one row, and returns that row's values or null. Uses the driver's `get`,
+ * because its errors have a result code and the errors of `all` do not.
+ */
 function singleRow(statement: StatementSyncInstance, parameters: readonly BindValue[]): SqlValue[] | null {
   statement.setReadBigInts(true)
   try {
@@ -428,9 +455,9 @@ function singleRow(statement: StatementSyncInstance, parameters: readonly BindVa
 }
 
 /**
- * The rows of a statement. Integers beyond 2^53 come as bigint. The driver
- * refuses them unless asked, so a read that meets one is repeated; a statement
- * that changes rows must not be, and reads them as bigint from the start.
+ * Returns the rows of a statement, with integers beyond 2^53 as bigint. The driver throws on such integers unless
+ * bigint mode is on, so a read that encounters one is repeated in bigint mode. A statement that may change rows must
+ * not be repeated, so it uses bigint mode from the start.
  */
 function rowsOf(database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly BindValue[]): PackedRows {
   const readsOnly = /^\s*(select|values)\b/i.test(statement.sourceSQL)
@@ -443,7 +470,8 @@ function rowsOf(database: DatabaseSyncInstance, statement: StatementSyncInstance
   }
   statement.setReadBigInts(true)
   try {
-    // Unlike those of `all`, the errors of `run` have a code, also when they end the transaction.
+    // Use the driver's `run` if the statement returns no columns. Unlike the errors of `all`, its errors have a result code, even
+    // if the error aborts the transaction.
     if (statement.columns().length === 0) {
       statement.run(...parameters)
       return packRows([])

@@ -1,11 +1,14 @@
-/** Rows as statements bind them: the names of the columns once, then the values row by row in one flat list. */
+/**
+ * A compact form of rows for binding to statements. The column names are stored once, and the values of all rows are
+ * stored in one flat list, row by row.
+ */
 import type { Row, SqlValue } from '../../contract.ts'
 
 export interface PackedRows {
   readonly columns: readonly string[]
-  /** `columns.length` values per row; `undefined` where a row lacks a column. */
+  /** Contains `columns.length` values per row. A value is `undefined` if the row lacks that column. */
   readonly values: readonly (SqlValue | undefined)[]
-  /** False when a row has other columns than the first one. */
+  /** False if any row has different columns than the first row. */
   readonly isUniform: boolean
 }
 

@@ -1,10 +1,13 @@
-/** Decisions of global transactions whose home is a SQLite file: the home of an app, or a file of a coordinator. */
+/**
+ * Stores the commit or abort decisions of global transactions in a SQLite file. The file is either an app's home or a
+ * file that a coordinator uses.
+ */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
 import type { Row } from '../../contract.ts'
 import type { Decision } from '../../participant-contract.ts'
 import { decisionOf } from '../../sql/system-tables.ts'
 
-/** Statements of one connection, prepared once per text. */
+/** The prepared statements of one connection. Each SQL text is prepared only once. */
 export interface Statements {
   run(text: string): StatementSyncInstance
 }
@@ -18,7 +21,7 @@ export class DecisionTable {
     this.#table = table
   }
 
-  /** The caller has looked that there is none, in the same transaction. */
+  /** Inserts a decision. The caller must have checked, in the same transaction, that no decision exists for this gid. */
   insert({ gid, verdict, participants, decidedAt }: Decision): void {
     this.#statements
       .run(`insert into ${this.#table} (gid, verdict, participants, decided_at) values (?, ?, ?, ?)`)
@@ -30,9 +33,9 @@ export class DecisionTable {
     return row === undefined ? null : decisionOf(row)
   }
 
-  /** Under gids that start with `prefix`, oldest first. */
+  /** Returns the decisions whose gid starts with `prefix`, oldest first. */
   list(prefix: string, limit: number): Decision[] {
-    // The range is read from the primary key; '~' comes after all that a gid is made of.
+    // A range condition lets SQLite use the primary key. '~' sorts after every character that a gid can contain.
     const rows = this.#statements
       .run(`select * from ${this.#table} where gid >= ? and gid < ? || '~' order by decided_at, gid limit ?`)
       .all(prefix, prefix, limit) as Row[]

@@ -1,8 +1,9 @@
 /**
- * Headrace's tables in a SQLite file that a coordinator uses: markers,
- * decisions, epochs. And how such a file is told from one of an app, where home
- * decides instead: writes that home does not know of would spoil its redo, and a
- * decision among them could be redone away.
+ * The SQL statements for Headrace's tables in a SQLite file that a coordinator uses: branch markers, decisions and
+ * epochs.
+ *
+ * This module also prevents a coordinator and an app from sharing a file. In an app's file, home decides what commits.
+ * Writes that bypass home would invalidate home's redo, and replaying the redo could erase a coordinator's decision.
  */
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
 import type { Row } from '../../contract.ts'
@@ -11,7 +12,7 @@ import type { BranchEnd, Decision, PartitionEpoch } from '../../participant-cont
 import { branchEndOf, epochOutdatedError } from '../../sql/system-tables.ts'
 import { DecisionTable, type Statements } from './decisions.ts'
 
-/** Statements of a connection, by text. The texts here are few. */
+/** Caches the prepared statements of a connection by their SQL text. The cache needs no size limit, because there are only a few texts. */
 class StatementCache implements Statements {
   readonly #database: DatabaseSyncInstance
   readonly #statements = new Map<string, StatementSyncInstance>()
@@ -29,13 +30,13 @@ class StatementCache implements Statements {
   }
 }
 
-/** The statements on them over one connection. What writes is called inside a transaction. */
+/** Reads and writes the marker, decision and epoch tables on one connection. Methods that write must be called inside a transaction. */
 export class SystemTables {
   readonly #name: string
   readonly #statements: StatementCache
   readonly #decisions: DecisionTable
 
-  /** `name`: the participant whose markers they are. */
+  /** `name` is the participant whose branch markers this object reads and writes. */
   constructor(name: string, database: DatabaseSyncInstance) {
     this.#name = name
     this.#statements = new StatementCache(database)
@@ -47,7 +48,7 @@ export class SystemTables {
     return branchEndOf(select.get(gid, this.#name) as Row | undefined)
   }
 
-  /** Takes the marker; throws 'gid-taken' when it is there. */
+  /** Inserts the marker that records how the branch ended. Throws 'gid-taken' if the marker already exists. */
   mark(gid: string, end: BranchEnd): void {
     const { changes } = this.#statements
       .run('insert into headrace_branch (gid, participant, committed, at) values (?, ?, ?, unixepoch()) on conflict do nothing')
@@ -63,7 +64,7 @@ export class SystemTables {
     return this.#decisions.list(prefix, limit)
   }
 
-  /** Throws 'gid-taken' when it is decided already. */
+  /** Stores the decision. Throws 'gid-taken' if the transaction already has a decision. */
   decide(decision: Decision): void {
     if (this.#decisions.find(decision.gid) !== null) throw this.#gidTakenError(decision.gid, 'decision')
     this.#decisions.insert(decision)
@@ -76,7 +77,10 @@ export class SystemTables {
       .run(this.#name, JSON.stringify(gids))
   }
 
-  /** Raises the epochs that are lower. Throws 'epoch-outdated' when one is higher; then nothing is changed. */
+  /**
+   * Raises each stored epoch to the requested value. If any stored epoch is higher than requested, throws
+   * 'epoch-outdated' and changes nothing.
+   */
   raiseEpochs(epochs: readonly PartitionEpoch[]): void {
     const find = this.#statements.run('select epoch from headrace_epoch where deployment = ? and part = ?')
     for (const requested of epochs) {
@@ -103,9 +107,9 @@ export class SystemTables {
 const hasTable = (database: DatabaseSyncInstance, table: string): boolean =>
   database.prepare("select 1 from sqlite_master where type = 'table' and name = ?").get(table) !== undefined
 
-/** Throws 'database-claimed' when the file belongs to an app. */
+/** Throws 'database-claimed' if the file belongs to an app. */
 export function refuseAppFile(name: string, path: string, database: DatabaseSyncInstance): void {
-  // An app with a journal marks its files by rows of headrace_partition.
+  // An app that uses the journal of version 0.1.0 marks its files with rows in headrace_partition.
   const hasJournal = hasTable(database, 'headrace_partition') && database.prepare('select 1 from headrace_partition').get() !== undefined
   if (!hasJournal && !hasTable(database, 'headrace_home')) return
   throw new HeadraceError(
@@ -115,7 +119,7 @@ export function refuseAppFile(name: string, path: string, database: DatabaseSync
   )
 }
 
-/** Throws 'database-claimed' when a coordinator decides in the file. */
+/** Throws 'database-claimed' if a coordinator uses the file for its transactions. */
 export function refuseCoordinatorFile(name: string, path: string, database: DatabaseSyncInstance): void {
   if (!hasTable(database, 'headrace_branch')) return
   throw new HeadraceError(

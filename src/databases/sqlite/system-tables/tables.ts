@@ -1,4 +1,4 @@
-/** Headrace's tables in a SQLite file that a coordinator uses, as steps (`connections/migration-steps.ts`). */
+/** Defines Headrace's tables in a SQLite file that a coordinator uses, as migration steps (see `connections/migration-steps.ts`). */
 import type { Tables } from '../../../connections/migration-steps.ts'
 import { systemTablesSql, versionInMeta } from '../../sql/system-tables.ts'
 

@@ -1,6 +1,6 @@
 /**
- * Tables of Headrace that users make by its scripts, in a file of their own. Those scripts
- * stay at version 1 in SQLite (`connections/sqlite/migration-steps.ts`), so the further steps run here.
+ * Upgrades the Headrace tables that users create in their own SQLite file with Headrace's scripts. On SQLite, those
+ * scripts create only version 1 (see `connections/sqlite/migration-steps.ts`), so the later migration steps run here.
  */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { setUpFile } from '../../../connections/sqlite/file.ts'
@@ -12,7 +12,10 @@ import { barrierTables, sagaTables } from '../../../connections/user-tables/saga
 
 const userCreatedTables = [inboxTables, outboxTables, sagaTables, barrierTables, fenceTables].map(({ sqlite }) => sqlite)
 
-/** After the schema of the user. Throws 'tables-outdated' for newer tables, and what SQLite throws. */
+/**
+ * Runs the missing migration steps. Must be called after the user's schema has been applied. Throws 'tables-outdated'
+ * if the tables have a newer version, and passes on SQLite's errors.
+ */
 export function upgradeUserCreatedTables(name: string, database: DatabaseSyncInstance): void {
   for (const tables of userCreatedTables)
     if (hasTables(database, tables) && sqliteVersion(database, tables) !== lastVersion(tables))

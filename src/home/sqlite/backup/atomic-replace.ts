@@ -1,11 +1,13 @@
 /**
- * Puts new files in the place of the files of an app: all of them, or none.
+ * Atomically replaces the files of an app: either all files are replaced, or none.
  *
- *   1 the new files are complete and on disk, beside the old ones
- *   2 a list of them appears beside home. This decides.
- *   3 each new file takes its place, and the log of the old one goes; then the list goes
+ *   1 The new files are complete and synced to disk, next to the old files.
+ *   2 A manifest that lists them appears next to home. This is the commit point.
+ *   3 Each old file's WAL is deleted, and the new file is renamed into place.
+ *     Finally, the manifest is deleted.
  *
- * Who has home's lock next finishes step 3, so that no start sees a part of it.
+ * If step 3 is interrupted, the next process that acquires home's lock finishes it. So no start sees a partial
+ * replacement.
  */
 import { closeSync, existsSync, fsyncSync, openSync, readFileSync, renameSync, rmSync } from 'node:fs'
 import { dirname, relative, resolve } from 'node:path'
@@ -14,23 +16,23 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import { writeFile } from '../../../std/os/private-files.ts'
 
 export interface Replacement {
-  /** In the folder of `path`. */
+  /** The path of the new file, which must be in the same folder as `path`. */
   readonly fresh: string
   readonly path: string
 }
 
 const manifestPathOf = (home: string): string => `${home}.restore`
 
-/** Whether a restore with this file as home was decided, and is not finished. */
+/** Returns true if a restore of this home file has passed its commit point, but has not finished. */
 export const isBeingReplaced = (home: string): boolean => existsSync(manifestPathOf(home))
 
-/** The caller has home's lock, and the new files are on disk. */
+/** Replaces the files atomically. The caller must hold home's lock, and must have synced the new files to disk. */
 export function replaceFiles(home: string, replacements: readonly Replacement[]): void {
   const manifest = manifestPathOf(home)
-  // Seen from the folder of home: the next start may know it under another name, as in a container.
+  // Store paths relative to home's folder. The next start may see that folder under a different path, for example in a container.
   const toRelative = (path: string): string => relative(dirname(home), path)
   const text = JSON.stringify(replacements.map(({ fresh, path }) => ({ fresh: toRelative(fresh), path: toRelative(path) })))
-  // The user of the new files may have to finish this.
+  // Give the manifest to the OS user who owns the new files, because that user may have to finish the replacement.
   writeFile(`${manifest}.new`, text, replacements.at(-1)?.fresh)
   fsyncPath(`${manifest}.new`)
   for (const folder of foldersOf(replacements)) fsyncPath(folder)
@@ -40,7 +42,7 @@ export function replaceFiles(home: string, replacements: readonly Replacement[])
   finishReplacement(home)
 }
 
-/** Finishes what was decided, if anything was. The caller has home's lock. Throws 'data-diverged'. */
+/** Finishes a pending replacement of the app's files, if there is one. The caller must hold home's lock. Throws 'data-diverged'. */
 export function finishReplacement(home: string): void {
   const manifest = manifestPathOf(home)
   if (!existsSync(manifest)) return
@@ -57,7 +59,7 @@ export function finishReplacement(home: string): void {
       { details: { path: lost.path } },
     )
   for (const { fresh, path } of replacements) {
-    // Also where the new file is in its place already: a power cut may have brought the old log back.
+    // Delete the old WAL even if the new file is already in place, because a power cut may have undone an earlier deletion.
     for (const suffix of ['-wal', '-shm', '-journal']) rmSync(path + suffix, { force: true })
     crashPoint('restore.between-files')
     if (existsSync(fresh)) renameSync(fresh, path)
@@ -72,7 +74,7 @@ function foldersOf(replacements: readonly Replacement[]): Set<string> {
   return new Set(replacements.map(({ path }) => dirname(path)))
 }
 
-/** Brings a file, or the names in a folder, to disk. */
+/** Syncs a file, or the entries of a folder, to disk. */
 export function fsyncPath(path: string): void {
   const file = openSync(path, 'r')
   try {

@@ -1,15 +1,16 @@
 /**
- * Copies the SQLite files of an app into a folder, whether it runs or not.
+ * Copies the SQLite files of an app into a folder, whether or not the app is running.
  *
- *   1 a reader on each file sees it as it is at one moment; that of home begins last
- *   2 each file is copied as its reader sees it, while the app goes on (snapshot.ts)
- *   3 home is opened on the copies, as a start does, and gives each what it lacks
- *   4 the copies are summed and checked (verify.ts); beside an app, with rests
- *   5 the folder gets its name: before that there is no copy
+ *   1 A read transaction takes a snapshot of each file. Home's snapshot is taken last.
+ *   2 Each snapshot is copied while the app continues to run (snapshot.ts).
+ *   3 The copy of home is opened as at startup, and applies missing redo to the other copies.
+ *   4 The copies are checksummed and verified (verify.ts), with pauses if the app is running.
+ *   5 The folder is renamed to its final name. Only then does the backup exist.
  *
- * The readers begin one after the other, so the other files may lack the last
- * batches of home. Home has their redo: what it sees is what the copy becomes.
- * No batch waits. A start waits while the logs of an app that does not run are examined.
+ * The snapshots are taken one after the other, so the other files may lack home's last batches. Home has the redo of
+ * these batches, so the finished backup matches home's snapshot.
+ *
+ * A backup never blocks a batch. If the app is not running, a start waits while the backup checks the app's WAL files.
  */
 import { createHash } from 'node:crypto'
 import { renameSync, rmSync, statSync } from 'node:fs'
@@ -34,27 +35,30 @@ import { finishReplacement, isBeingReplaced, fsyncPath } from './atomic-replace.
 import { Snapshot } from './snapshot.ts'
 import { openSqliteHome } from '../start.ts'
 
-/** Checksums of the files of a copy, as `sha256sum -c` reads them. Without it, it is no copy. */
+/**
+ * The file that lists the checksums of a backup's files, in the format of `sha256sum -c`. A folder without this file is
+ * not a valid backup.
+ */
 export const sumsFile = 'SHA256SUMS'
 
-/** How long a start that goes on is waited for, in milliseconds. */
+/** How long a backup waits for an app that is still starting, in milliseconds. */
 const startWaitMsMax = 10_000
 const startPauseMs = 20
 
 export interface BackupResult {
   readonly files: readonly { readonly name: string; readonly bytes: number }[]
   readonly counts: HomeCounts
-  /** The queue that commands come through, which is not copied; null for none. */
+  /** The name of the queue that the app's commands go through, or null if there is none. The backup does not include the queue. */
   readonly queue: string | null
 }
 
-/** A file as it was at one moment. */
+/** A point-in-time snapshot of one SQLite file, with its file marker. */
 interface FileSnapshot extends FileOptions {
   readonly snapshot: Snapshot
   readonly mark: FileMarker | null
 }
 
-/** The databases of the app whose home this file is. */
+/** Returns the locations of the app's databases, as stored in the given home file. */
 export function locationsOf(home: string): DatabaseLocation[] {
   const reader = openToRead(home)
   try {
@@ -65,8 +69,8 @@ export function locationsOf(home: string): DatabaseLocation[] {
 }
 
 /**
- * Copies the app whose home this file is, and which runs in another process if it runs. `folder` is
- * new, or empty. Throws what a start would refuse the files with.
+ * Backs up the app that has the given home file. The app may be running, but not in this process. `folder` must be new
+ * or empty. Throws the same errors with which a start would refuse the files.
  */
 export async function copyApp(home: string, folder: string, onProgress: OnProgress = () => {}): Promise<BackupResult> {
   const parent = dirname(resolve(folder))
@@ -81,7 +85,7 @@ export async function copyApp(home: string, folder: string, onProgress: OnProgre
         'copying',
         snapshots.map(({ snapshot }) => snapshot.bytes),
       )
-      // Home first: all that the app does is in its log, which grows as long as somebody reads.
+      // Copy home first. Every write of the app goes to home's WAL, which keeps growing while the snapshot is open.
       for (const [index, { snapshot }] of [...snapshots.entries()].reverse()) {
         await writeChunks(snapshot.chunks(), (copies[index] as FileOptions).path, {
           isAppRunning: isRunning,
@@ -111,7 +115,7 @@ export async function copyApp(home: string, folder: string, onProgress: OnProgre
   }
 }
 
-/** What SQLite or the file system says of a copy, as an error of the table. */
+/** Converts an error from SQLite or the file system during a backup or restore to a `HeadraceError`. */
 export function copyError(error: unknown): unknown {
   const { syscall, code } = error as NodeJS.ErrnoException
   if (syscall !== undefined)
@@ -119,13 +123,16 @@ export function copyError(error: unknown): unknown {
   return code === 'ERR_SQLITE_ERROR' ? sqliteError('of the app or its copy', error) : error
 }
 
-/** Opens home, the last of these files, on copies that nobody uses yet: what they lack is redone, and each is one file again. */
+/**
+ * Completes copied files that are not in use yet. Opens the last file as home, applies missing redo to the other files,
+ * and leaves each database as a single file without a WAL.
+ */
 export async function finalizeCopies(copies: readonly FileOptions[], onProgress: OnProgress): Promise<HomeCounts> {
   onProgress({ phase: 'completing', bytes: null })
   const home = copies.at(-1) as FileOptions
   const opened = await openSqliteHome({ home, others: copies.slice(0, -1), servers: null, queue: null, outcomeRetentionMs: 0 })
   try {
-    // The copy was taken in the middle of its try, which says nothing about the command.
+    // The copy was taken while this command was being attempted. That is not the command's fault, so the attempt must not count against it.
     if (opened.lastAttempted !== null) await opened.recordKill(opened.lastAttempted.position)
     return await opened.counts()
   } finally {
@@ -135,7 +142,10 @@ export async function finalizeCopies(copies: readonly FileOptions[], onProgress:
   }
 }
 
-/** A home closes well on a full disk too: its logs have everything then. A copy is its files alone. */
+/**
+ * Deletes the empty WAL of a copy, because a backup consists only of the main files. Throws 'disk-full' if the WAL is
+ * not empty: on a full disk, home closes without an error and leaves its commits in the WAL.
+ */
 function removeWal(path: string): void {
   const log = statSync(`${path}-wal`, { throwIfNoEntry: false })
   if (log !== undefined && log.size > 0)
@@ -144,9 +154,9 @@ function removeWal(path: string): void {
   fsyncPath(path)
 }
 
-/** Home comes last. */
+/** Takes a snapshot of each of the app's SQLite files. Home's snapshot is last in the list. */
 async function takeSnapshots(home: string): Promise<{ readonly snapshots: readonly FileSnapshot[]; readonly isRunning: boolean }> {
-  // Whether the app runs is asked each time: its start may be killed.
+  // Check on every attempt whether the app is running, because an app that is starting may be killed.
   for (const deadline = performance.now() + startWaitMsMax; performance.now() < deadline; await pause(startPauseMs)) {
     if (isBeingReplaced(home)) finishRestore(home)
     const release = acquireSharedLock(home)
@@ -164,7 +174,10 @@ async function takeSnapshots(home: string): Promise<{ readonly snapshots: readon
   )
 }
 
-/** Null when a start was under way: then the files are not on the way that redo knows. */
+/**
+ * Takes snapshots of all files. Returns null if the app was starting meanwhile, because the redo in home then cannot
+ * bring the other files up to date.
+ */
 function trySnapshots(home: string, isRunning: boolean): FileSnapshot[] | null {
   const snapshots: FileSnapshot[] = []
   let isConsistent = false
@@ -172,7 +185,7 @@ function trySnapshots(home: string, isRunning: boolean): FileSnapshot[] | null {
     const folder = dirname(home)
     const files = locationsOf(home).map(({ name, file }) => ({ name, path: resolve(folder, file ?? ''), schema: null }))
     for (const file of [...files.filter(({ path }) => path !== home), ...files.filter(({ path }) => path === home)]) {
-      // SQLite reads damaged files without a word. Those of a node that runs were looked at when it started.
+      // SQLite reads damaged files without an error, so check the files first. A running node has already checked its files at startup.
       if (!isRunning) checkIntegrity(file, file.path === home).reader?.close()
       snapshots.push(snapshotFile(file, isRunning))
     }
@@ -201,7 +214,7 @@ function snapshotFile(file: FileOptions, isRunning: boolean): FileSnapshot {
   }
 }
 
-/** Finishes a restore that was killed, unless somebody has the lock: then that one does. */
+/** Finishes an interrupted restore. Does nothing if another process holds home's lock, because that process finishes the restore. */
 function finishRestore(home: string): void {
   let release: (() => void) | undefined
   try {
@@ -214,12 +227,13 @@ function finishRestore(home: string): void {
   }
 }
 
-/** The text of `sumsFile`. */
+/** Computes the SHA-256 checksums of the copies, and returns the content for `sumsFile`. */
 async function sumsOf(copies: readonly FileOptions[], isRunning: boolean, onProgress: OnProgress): Promise<string> {
   const [throttle, yieldToLoop] = [createThrottle(isRunning), createThrottle(false)]
   const sizes = copies.map(({ path }) => statSync(path).size)
   const count = countBytes(onProgress, 'summing', sizes)
-  // What can stay in the cache is brought there in its order: SQLite's check would read it page by page.
+  // If the copies fit in the page cache, this sequential read loads them into the cache. SQLite's integrity check would otherwise
+  // read them from disk one page at a time.
   const fitsInCache = sizes.reduce((sum, size) => sum + size) < freeMemoryBytes() / 2
   let text = ''
   for (const { path } of copies) {

@@ -1,8 +1,8 @@
 /**
- * Reads and writes files of any size in pieces, with one buffer, beside an app that uses the same disk.
+ * Reads and writes files of any size in chunks, using one buffer, while an app may be using the same disk.
  *
- * What must hold: little is written that is not on disk yet. The system would gather
- * gigabytes and write them at once, and each commit of the app would wait behind them.
+ * The amount of written but unsynced data must stay small. Otherwise the operating system would buffer gigabytes and
+ * flush them at once, and every commit of the app would wait behind that flush.
  */
 import { fdatasyncSync, openSync } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
@@ -10,20 +10,26 @@ import { pause } from '../../../std/async/backoff.ts'
 import { createFile } from '../../../std/os/private-files.ts'
 import { newChunk, DirectIoFile, chunkBytes } from './direct-io-file.ts'
 
-/** What is written before it is brought to disk. A commit of an app waits for so much; without an app, fewer waits for the disk are faster. */
+/**
+ * The number of bytes that are written between two syncs. A commit of a running app may have to wait for this much
+ * data. If no app is running, fewer syncs make the copy faster.
+ */
 const unsyncedBytesMax = { besideApp: chunkBytes, alone: 16 * chunkBytes } as const
 const pauseMsMax = 100
 
 export interface Chunk {
-  /** Its place in the file, in bytes. */
+  /** The chunk's offset in the file, in bytes. */
   readonly at: number
   readonly bytes: Uint8Array
 }
 
-/** Hears of each piece when it is done. */
+/** Called with each chunk after it has been written. */
 export type OnChunk = (bytes: Uint8Array) => void
 
-/** Each is valid until the next one is taken. Not for a file that SQLite has open in this process: its locks would be lost. */
+/**
+ * Reads a file in chunks. Each chunk is valid only until the next chunk is read. Do not use this on a file that SQLite
+ * has open in this process, because closing the file would release SQLite's locks.
+ */
 export function* readChunks(path: string, bypassCache = false): Generator<Chunk & { readonly bypassedCache: boolean }> {
   const buffer = newChunk()
   const file = new DirectIoFile(openSync(path, 'r'), 'read', bypassCache)
@@ -35,10 +41,13 @@ export function* readChunks(path: string, bypassCache = false): Generator<Chunk 
   }
 }
 
-/** Is awaited after each piece that was read: the event loop turns. */
+/** A function to await after reading each chunk. It yields to the event loop. */
 export type Throttle = () => Promise<void>
 
-/** Beside an app it rests as long as it has worked: reading into the cache at full speed makes the p99 of callers five times as long, also at a low priority. */
+/**
+ * Creates a throttle that, while the app is running, pauses for as long as the preceding work took. Reading into the
+ * page cache at full speed increases the app's p99 latency fivefold, even at a low priority.
+ */
 export function createThrottle(isAppRunning: boolean): Throttle {
   let workedSince = performance.now()
   return async () => {
@@ -50,11 +59,11 @@ export function createThrottle(isAppRunning: boolean): Throttle {
 export interface WriteOptions {
   readonly isAppRunning: boolean
   readonly onChunk: OnChunk
-  /** As for `createFile`. */
+  /** If the process runs as root, the new file is given to the OS user who owns this path. See `createFile`. */
   readonly ownerOf?: string
 }
 
-/** Makes a private file, and resolves when it is on disk. */
+/** Writes the chunks to a new file with private permissions. Resolves when the file is synced to disk. */
 export async function writeChunks(chunks: Iterable<Chunk>, path: string, options: WriteOptions): Promise<void> {
   const { isAppRunning, onChunk, ownerOf } = options
   const file = new DirectIoFile(createFile(path, ownerOf), 'write', isAppRunning)
@@ -65,7 +74,7 @@ export async function writeChunks(chunks: Iterable<Chunk>, path: string, options
       onChunk(bytes)
       unsynced += bytes.length
       if (unsynced < unsyncedBytesMax[isAppRunning ? 'besideApp' : 'alone']) continue
-      // Not in another thread: on a busy machine, each change of threads waits for a processor.
+      // Use the synchronous call instead of the thread pool. On a busy machine, every switch between threads waits for a CPU.
       fdatasyncSync(file.descriptor)
       unsynced = 0
       await setImmediate()

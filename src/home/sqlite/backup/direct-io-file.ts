@@ -1,20 +1,20 @@
 /**
- * A file that is read or written at given places. Beside an app, whole pieces go past the cache of the
- * system where that is possible (`O_DIRECT`, on Linux): gigabytes that are used once would push
- * out what the app needs, and its commits wait while the system finds the memory for them.
+ * A file that is read or written at given offsets. While an app is running, whole blocks bypass the operating system's
+ * page cache where possible (`O_DIRECT` on Linux). Otherwise gigabytes of data that is used only once would evict the
+ * app's pages, and the app's commits would wait while the system reclaims memory.
  */
 import { closeSync, constants, openSync, readSync, writeSync } from 'node:fs'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 
-/** What is read at once. */
+/** The number of bytes that are read at once. */
 export const chunkBytes = 1024 ** 2
-/** What the disk is asked for at once, past the cache. A commit of the app waits behind several of these. */
+/** The size of one direct I/O request, in bytes. A commit of the app can wait behind several of these requests. */
 const stepBytes = chunkBytes / 4
 
-/** Past the cache, memory must begin at a page. That of a buffer which can grow does. */
+/** Allocates a buffer for one chunk. Direct I/O needs page-aligned memory, and a resizable `ArrayBuffer` is page-aligned. */
 export const newChunk = (): Buffer => Buffer.from(new ArrayBuffer(chunkBytes, { maxByteLength: chunkBytes }), 0, chunkBytes)
 
-/** `readSync` or `writeSync`. */
+/** The common signature of `readSync` and `writeSync`. */
 type Transfer = (file: number, bytes: Uint8Array, from: number, length: number, at: number) => number
 
 export class DirectIoFile {
@@ -22,7 +22,7 @@ export class DirectIoFile {
   readonly #uncached: number | null
   #wasRefused = false
 
-  /** Takes the descriptor over. */
+  /** Takes ownership of the descriptor, which `close` will close. */
   constructor(descriptor: number, mode: 'read' | 'write', bypassCache: boolean) {
     this.descriptor = descriptor
     this.#uncached = bypassCache ? openUncached(descriptor, mode) : null
@@ -32,7 +32,7 @@ export class DirectIoFile {
     return this.#uncached !== null && !this.#wasRefused
   }
 
-  /** Returns how many bytes there were: fewer only at the end of the file. */
+  /** Returns the number of bytes read. The number is less than the buffer's length only at the end of the file. */
   read(bytes: Uint8Array, at: number): number {
     return this.#transfer(readSync, bytes, at)
   }
@@ -58,14 +58,14 @@ export class DirectIoFile {
     return done
   }
 
-  /** As many whole steps as go past the cache. Returns their bytes. */
+  /** Transfers as many whole blocks of `stepBytes` as possible with direct I/O. Returns the number of bytes transferred. */
   #transferDirect(transfer: Transfer, bytes: Uint8Array, at: number): number {
     let done = 0
     try {
       for (let moved = stepBytes; moved === stepBytes && done + stepBytes <= bytes.length; done += moved)
         moved = transfer(this.#uncached as number, bytes, done, stepBytes, at + done)
     } catch (error) {
-      // Some file systems open a file so, and refuse when it is used.
+      // Some file systems allow opening a file with `O_DIRECT`, but then reject reads and writes with EINVAL.
       if ((error as NodeJS.ErrnoException).code !== 'EINVAL') throw error
       this.#wasRefused = true
     }
@@ -73,7 +73,10 @@ export class DirectIoFile {
   }
 }
 
-/** The same file, whatever has its name by now. */
+/**
+ * Reopens the descriptor's file with `O_DIRECT`, even if another file has since replaced it at its path. Returns null
+ * if direct I/O is not available.
+ */
 function openUncached(descriptor: number, mode: 'read' | 'write'): number | null {
   if (process.platform !== 'linux') return null
   try {

@@ -1,17 +1,17 @@
 /**
- * The thread in which SQLite checks the pages of copies: calls that may take minutes, and
- * would hold the event loop. It is CommonJS so that it knows its own name, and runs unbuilt.
+ * The worker thread in which SQLite checks the pages of a backup's files. These calls can take minutes, and would block
+ * the main event loop. The file is CommonJS so that it can use `__filename`, and can run without a build step.
  */
 const { isMainThread, parentPort, workerData } = require('node:worker_threads')
 
 exports.pageCheckFile = __filename
 
-/** What is wrong with a file; null for nothing. `except`: a table that is left out, or null. */
+/** Returns a description of the damage in a file, or null if the file is intact. `except` is the name of a table to skip, or null. */
 function damageOf({ url, except }) {
   const { DatabaseSync } = require('@photostructure/sqlite')
   const reader = new DatabaseSync(new URL(url), { readOnly: true })
   try {
-    // With the table of the schema, SQLite checks the list of free pages.
+    // Include `sqlite_schema`, because checking that table also makes SQLite check the list of free pages.
     const tables = "select 'sqlite_schema' as name union all select name from sqlite_schema where type = 'table' and name <> ?"
     const checked =
       except === null

@@ -1,2 +1,5 @@
-/** As a worker it takes urls of files, and answers once: what is wrong with each file, or null. */
+/**
+ * The path of the worker script that checks SQLite files. The worker receives file URLs, and posts one message with a
+ * result for each file: a description of the damage, or null.
+ */
 export declare const pageCheckFile: string

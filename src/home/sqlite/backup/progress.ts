@@ -1,16 +1,16 @@
-/** How far a backup or a restore is. */
+/** The progress of a backup or a restore. */
 
 export interface CopyProgress {
-  /** In this order. A restore sums while it copies, and does not check again. */
+  /** The phases run in the listed order. A restore computes the checksums while it copies, and has no 'checking' phase. */
   readonly phase: 'copying' | 'completing' | 'summing' | 'checking'
-  /** Of this phase, over all files. Null where SQLite does the work, and does not tell. */
+  /** The progress of the current phase, summed over all files. Null while SQLite does the work, because SQLite reports no progress. */
   readonly bytes: { readonly done: number; readonly total: number } | null
 }
 
-/** Is called for each piece of a file, so it only takes a note. */
+/** Called for every chunk of a file, so the callback should do no more than record the progress. */
 export type OnProgress = (progress: CopyProgress) => void
 
-/** Begins a phase of so many bytes. Returns what counts them. */
+/** Reports the start of a phase that processes files of the given sizes. Returns a function that adds processed bytes to the progress. */
 export function countBytes(onProgress: OnProgress, phase: CopyProgress['phase'], sizes: readonly number[]): (more: number) => void {
   const total = sizes.reduce((sum, size) => sum + size, 0)
   let done = 0

@@ -1,6 +1,6 @@
 /**
- * Puts a copy that backup.ts made in the place of an app: all of its files, or none.
- * The app must not run; home's lock is held meanwhile.
+ * Restores a backup that backup.ts created, and replaces either all of the app's files or none. The app must not be
+ * running. Home's lock is held during the restore.
  */
 import { createHash } from 'node:crypto'
 import { existsSync, readFileSync, rmSync, statSync } from 'node:fs'
@@ -23,11 +23,14 @@ export interface RestoredFile {
   readonly name: string
   readonly copy: string
   readonly sum: string
-  /** Where it goes. */
+  /** The path that the file is restored to. */
   readonly path: string
 }
 
-/** The files of a copy, home last, and where they go when home is to be in `dataDir`. Changes nothing. Throws 'data-corrupt' and 'data-version'. */
+/**
+ * Lists the files of a backup, with home last, and their target paths for a restore of home into `dataDir`. Changes
+ * nothing. Throws 'data-corrupt' or 'data-version'.
+ */
 export function filesOfCopy(folder: string, dataDir: string): RestoredFile[] {
   const sums = sumsOf(folder)
   const home = [...sums.keys()].map((name) => join(folder, name)).find(isHome)
@@ -47,7 +50,10 @@ export function filesOfCopy(folder: string, dataDir: string): RestoredFile[] {
   }
 }
 
-/** Throws 'data-in-use' while a node runs on the files that are there, and what a start would refuse the copy with. */
+/**
+ * Replaces the app's files with the files of a backup. Throws 'data-in-use' if a node is running on the existing files.
+ * Also throws the errors with which a start would refuse the backup's files.
+ */
 export async function restoreApp(files: readonly RestoredFile[], onProgress: OnProgress = () => {}): Promise<HomeCounts> {
   const home = files.at(-1) as RestoredFile
   for (const { path } of files) makeFolderForOwner(dirname(path))
@@ -71,13 +77,13 @@ export async function restoreApp(files: readonly RestoredFile[], onProgress: OnP
           hash.update(bytes)
           count(bytes.length)
         }
-        // Root restores for the user of the app.
+        // If root runs the restore, the new file must belong to the app's OS user, who owns the old file or its folder.
         const ownerOf = existsSync(target) ? target : dirname(target)
         await writeChunks(readChunks(copy), path, { isAppRunning: false, onChunk, ownerOf })
         if (hash.digest('hex') !== sum) throw corruptBackupError(dirname(copy), `${copy} does not match its checksum`)
       }
       const counts = await finalizeCopies(fresh, onProgress)
-      // Those in the folder of home are under its lock.
+      // Home's lock protects the files in home's folder. Check that no program has the files in other folders open.
       for (const { path } of files) if (dirname(path) !== dirname(home.path)) refuseOpen(path)
       return counts
     } catch (error) {
@@ -99,7 +105,10 @@ export async function restoreApp(files: readonly RestoredFile[], onProgress: OnP
   }
 }
 
-/** Throws 'data-in-use': the app may run on this file under a home in another folder. */
+/**
+ * Throws 'data-in-use' if another program has the file open. For example, the app may be running on this file with a
+ * home in a different folder.
+ */
 function refuseOpen(path: string): void {
   if (!existsSync(path)) return
   let database: DatabaseSyncInstance | null = null
@@ -107,7 +116,7 @@ function refuseOpen(path: string): void {
     database = openToWrite(path)
     database.exec('pragma busy_timeout = 0; pragma locking_mode = exclusive; begin exclusive; rollback')
   } catch (error) {
-    // A damaged file is what a restore is for.
+    // Ignore all errors except a held lock. The file may be damaged, and a restore must be able to replace a damaged file.
     if (sqliteError(path, error).code !== 'sql-busy') return
     throw new HeadraceError(
       'data-in-use',

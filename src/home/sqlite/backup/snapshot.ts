@@ -1,14 +1,13 @@
 /**
- * A SQLite file as it is at one moment, read as bytes while others write to it.
+ * A point-in-time snapshot of a SQLite file, which is read as raw bytes while other processes write to the file.
  *
- * A transaction that reads holds the moment. As long as it is open, SQLite moves no
- * later commit from the log into the file, and overwrites no frame that the file lacks.
- * So the moment is the file, with the frames of the log up to the moment written over
- * it: a page that is moved while it is read is among those frames.
+ * An open read transaction holds the snapshot. While that transaction is open, SQLite checkpoints no later commit, and
+ * overwrites no WAL frame that has not been checkpointed. So the snapshot consists of the main file, overlaid with the
+ * WAL frames up to the start of the transaction. If a page is checkpointed while it is being read, these frames include
+ * that page.
  *
- * What must hold: a process that closes a descriptor of a file loses all locks that
- * SQLite holds for it on that file. So the descriptors are closed last, and no app may
- * run in this process.
+ * When a process closes any descriptor of a file, it loses all locks that SQLite holds on that file in the process. So
+ * the descriptors must be closed last, and no app may run in this process.
  *
  * Format: https://www.sqlite.org/fileformat2.html#the_write_ahead_log
  */
@@ -22,15 +21,18 @@ import { newChunk, DirectIoFile, chunkBytes } from './direct-io-file.ts'
 import type { Chunk } from './chunked-copy.ts'
 import { frameHeaderBytes, headerBytes } from '../wal-check.ts'
 
-/** How long another program that holds a whole file is waited for, in milliseconds. */
+/** How long to wait for another program that holds an exclusive lock on the file, in milliseconds. */
 const busyMs = 1_000
-/** Tries to begin between two commits. One takes some microseconds. */
+/** The maximum number of attempts to begin the snapshot between two commits. An attempt takes a few microseconds. */
 const beginAttemptsMax = 10_000
-/** Each move of the log leaves what was committed meanwhile, which is less each time. */
+/**
+ * The number of checkpoints to run in a row. Each checkpoint misses the commits that happen while it runs, and this
+ * remainder shrinks each time.
+ */
 const checkpointsMax = 3
 
 export class Snapshot {
-  /** Sees the moment. */
+  /** The connection whose read transaction holds the snapshot. */
   readonly reader: DatabaseSyncInstance
   readonly #path: string
   readonly #opened: DirectIoFile[] = []
@@ -38,20 +40,20 @@ export class Snapshot {
   readonly #wal: DirectIoFile | null
   readonly #pages: number
   readonly #pageBytes: number
-  /** Of the log, up to the moment; none when the file has them all. */
+  /** The number of WAL frames that belong to the snapshot. Zero if all frames have been checkpointed. */
   readonly #frames: number
 
-  /** Throws what SQLite and the file system throw, and 'sql-busy'. */
+  /** Throws errors from SQLite and the file system unchanged. Throws 'sql-busy' if continuous writes prevent taking the snapshot. */
   constructor(path: string, isAppRunning: boolean) {
     this.reader = openToRead(path)
     try {
-      // The log is beside the file that a link leads to.
+      // Resolve symbolic links, because the WAL is next to the link's target.
       this.#path = realpathSync(path)
       this.reader.exec(`pragma busy_timeout = ${busyMs}`)
       this.#frames = begin(this.reader, path)
       this.#pages = pragma(this.reader, 'page_count') as number
       this.#pageBytes = pragma(this.reader, 'page_size') as number
-      // Now, and not when they are read: a restore may give their names to other files.
+      // Open the files now instead of when they are read, because a restore may replace the files at these paths in the meantime.
       this.#file = this.#open(this.#path, isAppRunning)
       this.#wal = this.#frames === 0 ? null : this.#open(`${this.#path}-wal`, false)
     } catch (error) {
@@ -60,18 +62,18 @@ export class Snapshot {
     }
   }
 
-  /** Of all pieces together, at most. */
+  /** An upper bound on the total size of all chunks. */
   get bytes(): number {
     return (this.#pages + this.#frames) * this.#pageBytes
   }
 
-  /** Written in this order they make the file of the moment. Each is valid until the next one is taken. */
+  /** Yields chunks that reproduce the snapshot if they are written in this order. Each chunk is valid only until the next chunk is read. */
   *chunks(): Generator<Chunk> {
     const size = this.#pages * this.#pageBytes
     const buffer = newChunk()
     for (let at = 0; at < size; at += chunkBytes) {
       const bytes = buffer.subarray(0, Math.min(chunkBytes, size - at))
-      // Pages behind the end of the file are in the log.
+      // Fill the pages past the end of the main file with zeros. Their content is in the WAL, which is copied next.
       yield { at, bytes: bytes.fill(0, this.#file.read(bytes, at)) }
     }
     const frame = Buffer.allocUnsafe(frameHeaderBytes + this.#pageBytes)
@@ -79,19 +81,23 @@ export class Snapshot {
       if (this.#wal.read(frame, headerBytes + index * frame.length) < frame.length)
         throw new HeadraceError('data-corrupt', `The WAL ${this.#path}-wal was truncated while it was being read. No backup was made.`)
       const page = frame.readUInt32BE(0)
-      // The file may have shrunk since this frame.
+      // Skip pages past the end of the database, which may have shrunk since this frame was written.
       if (page <= this.#pages) yield { at: (page - 1) * this.#pageBytes, bytes: frame.subarray(frameHeaderBytes) }
     }
   }
 
-  /** Gives the moment up. The log has grown meanwhile: this process moves it into the file, where the app would hold its commands for it. */
+  /**
+   * Releases the snapshot, and checkpoints the WAL that has grown meanwhile. Otherwise the app would run this large
+   * checkpoint itself, and its commands would have to wait.
+   */
   checkpointWal(): void {
     const writer = openToWrite(this.#path)
     try {
       this.reader.exec('rollback')
       for (let checkpoints = 0; checkpoints < checkpointsMax; checkpoints++) writer.exec('pragma wal_checkpoint(passive)')
     } catch (error) {
-      // The copy is whole, and is needed all the more. The app moves its log when it has room.
+      // Ignore a full disk. The copy is complete, and a full disk makes a backup even more important. The app checkpoints its WAL
+      // once there is space.
       if (!isDiskFull(error)) throw error
     } finally {
       writer.close()
@@ -99,7 +105,7 @@ export class Snapshot {
   }
 
   close(): void {
-    // The driver keeps a connection that is closed while there are statements of it: what it sees must be given up before.
+    // End the read transaction explicitly. The driver holds a closed connection open as long as any of its prepared statements exists.
     if (this.reader.isOpen && this.reader.isTransaction) this.reader.exec('rollback')
     if (this.reader.isOpen) this.reader.close()
     for (const file of this.#opened.splice(0)) file.close()
@@ -113,8 +119,9 @@ export class Snapshot {
 }
 
 /**
- * Begins the transaction, and returns the frames that belong to it. SQLite tells the length
- * of the log only outside of a transaction: another connection asks, and no commit may come between.
+ * Begins the read transaction, and returns the number of WAL frames that belong to its snapshot. SQLite reports the
+ * length of the WAL only outside a transaction, so a second connection queries the length. If a commit happens between
+ * the two steps, both are retried.
  */
 function begin(reader: DatabaseSyncInstance, path: string): number {
   const observer = openToRead(path)
@@ -122,11 +129,12 @@ function begin(reader: DatabaseSyncInstance, path: string): number {
     observer.exec(`pragma busy_timeout = ${busyMs}`)
     for (let attempts = 0; attempts < beginAttemptsMax; attempts++) {
       const before = pragma(observer, 'data_version')
-      // What it sees is settled by the first read.
+      // A transaction's snapshot is fixed by its first read, so read something immediately.
       reader.exec('begin; pragma schema_version')
       const { log, checkpointed } = observer.prepare('pragma wal_checkpoint(noop)').get() as WalPages
       const isKnown = log >= 0 || pragma(reader, 'journal_mode') !== 'wal'
-      // A log that the file has whole may be begun anew at any time. Of any other, a move may have left out any frame.
+      // Use no frames of a fully checkpointed WAL, because SQLite may restart that WAL at any time. Otherwise use all frames,
+      // because a partial checkpoint may have skipped any of them.
       if (isKnown && pragma(observer, 'data_version') === before) return log === checkpointed ? 0 : log
       reader.exec('rollback')
     }

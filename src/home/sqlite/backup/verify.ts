@@ -1,9 +1,10 @@
 /**
- * Checks the copies of a backup. A page that was damaged long ago is copied as it is: better to hear of it now.
+ * Verifies the files of a backup. A page that was damaged long ago is copied unchanged, and the damage should be
+ * reported before the backup is needed.
  *
- * SQLite checks a table from its last page to its first, so the system reads nothing ahead: millions
- * of single pages for a day of outcomes, in one call that cannot rest. So outcomes are read here, in
- * their order and against their checksums, and where they are many, SQLite checks only the other tables.
+ * SQLite checks a table from its last page to its first, which defeats the operating system's read-ahead. For a day of
+ * outcomes, that means millions of single-page reads in one call that cannot pause. So this file reads the outcomes in
+ * order and verifies their checksums. If there are many outcomes, SQLite checks only the other tables.
  */
 import { once } from 'node:events'
 import { statSync } from 'node:fs'
@@ -20,18 +21,24 @@ import { chunkBytes } from './direct-io-file.ts'
 import type { Throttle } from './chunked-copy.ts'
 import type { OnProgress } from './progress.ts'
 
-/** Up to so many rows of outcomes, SQLite checks home as a whole. Only that finds a page that two tables use. */
+/**
+ * If home has at most this many rows of outcomes, SQLite checks the whole file. Only a check of the whole file detects
+ * a page that two tables use.
+ */
 export const fullCheckRowsMax = 20_000
-/** What a row costs beside its text, in bytes of text. */
+/** The fixed cost of checking one row, expressed as an equivalent number of bytes of text. */
 const rowBytes = 1_024
 
-/** The rows of outcomes that there must be: the pages of ids know of all but the newest. */
+/**
+ * Selects the range of outcome rows that must exist. The pages of ids refer to all rows except the newest, so they
+ * reveal rows that are missing at either end.
+ */
 const selectRowRange = `select min(n) as first, max(n) as last from (
   select min(n) as n from headrace_outcome union all select max(n) from headrace_outcome
   union all select ? union all select max(last) from headrace_id_page)`
 const oldestPage = 'select last, ids from headrace_id_page order by last limit 1'
 
-/** Home is the last of the copies. Throws 'data-corrupt'. */
+/** Verifies the copied files. Home must be the last entry of `copies`. Throws 'data-corrupt'. */
 export async function verifyCopies(copies: readonly FileOptions[], throttle: Throttle, onProgress: OnProgress): Promise<void> {
   const home = copies.at(-1) as FileOptions
   const reader = openImmutable(home.path)
@@ -53,7 +60,7 @@ export async function verifyCopies(copies: readonly FileOptions[], throttle: Thr
   for (const [index, damage] of damages.entries()) if (damage !== null) throw damagedCopy(copies[index] as FileOptions, damage)
 }
 
-/** Returns how many rows they have. They count for the whole file. */
+/** Verifies every row of outcomes, and returns the number of rows. Progress is reported as if these rows made up the whole file. */
 async function checkOutcomes(home: FileOptions, reader: DatabaseSyncInstance, throttle: Throttle, onProgress: OnProgress): Promise<number> {
   const page = reader.prepare(oldestPage).get() as { last: number; ids: Uint8Array } | undefined
   const { first, last } = reader.prepare(selectRowRange).get(page === undefined ? null : firstRowOf(page)) as {
@@ -62,7 +69,7 @@ async function checkOutcomes(home: FileOptions, reader: DatabaseSyncInstance, th
   }
   if (first === null) return 0
   const [count, total] = [last + 1 - first, statSync(home.path).size]
-  // As the owner finds a row: a scan would not use the keys of the inner pages.
+  // Look up each row by its key, as the owner does. A table scan would not check the keys in the b-tree's interior pages.
   const rowAt = reader.prepare('select outcomes, crc from headrace_outcome where n = ?')
   for (let [n, bytes] = [first, 0]; n <= last; n++) {
     const { outcomes, crc } = (rowAt.get(n) ?? {}) as { outcomes?: unknown; crc?: number }

@@ -1,8 +1,11 @@
-/** Rows of Headrace are kept as text with a checksum, so that damage is noticed, and never taken for data. */
+/** Headrace stores its rows as text with a checksum, so that a damaged row is detected and never used as valid data. */
 import { crc32 } from 'node:zlib'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 
-/** A value as it is kept: its JSON text and the checksum of that. `seed` is where it stands: it is true only there. */
+/**
+ * Returns the stored form of a value: its JSON text and the checksum of that text. `seed` identifies the row, so that
+ * the checksum is valid only in that row.
+ */
 export function withChecksum(value: unknown, seed = 0): [text: string, crc: number] {
   const text = JSON.stringify(value)
   return [text, crc32(text, seed >>> 0)]
@@ -10,7 +13,10 @@ export function withChecksum(value: unknown, seed = 0): [text: string, crc: numb
 
 export const isChecksumValid = (text: string, crc: number, seed: number): boolean => crc32(text, seed >>> 0) === crc
 
-/** The value of a text that was sealed. `what` names it in the error: 'data-corrupt'. */
+/**
+ * Verifies and parses a text that `withChecksum` produced. Throws 'data-corrupt' if the checksum is wrong. `what` names
+ * the value in the error message.
+ */
 export function parseChecked<T>(
   file: { readonly name: string; readonly path: string },
   what: string,
@@ -22,7 +28,10 @@ export function parseChecked<T>(
   return JSON.parse(text) as T
 }
 
-/** `sqliteCause`: the error of SQLite, where SQLite has found the damage. Its details and cause are kept. */
+/**
+ * Creates the 'data-corrupt' error for a damaged file. If SQLite detected the damage, pass its error as `sqliteCause`
+ * to preserve its details and cause.
+ */
 export function corruptFileError(
   { name, path }: { readonly name: string; readonly path: string },
   why: string,

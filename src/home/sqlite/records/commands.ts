@@ -1,7 +1,6 @@
 /**
- * Commands that wait in home, in order of position. A *parked* one waits for its
- * key, which is *blocked* until a time, or, behind a dead letter, until somebody
- * redrives or drops that.
+ * The waiting commands that home stores, ordered by position. A *parked* command waits because its key is *blocked*. A
+ * key is blocked either until a retry time, or by a dead letter until an operator redrives or drops that dead letter.
  */
 import { crc32 } from 'node:zlib'
 import { hash53 } from '../../../std/hash.ts'
@@ -18,11 +17,11 @@ interface CommandRow {
   readonly crc: number
 }
 
-/** Commands that a start reads at once, and the bytes of each: a larger one is read alone. */
+/** At startup, commands are read in pages of `pageRows` rows. A command that is larger than `pagedBytesMax` is read separately. */
 const pageRows = 500
 const pagedBytesMax = 16 * 1024
 
-/** The positions of the first parked commands of each key. */
+/** Selects the positions of the first parked commands of each given key. */
 const firstOfKeys = `select own.position from json_each(?) as due cross join headrace_command as own
   where own.position in (select position from headrace_command where parked = 1 and key = due.value order by position limit ?)`
 
@@ -35,11 +34,11 @@ export class Commands {
   parked = 0
   blockedCount: number
 
-  /** Counts what waits, and checks every checksum. Throws 'data-corrupt'. */
+  /** Counts the waiting commands, and verifies every checksum. Throws 'data-corrupt'. */
   constructor(file: AppFile, identity: string) {
     this.#file = file
     this.#seed = crc32(identity)
-    // In pages of arrays, which take less than half the time of single rows as objects.
+    // Read pages of rows as arrays. This takes less than half the time of reading single rows as objects.
     const page = file.run(
       `select position, key, parked, iif(octet_length(entry) <= ${pagedBytesMax}, entry, null), crc
        from headrace_command where position > ? order by position limit ${pageRows}`,
@@ -56,7 +55,7 @@ export class Commands {
     this.blockedCount = (file.run('select count(*) as n from headrace_blocked_key').get() as { n: number }).n
   }
 
-  /** Puts commands that are new to home, or that were taken out in this transaction. */
+  /** Inserts commands that are new to home, or that were removed earlier in this transaction. */
   insert(entries: readonly Entry[], parked: 0 | 1): void {
     if (entries.length === 0) return
     this.#file.insertRows(
@@ -68,7 +67,7 @@ export class Commands {
     })
   }
 
-  /** Takes commands out of home, and returns those that were there. */
+  /** Deletes the commands at these positions from home, and returns the commands that existed. */
   remove(positions: readonly number[]): { readonly entry: Entry; readonly parked: number }[] {
     if (positions.length === 0 || this.waiting === 0) return []
     const rows = this.#file
@@ -86,7 +85,7 @@ export class Commands {
     return removed
   }
 
-  /** Waiting commands past `after` that are not parked. */
+  /** Returns the waiting commands that are not parked and have a position greater than `after`. */
   read({ after, limit, bytesMax }: { readonly after: number; readonly limit: number; readonly bytesMax: number }): Entry[] {
     return this.#select('position > ? and parked = 0', [after], limit, bytesMax)
   }
@@ -123,13 +122,13 @@ export class Commands {
     this.#file.run('update headrace_blocked_key set retry_at = ? where key = ?').run(retryAt, key)
   }
 
-  /** Blocks a key for the commands that were parked now, unless it waits already. */
+  /** Blocks a key whose commands have just been parked. Does nothing if the key is already blocked. */
   blockIfFree(key: string): void {
     const insert = this.#file.run('insert into headrace_blocked_key (key, retry_at) values (?, 0) on conflict (key) do nothing')
     if (insert.run(key).changes > 0) this.#file.afterCommit(() => this.blockedCount++)
   }
 
-  /** A key whose last parked command is gone is free, unless a dead letter blocks it. */
+  /** Unblocks a key that has no parked commands left, unless a dead letter blocks the key. */
   freeIfEmpty(key: string): void {
     const free = this.#file.run(
       'delete from headrace_blocked_key where key = ? and retry_at is not null and not exists (select 1 from headrace_command where parked = 1 and key = headrace_blocked_key.key)',
@@ -178,7 +177,7 @@ export class Commands {
   }
 }
 
-/** What a row says beside its entry, for the checksum. */
+/** Computes the checksum seed from the columns other than `entry`, so that the checksum also covers these columns. */
 function checksumSeedOf({ position, key, parked }: Pick<CommandRow, 'position' | 'key' | 'parked'>): number {
   return crc32(`${position} ${parked} ${key}`)
 }

@@ -1,4 +1,4 @@
-/** Dead letters: commands that were given up, with the reason. */
+/** Stores dead letters: commands that failed their last attempt, each with the reason. */
 import type { DeadLetter } from '../../contract.ts'
 import { withChecksum, parseChecked } from './checksum.ts'
 import type { AppFile } from '../file.ts'
@@ -64,14 +64,17 @@ export class DeadLetters {
     })
   }
 
-  /** The letters that block these keys. */
+  /** Returns the dead letters that block any of these keys. */
   blocking(keys: readonly string[]): Pick<DeadLetter, 'position' | 'key'>[] {
     return this.#file
       .run('select position, key from headrace_dead_letter where blocks = 1 and key in (select value from json_each(?))')
       .all(JSON.stringify(keys)) as Pick<DeadLetter, 'position' | 'key'>[]
   }
 
-  /** How many letters begin within so many bytes. `octet_length` reads no text. */
+  /**
+   * Counts the dead letters up to and including the one at which their total size reaches `bytesMax`. `octet_length`
+   * returns a size without reading the text.
+   */
   #countWithin(after: number, limit: number, bytesMax: number): number {
     const rows = this.#file
       .run('select octet_length(letter) as bytes from headrace_dead_letter where position > ? order by position limit ?')

@@ -1,4 +1,4 @@
-/** Events that commands emitted, until their queue has them; in the order of the commits. */
+/** Stores the events that commands have emitted, in commit order, until their queue has accepted them. */
 import type { DeadItem } from '../../../queue/outbox/feed-contract.ts'
 import type { QueuedEvent, SetAsideEvent, StoredEvent } from '../../contract.ts'
 import { type DeadEvent, deadItemOf, topicPrefixOf, isDeadEventSql, toStoredEvent } from '../../dead-events.ts'
@@ -9,10 +9,10 @@ const isDead = isDeadEventSql('event')
 
 export class Events {
   readonly #file: AppFile
-  /** Those that wait, and those that are set aside. */
+  /** `size` counts the events that wait to be published, and `deadSize` counts the events that were set aside as dead events. */
   size: number
   deadSize: number
-  /** The highest number that was given: SQLite itself would give it again when its event is gone. */
+  /** The highest event number assigned so far. It is tracked here because SQLite would reuse the number after that event is deleted. */
   #last: number
 
   constructor(file: AppFile) {
@@ -88,7 +88,7 @@ export class Events {
     const rows = this.#file.run(`select n from headrace_event where n > ? and ${isDead} order by n limit ?`).all(after, limit) as {
       n: number
     }[]
-    // One at a time: they may be large.
+    // Read the events one at a time, because they may be large.
     return rows.map(({ n }) => deadItemOf(n, this.list(1, n - 1)[0] as DeadEvent))
   }
 

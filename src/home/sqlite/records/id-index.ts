@@ -1,31 +1,30 @@
 /**
- * Where the ids of waiting commands are kept, by their hash: open addressing with linear probing.
+ * An in-memory hash table that maps the ids of waiting commands to their rows. It uses open addressing with linear
+ * probing.
  *
- * Ids come in random order, and a b-tree over them touches one page per id: with
- * a unique index on disk, rows are written at a tenth of the speed of a
- * plain append. So ids are found through this table in memory. It takes 12 bytes
- * a slot, and is at most two thirds full. Two ids may share a hash: a lookup
- * gives every row whose hash is the same, and the caller compares ids.
+ * Ids arrive in random order, so a b-tree over them touches one page per id. With a unique index on disk, rows are
+ * written at a tenth of the speed of a plain append. This table takes 12 bytes per slot, and is at most two thirds
+ * full. Two ids may have the same hash, so a lookup returns every row with that hash, and the caller compares the ids.
  *
- * The table has parts that grow and shrink by themselves, since to build one anew holds the event loop.
+ * The table is split into shards that grow and shrink independently, because a rebuild blocks the event loop.
  */
 const empty = 0
 const removed = -1
 const noRows: readonly number[] = []
 
-/** The high bits of a hash choose the part, and the low bits the slot. */
+/** The high bits of a hash select the shard, and the low bits select the slot. */
 const shardBits = 8
 const slotsMin = 16
 
 export class IdIndex {
   readonly #shards = Array.from({ length: 2 ** shardBits }, () => new Shard())
 
-  /** `hash` has 32 bits. */
+  /** Adds a row under the hash of its id. `hash` must be an unsigned 32-bit integer. */
   add(hash: number, row: number): void {
     this.#shardOf(hash).add(hash, row)
   }
 
-  /** The rows of all ids with this hash; usually none or one. */
+  /** Returns the rows of all ids that have this hash. Usually there is at most one. */
   find(hash: number): readonly number[] {
     return this.#shardOf(hash).find(hash)
   }
@@ -41,10 +40,10 @@ export class IdIndex {
 
 class Shard {
   #hashes = new Uint32Array(slotsMin)
-  /** Numbers of rows, from 1 on. */
+  /** The row number in each slot. Row numbers start at 1. */
   #rows = new Float64Array(slotsMin)
   #live = 0
-  /** Slots that are not empty: the live and the removed ones. */
+  /** The number of slots that are not empty: live entries, plus tombstones of removed entries. */
   #used = 0
 
   add(hash: number, row: number): void {

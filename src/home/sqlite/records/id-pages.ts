@@ -1,25 +1,28 @@
 /**
- * The ids of the outcomes in a file, by their fingerprints: in pages on disk, and in an index in memory.
+ * Finds the row of an outcome from the fingerprint (a short hash) of its command id. The fingerprints are stored in
+ * pages on disk, and are indexed in memory.
  *
- * A page has the fingerprint and the row of a few thousand ids, in the order of the rows. The
- * ids since the last page are the *tail*. The index (`../../fingerprint-index.ts`) names the page or the
- * tail, and that names the row. A start makes the index from the pages, and reads no outcome for it.
+ * A *page* lists the fingerprints and row numbers of a few thousand ids, in row order. The ids that were added since
+ * the last page form the *tail*. The index (`../../fingerprint-index.ts`) maps a fingerprint to a *place*, which is the
+ * number of a page or of the tail. That page or the tail then has the row number. At startup, the index is built from
+ * the pages, without reading the outcomes that they refer to.
  */
 import { crc32 } from 'node:zlib'
 import { FingerprintIndex, type BulkLoad } from '../../fingerprint-index.ts'
 import { corruptFileError } from './checksum.ts'
 import type { AppFile } from '../file.ts'
 
-/** Ids after which a page is written. */
+/** A page is written once this many ids have accumulated. */
 const idsPerPage = 4_096
 const bytesPerId = 8
-/** A page is written sooner when its outcomes would outlive their retention by this part of it. */
+/** A page of ids is written before it is full if its outcomes would otherwise be stored longer than their retention by this fraction. */
 const overdueShareMax = 1 / 4
 const rowMask = 2 ** 24 - 1
 
 /**
- * `ids` has two words for each id: the 32 low bits of its fingerprint; then the 8 high bits, and in
- * 24 bits how many rows before `last` it is. A page of version 1 has no `bits`, and lacks the high ones.
+ * A stored page of ids. `ids` has two 32-bit words per id. The first word is the low 32 bits of the id's fingerprint.
+ * The second word has the high 8 bits of the fingerprint, and 24 bits for the distance from the id's row to `last`. A
+ * page of version 1 has no `bits`, and its fingerprints lack the high 8 bits.
  */
 interface PageRow {
   readonly last: number
@@ -35,7 +38,7 @@ const wordsOf = ({ ids }: Pick<PageRow, 'ids'>): Uint32Array => new Uint32Array(
 const fingerprintAt = (words: Uint32Array, at: number): number => (words[at] as number) + ((words[at + 1] as number) >>> 24) * 2 ** 32
 const rowAt = (words: Uint32Array, at: number, last: number): number => last - ((words[at + 1] as number) & rowMask)
 
-/** The row of the first id of a page. */
+/** Returns the row number of the first id in a page. */
 export const firstRowOf = (page: Pick<PageRow, 'last' | 'ids'>): number => rowAt(wordsOf(page), 0, page.last)
 
 function addTo(load: BulkLoad, words: Uint32Array, place: number): void {
@@ -45,21 +48,27 @@ function addTo(load: BulkLoad, words: Uint32Array, place: number): void {
 export class IdPages {
   readonly #file: AppFile
   readonly #index: FingerprintIndex | null
-  /** The last row of each page. In the index, the first of them is the place `#dropped`, and the tail follows the last. */
+  /**
+   * The last row number of each page of ids. In the fingerprint index, the first of these pages has the number
+   * `#dropped`, and the ids that are not yet in a page have the number after the last page.
+   */
   readonly #lastRows: number[] = []
   #dropped = 0
-  /** Places below it are pages of version 1. */
+  /** Pages with a number below this value are in the format of version 1, which has shorter fingerprints. */
   #version1Until = 0
-  /** Fingerprint and row of each id since the last page. */
+  /** The ids that are not yet in a page, as a flat list of pairs: fingerprint, row number. */
   #tail: number[] = []
-  /** When the first and the last id of the tail were decided, in time that home was open. */
+  /** The commit times of the oldest and the newest id that is not yet in a page, measured in the total time that home has been open. */
   #tailOpenMs = 0
   #lastOpenMs = 0
   #size = 0
-  /** The first row of the first page; null without pages. */
+  /** The first row number of the oldest page. Null if there are no pages. */
   #first: number | null = null
 
-  /** Reads and checks all pages; without `isIndexed` nothing can be found. Throws 'data-corrupt'. */
+  /**
+   * Reads and verifies all pages of ids. If `isIndexed` is false, no index is built, and ids cannot be looked up.
+   * Throws 'data-corrupt'.
+   */
   constructor(file: AppFile, isIndexed: boolean) {
     this.#file = file
     this.#index = isIndexed ? new FingerprintIndex() : null
@@ -83,12 +92,12 @@ export class IdPages {
     return this.#size
   }
 
-  /** The last row that a page has; null without pages. */
+  /** The last row number of the newest page. Null if there are no pages. */
   get last(): number | null {
     return this.#lastRows.at(-1) ?? null
   }
 
-  /** Takes ids into the tail that are committed: the fingerprint and the row of each, in the order of the rows. */
+  /** Adds committed ids to the in-memory tail and to the index. `pairs` has the fingerprint and the row number of each id, in row order. */
   addToTail(pairs: readonly number[], openMs: number): void {
     if (this.#tail.length === 0) this.#tailOpenMs = openMs
     this.#lastOpenMs = openMs
@@ -100,13 +109,16 @@ export class IdPages {
     this.#size += pairs.length / 2
   }
 
-  /** The same for ids of the open transaction, with a page when they fill one. */
+  /**
+   * Like `addToTail`, but for ids of the open transaction, which are added when it commits. Also writes a page if there
+   * are enough ids to fill one.
+   */
   insert(pairs: readonly number[], openMs: number): void {
     this.#file.afterCommit(() => this.addToTail(pairs, openMs))
     if (this.#tail.length + pairs.length >= idsPerPage * 2) this.#writePage([...this.#tail, ...pairs], openMs)
   }
 
-  /** The rows that have an id with one of these fingerprints, in their order. Throws 'data-corrupt'. */
+  /** Returns the numbers of the rows that contain an id with one of these fingerprints, in ascending order. Throws 'data-corrupt'. */
   rowsOf(fingerprints: readonly number[]): number[] {
     const index = this.#index as FingerprintIndex
     const byPlace = new Map<number, Set<number>>()
@@ -121,7 +133,7 @@ export class IdPages {
     const rows = new Set<number>()
     for (const [place, wanted] of byPlace) {
       const last = this.#lastRows[place - this.#dropped]
-      // A set of numbers beyond 32 bits is slow, and few ids of a page are wanted.
+      // Filter by the low 10 bits first. `Set` lookups are slow for numbers beyond 32 bits, and only a few ids of a page match.
       const prefilter = new Uint8Array(1_024)
       for (const fingerprint of wanted) prefilter[fingerprint & 1_023] = 1
       if (last === undefined) {
@@ -137,17 +149,20 @@ export class IdPages {
     return [...rows].sort((a, b) => a - b)
   }
 
-  /** Whether the tail would outlive its retention for long if it waited for a full page. */
+  /**
+   * Returns true if the ids that are not yet in a page are too old to wait for a full page. Their outcomes would
+   * otherwise be stored much longer than their retention.
+   */
   isTailOverdue(openMs: number, retentionMs: number): boolean {
     return this.#tail.length > 0 && openMs - this.#tailOpenMs >= retentionMs * overdueShareMax
   }
 
-  /** Makes a page of the tail. */
+  /** Writes the ids that are not yet in a page as a new page, even if that page is not full. */
   flushTail(): void {
     if (this.#tail.length > 0) this.#writePage(this.#tail, this.#lastOpenMs)
   }
 
-  /** The rows of the oldest page, if it was written by then. */
+  /** Returns the row range of the oldest page of ids, or null unless that page was written at or before `openMsMax`. */
   oldest(openMsMax: number): { readonly first: number; readonly last: number } | null {
     const [last] = this.#lastRows
     const isOld =
@@ -155,7 +170,10 @@ export class IdPages {
     return isOld ? { first: this.#first as number, last } : null
   }
 
-  /** Takes the ids up to a row out of the oldest page, and returns how many these are. The index has them until the page is gone. */
+  /**
+   * Removes the ids up to and including `row` from the oldest page, and returns their number. The ids stay in the
+   * in-memory index until the whole page is deleted.
+   */
   dropUpTo(row: number): number {
     const page = this.#read(this.#lastRows[0] as number)
     const words = wordsOf(page)
@@ -174,7 +192,7 @@ export class IdPages {
     return count
   }
 
-  /** Gives back some memory of ids that were dropped. */
+  /** Frees some of the index memory that deleted ids still occupy. */
   compact(): void {
     this.#index?.compact()
   }

@@ -1,11 +1,11 @@
 /**
- * Outcomes, and the ids that were ever decided.
+ * Stores the outcomes of commands, and with them the ids of the commands that have finished.
  *
- * Outcomes are only appended, up to 32 of one batch in a row, and found by the pages
- * of their ids (id-pages.ts). Every row has a checksum, and a row that a page names
- * must be there: an id cannot be lost in silence, and applied twice.
+ * Outcomes are only appended, with up to 32 outcomes of one batch per row. They are found through the pages of ids
+ * (id-pages.ts). Every row has a checksum, and a row that a page refers to must exist. So an id cannot be lost
+ * silently, which would let its command be applied twice.
  *
- * Outcomes expire by the time that home was open, some rows at a time, oldest first.
+ * Outcomes expire by the total time that home has been open. They are deleted a few rows at a time, oldest first.
  */
 import type { StoredOutcome } from '../../contract.ts'
 import { createFingerprinter } from '../../fingerprint-index.ts'
@@ -14,11 +14,14 @@ import type { AppFile } from '../file.ts'
 import { IdPages } from './id-pages.ts'
 
 const outcomesPerRow = 32
-/** Bytes of rows that are dropped in one go: about a millisecond of the event loop. Twice the last batch if that is more, so as to keep up. */
+/**
+ * The number of bytes of expired rows that one call deletes, which blocks the event loop for about a millisecond. If
+ * twice the size of the last batch is more, that amount is deleted instead, so that expiry keeps up with the writes.
+ */
 const dropBytes = 256 * 1024
 
 type FullValues = [id: string, status: StoredOutcome['status'], digest: string, body: string, position: number, at: number]
-/** An id alone is that of an outcome that was forgotten. */
+/** An entry that has only an id stands for an outcome that was deleted. */
 type Values = [id: string] | FullValues
 
 const isFull = (values: Values): values is FullValues => values.length > 1
@@ -34,11 +37,11 @@ export class Outcomes {
   readonly pages: IdPages
   readonly #file: AppFile
   readonly #fingerprintOf: (id: string) => number
-  /** The row that is written next. */
+  /** The number of the next row to be written. */
   #next: number
   #batchBytes = 0
 
-  /** Without `isIndexed` no outcome can be found. Throws 'data-corrupt'. */
+  /** If `isIndexed` is false, no index is built, and outcomes cannot be looked up. Throws 'data-corrupt'. */
   constructor(file: AppFile, identity: string, openMs: number, isIndexed: boolean) {
     this.#file = file
     this.#fingerprintOf = createFingerprinter(identity)
@@ -54,12 +57,12 @@ export class Outcomes {
     }
   }
 
-  /** How many ids are remembered: one that was decided again after a redrive counts twice, until the first expires. */
+  /** The number of stored ids. An id that got a second outcome after a redrive counts twice, until its first entry expires. */
   get size(): number {
     return this.pages.size
   }
 
-  /** Once in a transaction. */
+  /** Appends outcomes. Must be called at most once per transaction. */
   insert(outcomes: readonly StoredOutcome[], openMs: number): void {
     if (outcomes.length === 0) return
     const rows: [number, string, number][] = []
@@ -81,7 +84,7 @@ export class Outcomes {
     })
   }
 
-  /** Those of the ids that have an outcome. Throws 'data-corrupt'. */
+  /** Returns the stored outcomes of these ids. Ids without an outcome are omitted. Throws 'data-corrupt'. */
   find(ids: readonly string[]): Map<string, StoredOutcome> {
     const found = new Map<string, StoredOutcome>()
     const rows = this.#rowsOf(ids)
@@ -92,19 +95,22 @@ export class Outcomes {
     return found
   }
 
-  /** Forgets the outcomes of commands that are tried again. */
+  /** Deletes the outcomes of commands that are being redriven. */
   delete(ids: readonly string[]): void {
     const deleted = new Set(ids)
     for (const n of this.#rowsOf(ids)) {
-      // An id stays, so that the row has as many as its page knows.
+      // Leave the id in the row, so that the row has as many entries as its page of ids lists.
       const after = this.#read(n).map((values): Values => (deleted.has(values[0]) ? [values[0]] : values))
       this.#file.run('update headrace_outcome set outcomes = ?, crc = ? where n = ?').run(...withChecksum(after, n), n)
     }
   }
 
   /**
-   * Drops the first of these rows, which are those of the oldest page, and returns how many outcomes are gone. Failed
-   * outcomes whose position `stays` are written anew; null: none stays, and no row is read.
+   * Deletes the first rows of the given range, which must be the range of the oldest page of ids. Returns the number of
+   * outcomes that were removed.
+   *
+   * A failed outcome is appended again if `stays` returns true for its position. If `stays` is null, no outcome is
+   * retained, and the rows are not read.
    */
   dropSome(
     { first, last }: { readonly first: number; readonly last: number },
@@ -122,7 +128,7 @@ export class Outcomes {
     return dropped - failed.length
   }
 
-  /** `octet_length` reads no text. */
+  /** Returns the last row to delete in one call. `octet_length` returns the size of a row without reading its text. */
   #lastToDrop(first: number, last: number): number {
     const sizes = this.#file.run('select n, octet_length(outcomes) as bytes from headrace_outcome where n between ? and ? order by n')
     let sum = 0

@@ -1,6 +1,6 @@
 /**
- * What home remembers, and how a batch, an append or a redrive changes it.
- * Everything here is called inside a transaction of home's file (home/sqlite/home.ts).
+ * The records that home stores, and the changes that a batch, an append or a redrive makes to them. Every method that
+ * writes must be called inside a transaction on home's file (home/sqlite/home.ts).
  */
 import { DecisionTable } from '../../../databases/sqlite/system-tables/decisions.ts'
 import type { Decision } from '../../../databases/participant-contract.ts'
@@ -25,7 +25,10 @@ export class Records {
   readonly decisions: DecisionTable
   readonly #file: AppFile
 
-  /** Reads what it keeps in memory. Without `findsOutcomes` that is little, as for a copy. Throws 'data-corrupt'. */
+  /**
+   * Loads the in-memory state from the file. If `findsOutcomes` is false, as for a backup copy, the large index of ids
+   * is not built. Throws 'data-corrupt'.
+   */
   constructor(file: AppFile, { home, openMs }: FileMarker, findsOutcomes = true) {
     this.#file = file
     this.commands = new Commands(file, home)
@@ -70,7 +73,7 @@ export class Records {
     this.#park(this.commands.remove(positions).map(({ entry }) => ({ ...entry, suspect: true })))
   }
 
-  /** Counts an attempt or a kill more, or less, for a parked command. */
+  /** Adds the given deltas, which may be negative, to the attempt count and the kill count of a parked command. */
   adjustAttempts(position: number, attempts: number, kills: number): void {
     this.#park(
       this.commands
@@ -97,7 +100,7 @@ export class Records {
     return results
   }
 
-  /** Returns whether the key was blocked by the letter alone, and goes on. */
+  /** Deletes a dead letter. Returns true if this dead letter alone was blocking its key, so that the key's commands can resume. */
   drop({ position, key, blocks }: DeadLetter): boolean {
     this.dead.delete(position)
     if (!blocks || this.dead.blocking([key]).length > 0) return false
@@ -106,12 +109,18 @@ export class Records {
     return true
   }
 
-  /** Drops some outcomes of the oldest page, if that is due, and returns how many. Those of dead letters stay. */
+  /**
+   * Deletes some outcomes in the expired row range `due`, if there is one, and returns their number. The outcomes of
+   * dead letters are retained.
+   */
   dropSome(due: { readonly first: number; readonly last: number } | null, openMs: number): number {
     return due === null ? 0 : this.outcomes.dropSome(due, this.dead.size === 0 ? null : (position) => this.dead.has(position), openMs)
   }
 
-  /** Whoever inserts first decides: recovery may have been here. */
+  /**
+   * Stores a transaction's decision. The first decision wins, and recovery may already have stored one. In that case,
+   * throws 'transaction-aborted'.
+   */
   decide(decision: Decision): Decision {
     if (this.decisions.find(decision.gid) !== null) throw new HeadraceError('transaction-aborted')
     this.decisions.insert(decision)

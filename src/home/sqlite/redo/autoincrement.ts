@@ -1,12 +1,12 @@
 /**
- * Records and restores the counters of AUTOINCREMENT, which a changeset lacks. The redo
- * lists the counters that its batch has changed, and leaves all other counters as they are.
+ * Records and restores SQLite's AUTOINCREMENT counters, which a changeset does not include. The redo of a batch lists
+ * only the counters that the batch changed, and leaves all other counters unchanged.
  */
 import type { Prepare } from './stored-table.ts'
 
 export const counterTable = 'sqlite_sequence'
 
-/** A row of `sqlite_sequence`. The value is in digits, because it may exceed 2^53. A deleted row has no rowid. */
+/** A row of `sqlite_sequence`. The value is a decimal string, because it may exceed 2^53. The rowid is null if the row was deleted. */
 type Counter = readonly [rowid: number | null, table: string, value: string | null]
 
 export type Counters = readonly Counter[]
@@ -26,7 +26,10 @@ export function changedCounters(before: Counters, after: Counters): Counters {
   return [...changed, ...[...gone.keys()].map((table): Counter => [null, table, null])]
 }
 
-/** Replaying rows moves the counters, so the counters from `before` the replay are written again, too. */
+/**
+ * Writes the counters that a batch changed. Replaying rows also advances counters, so all other counters are reset to
+ * their values from `before` the replay.
+ */
 export function restoreCounters(prepare: Prepare, before: Counters, changed: Counters): void {
   const insert = prepare(
     `insert into ${counterTable} (rowid, name, seq) select iif(?1 in (select rowid from ${counterTable}), null, ?1), ?2, cast(?3 as integer)`,

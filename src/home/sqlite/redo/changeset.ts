@@ -1,19 +1,19 @@
 /**
- * Reads the changesets that SQLite's sessions record, and appends a section to them.
- * "CHANGESET FORMAT" in https://sqlite.org/src/file/ext/session/sqlite3session.c defines the bytes.
+ * Parses the changesets that SQLite's session extension records, and appends a section to them. The binary format is
+ * defined under "CHANGESET FORMAT" in https://sqlite.org/src/file/ext/session/sqlite3session.c
  */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 
-/** Text stays in bytes, because SQLite also stores text that is not valid UTF-8. */
+/** A column value. Text is represented as bytes, because SQLite can store text that is not valid UTF-8. */
 export type Value = null | bigint | number | Buffer | { readonly text: Buffer }
 
-/** The values of a row, by column. An update has `undefined` for the columns that it leaves alone. */
+/** The values of a row, by column. In an update, the unchanged columns are `undefined`. */
 export type Values = readonly (Value | undefined)[]
 
 export interface Change {
-  /** Null for an insert. An update always has the key here. */
+  /** The row's values before the change, or null for an insert. For an update, they always include the primary key. */
   readonly before: Values | null
-  /** Null for a delete. */
+  /** The row's values after the change, or null for a delete. */
   readonly after: Values | null
 }
 
@@ -27,7 +27,7 @@ export interface TableChanges {
 const marker = { table: 0x54, insert: 18, update: 23, delete: 9 }
 const type = { undefined: 0, integer: 1, real: 2, text: 3, blob: 4, null: 5 }
 
-/** Throws 'data-corrupt'. */
+/** Parses a changeset into the changes of each table. Throws 'data-corrupt' if the changeset is malformed. */
 export function readChangeset(changeset: Uint8Array): TableChanges[] {
   const reader = new Reader(changeset)
   const tables: TableChanges[] = []
@@ -40,7 +40,7 @@ export function readChangeset(changeset: Uint8Array): TableChanges[] {
     }
     const last = tables.at(-1)
     if (last === undefined || ![marker.insert, marker.update, marker.delete].includes(kind)) throw malformed()
-    // This byte says whether a trigger made the change.
+    // Skip the byte that says whether a trigger made the change.
     reader.byte()
     const values = (): Values => last.isKey.map(() => reader.value())
     last.changes.push({ before: kind === marker.insert ? null : values(), after: kind === marker.delete ? null : values() })
@@ -48,7 +48,10 @@ export function readChangeset(changeset: Uint8Array): TableChanges[] {
   return tables
 }
 
-/** Appends inserts into a table of two columns: a name, which is the key, and a blob. */
+/**
+ * Returns the changeset with `rows` appended as inserts into `table`. The table has two columns: a name, which is the
+ * primary key, and a blob.
+ */
 export function withInserts(changeset: Uint8Array, table: string, rows: ReadonlyMap<string, Uint8Array>): Uint8Array {
   if (rows.size === 0) return changeset
   const parts = [changeset, Buffer.of(marker.table, 2, 1, 0), Buffer.from(`${table}\0`)]
@@ -59,13 +62,13 @@ export function withInserts(changeset: Uint8Array, table: string, rows: Readonly
   return Buffer.concat(parts)
 }
 
-/** The rows that `withInserts` has appended. */
+/** Returns the rows that `withInserts` has appended to a changeset. */
 export function insertsIn(tables: readonly TableChanges[], table: string): Map<string, Buffer> {
   const rows = (tables.find((each) => each.table === table)?.changes ?? []).map(({ after }) => after as [{ text: Buffer }, Buffer])
   return new Map(rows.map(([{ text }, blob]) => [text.toString(), blob]))
 }
 
-/** Seven bits per byte, the highest first. The top bit is set in every byte but the last. */
+/** Encodes a variable-length integer: seven bits per byte, most significant first. The top bit is set in every byte except the last. */
 function varint(length: number): number[] {
   const bytes = [length & 0x7f]
   for (let rest = length >>> 7; rest > 0; rest >>>= 7) bytes.unshift((rest & 0x7f) | 0x80)
@@ -104,7 +107,7 @@ class Reader {
     }
   }
 
-  /** A text that ends with a zero byte. */
+  /** Reads a zero-terminated string. */
   name(): string {
     const name = this.bytes(this.#buffer.indexOf(0, this.#offset) - this.#offset).toString()
     this.byte()

@@ -1,13 +1,13 @@
 /**
- * Finds rows with null in their primary key, which SQLite allows. No changeset
- * has them, so that a file beside home would lose them in a crash, or at once.
+ * Detects rows that have null in their primary key, which SQLite allows. Changesets omit these rows, so a file other
+ * than home would lose them, either in a crash or immediately.
  *
- * Triggers of the connection note each such row as it comes and goes, so a batch
- * without one pays next to nothing. Within a batch there may be some: triggers of
- * the app may give a new row its key. What counts is what is left at the end.
+ * Temporary triggers record each insertion and removal of such a row, so a batch without such rows has almost no
+ * overhead. Such rows may exist during a batch, because the app's triggers may assign the key after the insert. Only
+ * the rows that remain at the end of the batch are refused.
  *
- * No trigger tells when `replace` removes such a row. So a batch may do that, and
- * its redo makes room for itself.
+ * No trigger fires when `replace` removes such a row. So a batch may remove a row in that way, and replaying the redo
+ * removes the conflicting row again.
  */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../../std/errors/errors.ts'
@@ -20,7 +20,10 @@ interface Note {
   readonly comes: 0 | 1
 }
 
-/** An `integer primary key` has no index of its own, and null there asks for the next number. */
+/**
+ * Selects the tables whose primary key can contain null. An `integer primary key`, which has no separate index, is
+ * excluded, because SQLite replaces null in such a key with the next number.
+ */
 const keysWithNull = `
   select t.name, json_group_array(c.name) as columns from pragma_table_list as t, pragma_table_info(t.name) as c
   where t.schema = 'main' and t.type = 'table' and c.pk > 0 and c."notnull" = 0
@@ -35,7 +38,10 @@ export class NullKeyGuard {
     this.#file = file
   }
 
-  /** Creates the triggers for the current tables. The caller has dropped the old triggers, and has no transaction open. */
+  /**
+   * Creates the temporary triggers for the current tables. The caller must have dropped the old triggers, and must have
+   * no transaction open.
+   */
   watch(): void {
     const { database } = this.#file
     this.#columns = tablesIn(database)
@@ -43,7 +49,10 @@ export class NullKeyGuard {
     for (const [index, [name, columns]] of [...this.#columns].entries()) database.exec(triggersOf(index, name, columns))
   }
 
-  /** Throws 'table-without-key' when the open transaction has left, changed or deleted such a row. */
+  /**
+   * Throws 'table-without-key' if the open transaction has left a new row with null in its primary key, or has changed
+   * or deleted an existing row with such a key.
+   */
   check(): void {
     if (this.#columns.size === 0) return
     const notes = this.#file.run('select name, row, comes from headrace_keyless order by rowid').all() as unknown as Note[]
@@ -63,9 +72,9 @@ export class NullKeyGuard {
   }
 
   /**
-   * Applies redo that does not fit the rows of the file, in the open transaction.
-   * A row that its batch has replaced may be in the way: all rows with null in
-   * their key are taken out, and those that have room beside the redo put back.
+   * Retries redo that conflicted with the file's rows, inside the open transaction. The conflict may come from a row
+   * with a null key that the original batch replaced. So this method removes all rows with null in their primary key,
+   * applies the redo, and reinserts the rows that do not conflict.
    */
   applyWithoutNullKeys(prepare: Prepare, apply: () => boolean): boolean {
     const { database } = this.#file
@@ -98,7 +107,7 @@ export class NullKeyGuard {
   }
 }
 
-/** The tables that can have such rows, with the columns of their keys. */
+/** Returns the tables whose primary key can contain null, each with its nullable key columns. */
 function tablesIn(database: DatabaseSyncInstance): Map<string, readonly string[]> {
   const found = database.prepare(keysWithNull).all() as { name: string; columns: string }[]
   return new Map(found.map(({ name, columns }) => [name, JSON.parse(columns) as string[]]))

@@ -1,18 +1,21 @@
-/** What decided batches have changed in the other files of the app, until those have it on disk. */
+/**
+ * The redo log in home. It stores the changes that committed batches made to the app's other SQLite files, until these
+ * files have been synced to disk.
+ */
 import { crc32 } from 'node:zlib'
 import { corruptFileError } from '../records/checksum.ts'
 import type { AppFile } from '../file.ts'
 
 export interface Redo {
   readonly batch: number
-  /** Of the database. */
+  /** The name of the database that was changed. */
   readonly name: string
   readonly changes: Uint8Array
 }
 
 export class RedoLog {
   readonly #file: AppFile
-  /** The files that had redo when home was opened. This version of the app may not name them all. */
+  /** The names of the databases that had redo when home was opened. The current version of the app may no longer declare all of them. */
   readonly #namesAtOpen: readonly string[]
   bytes: number
 
@@ -31,7 +34,7 @@ export class RedoLog {
     })
   }
 
-  /** What a file that has come as far as `batch` lacks, in order. Throws 'data-corrupt'. */
+  /** Returns the redo of a database for all batches after `batch`, in order. Throws 'data-corrupt'. */
   after(name: string, batch: number): Redo[] {
     const rows = this.#file
       .run('select batch, name, changes, crc from headrace_redo where name = ? and batch > ? order by n')
@@ -41,19 +44,25 @@ export class RedoLog {
     return rows
   }
 
-  /** The batch that a file must have: the redo up to there is gone. Null for a file that home does not know. */
+  /**
+   * Returns the batch that a file must already contain, because the redo up to that batch has been deleted. Returns
+   * null if home has no record of the file.
+   */
   requiredBatch(name: string): number | null {
     const row = this.#file.run('select has from headrace_member where name = ?').get(name) as { has: number } | undefined
     return row?.has ?? null
   }
 
-  /** Forgets the redo of the files of the app: each has it on disk, and is at the batch given. That of a file which is left out waits for it. */
+  /**
+   * Deletes the redo of the files in `batches`. Each of these files must be synced to disk up to its given batch. The
+   * redo of any other file is retained until that file is used again.
+   */
   drop(batches: ReadonlyMap<string, number>): void {
     for (const [name, batch] of batches)
       this.#file
         .run('insert into headrace_member (name, has) values (?, ?) on conflict (name) do update set has = excluded.has')
         .run(name, batch)
-    // SQLite empties a whole table without looking at its rows.
+    // Delete without a WHERE clause if possible, because SQLite then empties the table without visiting its rows.
     if (this.#namesAtOpen.every((name) => batches.has(name))) this.#file.run('delete from headrace_redo').run()
     else for (const name of batches.keys()) this.#file.run('delete from headrace_redo where name = ?').run(name)
     this.#file.afterCommit(() => {

@@ -1,12 +1,11 @@
 /**
- * Applies a changeset to the tables of a file.
+ * Applies a changeset to the tables of a SQLite file.
  *
- * A changeset has the final state of each changed row, in no particular order.
- * SQLite's own `applyChangeset` changes one row after the other, and so fails when
- * two rows have swapped a unique value. Here all old rows of a table go first, and
- * then all new rows come, so that no constraint sees a state in between.
+ * A changeset has the final state of each changed row, in no particular order. SQLite's own `applyChangeset` changes
+ * one row at a time, so it fails if two rows have swapped a unique value. This code first deletes all old rows of a
+ * table and then inserts all new rows, so no constraint sees an intermediate state.
  *
- * The caller has turned off triggers, foreign keys and checks.
+ * The caller must have disabled triggers, foreign keys and check constraints.
  */
 import { isUtf8 } from 'node:buffer'
 import { fieldOf } from '../../../std/errors/thrown.ts'
@@ -15,7 +14,10 @@ import { type Prepare, RowStash, storedTable } from './stored-table.ts'
 
 type Parameter = null | string | number | bigint | Uint8Array
 
-/** Returns false, and changes nothing, if the file does not have the rows that the changes were made to. */
+/**
+ * Applies the changes. Returns false, and changes nothing, if the file does not contain the rows that the changes were
+ * originally made to.
+ */
 export function replay(prepare: Prepare, tables: readonly TableChanges[]): boolean {
   prepare('savepoint headrace_replay').run()
   const fits = unlessViolated(() => tables.every((changes) => replayTable(prepare, changes)))
@@ -24,12 +26,15 @@ export function replay(prepare: Prepare, tables: readonly TableChanges[]): boole
   return fits
 }
 
-/** The statements depend only on the table. The driver frees none before the event loop turns, so their number must be small. */
+/**
+ * Applies the changes of one table, using SQL statements that depend only on the table. The number of distinct
+ * statements must stay small, because the driver frees none of them before the next turn of the event loop.
+ */
 function replayTable(prepare: Prepare, { table: name, isKey, changes }: TableChanges): boolean {
   const table = storedTable(prepare, name)
   if (table.columns.length < isKey.length) return false
   const columns = table.columns.slice(0, isKey.length)
-  // A key is always given. Its expression must not mention the row, or SQLite could not use the index.
+  // A change always includes the values of the key columns. Their expressions must not refer to the row, or SQLite could not use the index.
   const oldValues = columns.map((column, index) => valueSql(index, isKey[index] ? 'null' : `t.${column}`))
   const row = `${table.target} as t where (${columns}) is (${oldValues})`
   const next = table.columns.map((column, index) =>
@@ -51,16 +56,17 @@ function replayTable(prepare: Prepare, { table: name, isKey, changes }: TableCha
     if (before !== null || after === null) continue
     const values = parametersOf(after)
     if (unlessViolated(() => Number(insert.run(...values).changes) === 1)) continue
-    // A session tells keys apart by their bytes, but reads the final rows by comparing keys as the
-    // table does. So it reports one row twice if a batch has used both 'ann' and 'Ann', or 1 and 1.0.
+    // Accept a duplicate insert of an identical row. A SQLite session distinguishes keys by their bytes, but reads the final rows
+    // with the table's key comparison. So it reports one row twice if a batch has used both 'ann' and 'Ann', or both 1 and 1.0.
     if (prepare(`select 1 from ${row}`).get(...values) === undefined) return false
   }
   return true
 }
 
 /**
- * A session sees the key 1.0 as an integer when the row is inserted, and as a real when the row is
- * changed. It then reports an old row that never was in the file, next to the insert of the final row.
+ * Returns true if a key column holds a real with a whole value, such as 1.0. A SQLite session sees such a key as an
+ * integer when the row is inserted, and as a real when the row is updated. In addition to the insert of the final row,
+ * it then reports an old row that never existed in the file.
  */
 function hasWholeRealKey(row: Values, isKey: readonly boolean[]): boolean {
   return row.some((value, index) => isKey[index] && Number.isInteger(value))
@@ -78,8 +84,9 @@ function unlessViolated(action: () => boolean): boolean {
 }
 
 /**
- * The driver cuts a string at a zero character, and binds some reals as integers. So each value
- * is bound as two parameters: its content, and its form. The form of a real is its exponent.
+ * The driver truncates a string at a NUL character, and binds some reals as integers. So each value is bound as two
+ * parameters: its content, and a "form" that says how to decode the content. For a real, the content is the mantissa
+ * and the form is the exponent.
  */
 const form = { plain: 2_001, missing: 2_002, json: 2_003, bytes: 2_004 }
 

@@ -1,12 +1,15 @@
-/** Refuses the tables of a file other than home whose changes redo could not reproduce. Each message names the remedy. */
+/**
+ * Refuses tables in a SQLite file other than home if their changes could not be replayed from redo. Each error message
+ * names the remedy.
+ */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { errorMessage } from '../../../std/errors/thrown.ts'
 import type { AppFile } from '../file.ts'
 import { literal, quoted } from './stored-table.ts'
 
-/** Throws 'constraint-deferred', 'table-without-key' and 'database-unfit'. */
+/** Throws 'constraint-deferred', 'table-without-key' or 'database-unfit' if a table's changes could not be replayed after a crash. */
 export function refuseUnreplayable(file: AppFile): void {
-  // A deferred constraint would be checked by the commit of this file, when home has decided already.
+  // A deferred constraint could fail this file's commit after home has already committed the batch.
   const deferred = file
     .run("select name from sqlite_master where type = 'table' and replace(sql, char(10), ' ') like '%deferrable%initially%deferred%'")
     .get() as { name: string } | undefined
@@ -37,12 +40,13 @@ const keyColumns = `
   where t.schema = 'main' and t.type = 'table' and i.origin = 'pk' and c.key`
 
 /**
- * A session finds a row by comparing its key with the collation of the column. If the primary
- * key tells more values apart than that collation does, the session can read the wrong row.
+ * Refuses a primary key whose collation distinguishes more values than its column's collation does. A SQLite session
+ * looks up rows with the column's collation, so it could read the wrong row.
  */
 function refuseLooseKeys(file: AppFile): void {
   for (const { name, column, collation } of file.run(keyColumns).all() as { name: string; column: string; collation: string }[]) {
-    // No pragma reports the collation of a column, but the column of a compound select inherits it.
+    // No pragma reports the collation of a column. A column of a compound select inherits the collation, so test comparisons on
+    // such a select reveal it.
     const probe = `select case when k = 'A' then 'NOCASE' when k = 'a ' then 'RTRIM' end as own
       from (select ${quoted(column)} as k from main.${quoted(name)} where 0 union all select 'a')`
     if (whyNotPrepared(file, probe) !== null) continue
@@ -57,8 +61,9 @@ function refuseLooseKeys(file: AppFile): void {
 }
 
 /**
- * An index may use a collation or a function that only another program defines. SQLite then allows nothing but updates
- * of other columns, which redo could not replay. Temporary triggers refuse these updates; the table may well be unused.
+ * Blocks updates to tables whose indexes use a collation or function that only another program defines. On such a
+ * table, SQLite allows only updates of the other columns, and redo could not replay these updates. Temporary triggers
+ * refuse the updates. The table itself is not refused, because the app may never use it.
  */
 export function refuseForeignIndexes(file: AppFile): void {
   const tables = file.run("select distinct tbl_name as name from sqlite_master where type = 'index'").all() as { name: string }[]
@@ -82,13 +87,16 @@ function whyNotPrepared(file: AppFile, statement: string): string | null {
   }
 }
 
-/** The shadow tables in which FTS3 and FTS4 store their settings. */
+/** Returns the shadow tables in which FTS3 and FTS4 store their settings. */
 export function statTables(file: AppFile): string[] {
   const found = file.run("select name from pragma_table_list where schema = 'main' and type = 'shadow' and name glob '*_stat'").all()
   return (found as { name: string }[]).map(({ name }) => name)
 }
 
-/** With `automerge`, FTS3 and FTS4 rewrite their index during the commit, when the redo has already been taken. */
+/**
+ * Refuses full-text tables that have `automerge` enabled. With that setting, FTS3 and FTS4 rewrite their index during
+ * the commit, after the redo has been recorded.
+ */
 export function refuseAutomerge(file: AppFile, tables: readonly string[], code: 'database-unfit' | 'statement-refused'): void {
   const merging = tables.find((table) => file.run(`select 1 from main.${quoted(table)} where id = 2 and value <> 0`).get() !== undefined)
   if (merging === undefined) return
@@ -100,7 +108,10 @@ export function refuseAutomerge(file: AppFile, tables: readonly string[], code: 
   )
 }
 
-/** A handler cannot run DDL, but FTS3 creates a shadow table at its first `merge` or `automerge`. */
+/**
+ * Creates the error for a batch that changed the schema. A handler cannot run DDL, but FTS3 creates a shadow table at
+ * its first `merge` or `automerge`.
+ */
 export function schemaChanged({ name }: AppFile): HeadraceError {
   return new HeadraceError(
     'statement-refused',

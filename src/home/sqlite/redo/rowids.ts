@@ -1,22 +1,29 @@
 /**
- * Records and restores the rowids of tables whose primary key is not the rowid. A changeset lacks them.
+ * Records and restores the rowids of tables whose primary key is not the rowid. A changeset does not include these
+ * rowids.
  *
- * Temporary triggers note each rowid that is given to a row or to a new key. At the
- * end of the batch, each table gets a JSONB list of `[rowid, ...key]` for these rows.
+ * Temporary triggers record the rowid of each row that is inserted, or whose key or rowid is updated. At the end of the
+ * batch, these rows are collected in one JSONB list of `[rowid, ...key]` per table.
  */
 import type { AppFile } from '../file.ts'
 import { type Prepare, RowStash, rowidNames, type StoredTable, storedTable } from './stored-table.ts'
 
 export class RowidRecorder {
   readonly #file: AppFile
-  /** For each watched table, the query for its list. The notes refer to a table by its index here. */
+  /**
+   * The watched tables, each with the query that returns its list of changed rowids. The triggers identify a table by
+   * its index in this array.
+   */
   #tables: readonly { readonly name: string; readonly query: string }[] = []
 
   constructor(file: AppFile) {
     this.#file = file
   }
 
-  /** Creates the triggers for the current tables. The caller has dropped the old triggers, and has no transaction open. */
+  /**
+   * Creates the temporary triggers for the current tables. The caller must have dropped the old triggers, and must have
+   * no transaction open.
+   */
   watch(prepare: Prepare): void {
     const { database } = this.#file
     const names = prepare("select name from pragma_table_list where schema = 'main' and type = 'table'").all() as {
@@ -28,7 +35,7 @@ export class RowidRecorder {
     this.#tables = tables.map((table, index) => ({ name: table.name, query: listQuery(table, index) }))
   }
 
-  /** Returns the lists of the open transaction, by table. */
+  /** Returns the list of rowids that the open transaction has assigned in each table, and clears the recorded rowids. */
   take(): Map<string, Uint8Array> {
     const lists = new Map<string, Uint8Array>()
     if (this.#tables.length === 0) return lists
@@ -40,14 +47,20 @@ export class RowidRecorder {
   }
 }
 
-/** An update that sets neither the key nor the rowid runs no trigger, and costs nothing. */
+/**
+ * Returns the SQL that creates the triggers of one table. An update that sets neither the key nor the rowid fires no
+ * trigger, so it has no overhead.
+ */
 function triggersOf({ target, keys, rowid }: StoredTable, index: number): string {
   const note = `on ${target} begin insert into headrace_rowid values (${index}, new.${rowid}); end;`
   return `create temp trigger headrace_rowid_insert_${index} after insert ${note}
     create temp trigger headrace_rowid_update_${index} after update of ${[...keys, ...rowidNames]} ${note}`
 }
 
-/** JSON has no blobs, so a blob becomes a list with its hex digits. `quote` keeps all digits of a real. */
+/**
+ * Builds the query that returns a table's recorded rowids and keys as JSONB. JSON has no blobs, so a blob becomes an
+ * array that holds its hex string. `quote` preserves all digits of a real.
+ */
 function listQuery({ target, keys, rowid }: StoredTable, index: number): string {
   const values = keys.map(
     (key) => `case typeof(${key}) when 'blob' then json_array(hex(${key})) when 'real' then json(quote(${key})) else ${key} end`,
@@ -56,7 +69,10 @@ function listQuery({ target, keys, rowid }: StoredTable, index: number): string 
     where ${rowid} in (select row from temp.headrace_rowid where table_index = ${index})`
 }
 
-/** Applies the list of a table whose rows have been replayed. Rows may swap their rowids, so all are taken out before any is put back. */
+/**
+ * Gives the replayed rows of a table their original rowids. Rows may have to swap rowids, so all affected rows are
+ * removed before any is reinserted.
+ */
 export function restoreRowids(prepare: Prepare, name: string, list: Uint8Array): void {
   const table = storedTable(prepare, name)
   const { target, keys, rowid } = table

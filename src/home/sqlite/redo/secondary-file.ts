@@ -1,12 +1,11 @@
 /**
- * A SQLite file of the app that is not home. What a batch changes here is
- * recorded as a changeset, the *redo*, which home keeps in the commit that
- * decides the batch; so this file commits without fsync, and a crash takes
- * nothing that the next start cannot put back.
+ * A *secondary file* is a SQLite file of the app other than home. A batch's changes to this file are recorded as a
+ * changeset, the *redo*, which home stores in the commit that decides the batch. So this file can commit without fsync,
+ * and the next start restores anything that a crash has lost.
  *
- * What must hold: the redo reproduces everything that a batch has changed. A session
- * of SQLite records the rows, and rowids.ts and autoincrement.ts add what a session lacks.
- * Tables (replayable.ts) and rows (null-keys.ts) whose changes cannot be recorded are refused.
+ * The redo must reproduce every change of a batch. A SQLite session records the rows, and rowids.ts and
+ * autoincrement.ts add what a session does not record. Tables (replayable.ts) and rows (null-keys.ts) whose changes
+ * cannot be recorded are refused.
  */
 import type { Session } from '@photostructure/sqlite'
 import { sqliteError } from '../../../connections/sqlite/errors.ts'
@@ -23,12 +22,15 @@ import { RowidRecorder, restoreRowids } from './rowids.ts'
 import { type Prepare, quoted } from './stored-table.ts'
 
 /**
- * The changeset carries the rowids and the counters as rows of this table, which no file has.
- * Earlier releases skip the table, and their redo lacks it.
+ * A changeset stores the rowids and AUTOINCREMENT counters as rows of this table, which does not exist in any file.
+ * Earlier releases skip the table when they replay redo, and do not write it.
  */
 const numbersTable = 'headrace_numbers'
 
-/** Where a file that has no mark of home says how far it is. What the changes have of that table is left out. */
+/**
+ * Records the last batch of a file that has no file marker, such as a file from the first release. Changes to `table`
+ * are skipped during replay.
+ */
 interface LegacyMarker {
   readonly table: string
   move(batch: number): unknown
@@ -51,7 +53,7 @@ export class SecondaryFile {
     this.#rowids = new RowidRecorder(file)
   }
 
-  /** `waitMs`: for other programs that write to the file. */
+  /** Begins a transaction, and starts recording its changes. `waitMs` limits the wait for other programs that are writing to the file. */
   async begin(waitMs?: number): Promise<void> {
     await this.file.begin(waitMs)
     while (this.#schemaVersion !== this.#currentSchemaVersion) {
@@ -63,7 +65,10 @@ export class SecondaryFile {
     this.#session = this.file.database.createSession()
   }
 
-  /** Takes what the batch has changed, and moves the mark; null when nothing was changed. Throws 'table-without-key' and 'statement-refused'. */
+  /**
+   * Returns the redo of the open transaction, and sets the file marker to `batch`. Returns null if nothing has changed.
+   * Throws 'table-without-key' or 'statement-refused'.
+   */
   prepare(batch: number): Uint8Array | null {
     this.#nullKeys.check()
     refuseAutomerge(this.file, this.#statTables, 'statement-refused')
@@ -84,11 +89,11 @@ export class SecondaryFile {
   }
 
   /**
-   * Applies, in one transaction, the batches that home has decided and this file lacks. Throws
-   * 'data-diverged' and changes nothing if a batch does not fit, because another program has changed the file.
+   * Applies, in one transaction, the batches that home has committed and that this file is missing. If a batch does not
+   * match the rows because another program has changed the file, throws 'data-diverged' and changes nothing.
    *
-   * Triggers, foreign keys and checks are off meanwhile. They did their work when
-   * the batches ran, and the changes include their effects.
+   * Triggers, foreign keys and check constraints are disabled meanwhile. They already ran with the original batches,
+   * and the recorded changes include their effects.
    */
   async redo(batches: readonly Omit<Redo, 'name'>[], marker?: LegacyMarker): Promise<void> {
     const last = batches.at(-1)
@@ -110,7 +115,7 @@ export class SecondaryFile {
       this.file.rollback()
       throw sqliteError(name, error)
     } finally {
-      // The reset makes virtual tables forget what they have cached of their shadow tables.
+      // Resetting the schema makes virtual tables discard the data that they have cached from their shadow tables.
       database.exec('pragma writable_schema = reset; pragma foreign_keys = on; pragma ignore_check_constraints = off')
       database.enableDefensive(true)
     }
@@ -119,7 +124,7 @@ export class SecondaryFile {
   #replay({ changes, batch }: Omit<Redo, 'name'>, marker?: LegacyMarker): void {
     const prepare = this.#prepare
     const sections = readChangeset(changes)
-    // A session also records the planner's statistics, in a form of their own.
+    // Skip `sqlite_stat1` too. A SQLite session also records these query planner statistics, but in a special format.
     const tables = sections.filter(({ table }) => ![numbersTable, 'sqlite_stat1', marker?.table].includes(table))
     const numbers = insertsIn(sections, numbersTable)
     const apply = (): boolean => {
@@ -141,8 +146,9 @@ export class SecondaryFile {
   }
 
   /**
-   * Runs before a batch whenever the schema has changed. No transaction may be open, because its rollback
-   * would remove the temporary triggers. Throws 'table-without-key', 'constraint-deferred' and 'database-unfit'.
+   * Checks that all tables can be replayed from redo, and recreates the temporary triggers. Runs before a batch
+   * whenever the schema has changed. No transaction may be open, because its rollback would remove the triggers. Throws
+   * 'table-without-key', 'constraint-deferred' or 'database-unfit'.
    */
   checkTables(): void {
     const version = this.#currentSchemaVersion
@@ -157,7 +163,10 @@ export class SecondaryFile {
     this.#schemaVersion = version
   }
 
-  /** Removes the temporary triggers. `drop trigger` fails if the trigger's table is gone, and the trigger would return with the table. */
+  /**
+   * Removes the temporary triggers by editing the schema table directly. `drop trigger` fails if the trigger's table
+   * has been dropped, and the trigger would become active again if the table were recreated.
+   */
   #stopWatching(): void {
     const { database } = this.file
     this.#schemaVersion = -1

@@ -1,12 +1,12 @@
 /**
- * The SQLite files of the app beside home, in a batch: what they change goes
- * into the commit of home as redo, and then they commit, without fsync.
+ * Includes the app's SQLite files other than home in a batch. Their changes are stored as redo in home's commit, and
+ * then the files commit without fsync.
  *
- * When the disk has no room for one of them, the batch is decided all the same:
- * the file is *behind*, and no batch begins on it before it has its redo.
+ * If a file cannot commit because the disk is full, the batch is still decided. The file is then *behind*, and no batch
+ * begins on it until its redo has been applied.
  *
- * One that another program keeps locked is *away*, as a server can be: its commands
- * make way for others (owner/failures/outage.ts), and only the first batch waits for it.
+ * A file that another program keeps locked is treated like an unavailable server. Other commands proceed ahead of that
+ * file's commands (owner/failures/outage.ts), and only the first batch waits for the lock.
  */
 import { crashPoint } from '../../../std/crash-point.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
@@ -16,16 +16,19 @@ import type { FileMarker } from '../file-marker.ts'
 import type { SecondaryFile } from './secondary-file.ts'
 import type { Redo, RedoLog } from './redo-log.ts'
 
-/** A file that is away is not waited for so long after the last try; later for a moment, as its lock may be another one. In milliseconds. */
+/**
+ * Within `sameLockMs` after a file was found locked, the next attempt does not wait for the lock. A later attempt waits
+ * for `lockedWaitMs`, because the lock may be a new one. Both values are in milliseconds.
+ */
 const sameLockMs = 1_000
 const lockedWaitMs = 100
 
 export class SecondaryFiles {
   readonly #secondaries: ReadonlyMap<string, SecondaryFile>
   readonly #redo: RedoLog
-  /** Those that home has decided a batch for that they could not take. */
+  /** The files that failed to commit a batch that home has already committed. */
   readonly #behind = new Set<SecondaryFile>()
-  /** Those that were locked when a batch last wanted them, and when that was. */
+  /** The files that were locked when a batch last tried to begin on them, each with the time of that attempt. */
   readonly #lockedAt = new Map<SecondaryFile, number>()
 
   constructor(secondaries: ReadonlyMap<string, SecondaryFile>, redo: RedoLog) {
@@ -37,7 +40,7 @@ export class SecondaryFiles {
     return [...this.#secondaries.values()].map(({ file }) => file)
   }
 
-  /** Begins on these databases, in one order always. */
+  /** Begins a transaction on each of these databases. The databases are always locked in the same order. */
   async begin(names: readonly string[]): Promise<SecondaryBatch> {
     const begun: SecondaryFile[] = []
     try {
@@ -55,13 +58,19 @@ export class SecondaryFiles {
     }
   }
 
-  /** Applies what the files lack. True when none lacks anything. Throws 'disk-full' while there is no room. */
+  /**
+   * Applies missing redo to the files that failed to commit. Returns true if all files are up to date. Throws
+   * 'disk-full' while the disk is still full.
+   */
   async catchUp(): Promise<boolean> {
     for (const secondary of this.#behind) await this.#catchUp(secondary)
     return this.#behind.size === 0
   }
 
-  /** Brings every file to disk. Returns the batch that each has, or null when a reader or a full disk does not let it. */
+  /**
+   * Checkpoints every file, which syncs it to disk. Returns the last batch of each file, or null if a reader or a full
+   * disk prevents a complete checkpoint.
+   */
   checkpoint(): Map<string, number> | null {
     const batches = new Map<string, number>()
     for (const secondary of this.#secondaries.values()) {
@@ -90,7 +99,7 @@ export class SecondaryFiles {
   }
 }
 
-/** The files of one batch. */
+/** The SQLite files other than home that take part in one batch. */
 export class SecondaryBatch {
   readonly #secondaries: readonly SecondaryFile[]
   readonly #behind: Set<SecondaryFile>
@@ -105,14 +114,18 @@ export class SecondaryBatch {
     return this.#secondaries.map(({ file }) => file)
   }
 
-  /** What home must keep in its commit. */
+  /** Collects the redo that home must store in the batch's commit. */
   prepare(batch: number): Redo[] {
     const redo = this.#secondaries.map((secondary) => ({ batch, name: secondary.file.name, changes: secondary.prepare(batch) }))
     this.#changed = this.#secondaries.filter((_, index) => redo[index]?.changes !== null)
     return redo.filter((each): each is Redo => each.changes !== null)
   }
 
-  /** After home has decided. True when every file shows the batch; false when one is behind. Throws what ends home: it has the redo. */
+  /**
+   * Commits the files after home has committed. Returns true if every file has the batch, and false if a file could not
+   * commit because the disk is full. Any other failure throws 'storage-failed', which stops home. The batch is not
+   * lost, because home has its redo.
+   */
   commit(): boolean {
     let failure: HeadraceError | null = null
     let isVisible = true

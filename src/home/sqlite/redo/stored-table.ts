@@ -1,20 +1,26 @@
-/** A table of a SQLite file as redo sees it, and a way to take its rows out and put them back with their rowids. */
+/**
+ * Describes a SQLite table for the replay of redo, and provides a way to remove rows temporarily and reinsert them with
+ * the same rowids.
+ */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
 
-/** Returns the prepared statement for a text, from the file's cache. */
+/** Returns the prepared statement for an SQL text, from the file's statement cache. */
 export type Prepare = (text: string) => StatementSyncInstance
 
-/** The three names of the rowid. A column with such a name hides it. */
+/** SQLite's three names for the rowid. If a column has one of these names, that name refers to the column instead. */
 export const rowidNames = ['_rowid_', 'rowid', 'oid']
 
-/** All names except `name` are quoted for SQL. */
+/** The structure of a table. All identifiers except the `name` field are quoted for use in SQL. */
 export interface StoredTable {
   readonly name: string
   readonly target: string
   /** The columns that are not generated, in the order of the table. */
   readonly columns: readonly string[]
   readonly keys: readonly string[]
-  /** Null unless the table has a rowid that is separate from its primary key, and that SQL can name. */
+  /**
+   * A name that refers to the table's rowid. Null if the table has no rowid separate from its primary key, or if
+   * columns use all three names of the rowid.
+   */
   readonly rowid: string | null
 }
 
@@ -26,11 +32,14 @@ export function literal(text: string): string {
   return `'${text.replaceAll("'", "''")}'`
 }
 
-/** An `integer primary key` is the rowid, and is the only primary key that has no index. */
+/**
+ * Returns a row if the table has a rowid separate from its primary key. An `integer primary key` is the rowid, and is
+ * the only primary key without an index.
+ */
 const separateRowid = `
   select 1 from pragma_table_list(?1) as t, pragma_index_list(?1, 'main') as i where t.schema = 'main' and not t.wr and i.origin = 'pk'`
 
-/** A table that does not exist has no columns. */
+/** Reads the structure of a table. If the table does not exist, the result has no columns. */
 export function storedTable(prepare: Prepare, name: string): StoredTable {
   type Column = { name: string; pk: number; hidden: number }
   const all = prepare("select name, pk, hidden from pragma_table_xinfo(?, 'main')").all(name) as Column[]
@@ -45,14 +54,17 @@ export function storedTable(prepare: Prepare, name: string): StoredTable {
   }
 }
 
-/** A temporary table that holds rows of a stored table. Its columns have no affinity, so every value stays as it is. */
+/**
+ * A temporary table that holds copies of rows from one of the file's tables. Its columns have no type affinity, so
+ * SQLite converts no values.
+ */
 export class RowStash {
   readonly #prepare: Prepare
   readonly #table: StoredTable
   readonly #name: string
   readonly #columns: readonly string[]
 
-  /** The table is kept for the next use, because a change of the schema makes SQLite prepare every statement again. */
+  /** The temporary table is reused instead of dropped, because every schema change makes SQLite prepare all statements again. */
   constructor(prepare: Prepare, table: StoredTable, purpose: string) {
     this.#prepare = prepare
     this.#table = table
@@ -61,14 +73,17 @@ export class RowStash {
     prepare(`create table if not exists ${this.#name} (row, ${this.#columns})`).run()
   }
 
-  /** The statement that copies rows here. `from` is the rest of a select, and calls the stored table `t`. */
+  /**
+   * Returns a statement that copies rows into the temporary table. `from` is the SQL that follows FROM, and must use
+   * the alias `t` for the source table.
+   */
   copy(from: string, { rowid, values }: { readonly rowid?: string; readonly values?: readonly string[] } = {}): StatementSyncInstance {
     const table = this.#table
     const row = rowid ?? (table.rowid === null ? 'null' : `t.${table.rowid}`)
     return this.#prepare(`insert into ${this.#name} select ${row}, ${values ?? table.columns.map((column) => `t.${column}`)} from ${from}`)
   }
 
-  /** Moves the rows into the stored table. A row gets a new rowid only if another program has taken its own. */
+  /** Moves the stashed rows back into the original table. A row gets a new rowid only if another program has used the row's old rowid. */
   restore(onConflict: 'abort' | 'ignore'): void {
     const { target, columns, rowid } = this.#table
     const statements =

@@ -1,16 +1,16 @@
 /**
- * Looking into a queue: its messages are consumed and held unacknowledged, and then
- * go back to their places, in order. Meanwhile nobody else gets them. Only for queues
- * whose messages reach handlers as copies, so that a delivery costs no try (`peek.ts`).
+ * Inspects a queue by consuming its messages, holding them unacknowledged, and then returning them to the queue in
+ * their original order. No other consumer receives the messages during the inspection. Use this only for queues whose
+ * messages reach handlers as copies, so that the extra delivery does not count as an attempt (see `peek.ts`).
  *
- * A quorum queue keeps what came back in a line of its own, ahead of the rest,
- * and what comes back again goes to the end of that line. To hold a part of it,
- * and give that back, turns the order. So a look holds as many messages as the
- * consumers of the queue do, however little it wants to see: with fewer it would
- * hold a part itself, with more the next consumer would.
+ * A quorum queue keeps returned messages in a separate list, ahead of all other messages. A message that is returned
+ * again goes to the end of that list. Holding and returning only a part of the list therefore changes the order. For
+ * this reason, an inspection always uses the same prefetch as the queue's consumers, even if it needs only a few
+ * messages. With a smaller prefetch, the inspection would hold a part of the list. With a larger prefetch, the next
+ * consumer would.
  *
- * They go back with the end of the channel. A nack of more than 32 gives them
- * back in any order, and after a cancel the next consumer gets newer ones first.
+ * The messages are returned by closing the channel. The alternatives break the order: a nack of more than 32 messages
+ * returns them in arbitrary order, and after a cancel the next consumer receives newer messages first.
  */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { pause } from '../../../std/async/backoff.ts'
@@ -25,31 +25,37 @@ import { probeQueue } from './queue-probes.ts'
 import type { ResolvedOptions } from '../options.ts'
 import { hasEvictedQueue, intakeName } from '../topology.ts'
 
-/** Messages that one look sees at most. */
+/** The maximum number of messages that one inspection sees. */
 export const browseMax = 10_000
-/** Messages that one consumer can hold: AMQP's count has 16 bits. For queues that are only looked at. */
+/** The largest prefetch that AMQP's 16-bit count allows. It is used for queues that are only inspected and have no regular consumer. */
 export const prefetchMax = 65_535
-/** How long messages may take to be back in their queue, in milliseconds, and how often that is looked at. */
+/** How long to wait for held messages to return to their queue, and the polling interval during that wait. Both are in milliseconds. */
 const requeueWaitMs = 2_000
 const requeuePollMs = 5
 
-/** Acknowledges messages of the look: they are gone when it resolves. */
+/** Acknowledges messages that the inspection holds. Resolves when they have been removed from the queue. */
 export type RemoveMessages = (messages: readonly ConsumeMessage[]) => Promise<void>
 
 type Visitor<T> = (messages: readonly ConsumeMessage[], remove: RemoveMessages) => Promise<T>
 
 export interface BrowseOptions {
-  /** How many messages the consumers of the queue hold. */
+  /** The prefetch count that the queue's consumers use. */
   readonly prefetch: number
-  /** The look begins with fewer messages than were counted when none has come for this long, in milliseconds: the rest has expired. */
+  /**
+   * How long to wait for the next message, in milliseconds. After this time, the missing messages are assumed to have
+   * expired, and the inspection proceeds with fewer messages than it counted.
+   */
   readonly quietMs: number
-  /** The channel of `withInspectionLock`, when the caller has the turn already. */
+  /** The channel from `withInspectionLock`, if the caller already holds the inspection lock. */
   readonly lockChannel?: Channel
 }
 
 export const browseWholeQueue: BrowseOptions = { prefetch: prefetchMax, quietMs: 1_000 }
 
-/** Runs `visit` on the first `browseMax` messages. Resolves when those that it did not forget are back. */
+/**
+ * Calls `visit` with the first `browseMax` messages of a queue. Resolves when the messages that `visit` did not remove
+ * are back in the queue.
+ */
 export async function browse<T>(host: InspectionHost, queue: string, visit: Visitor<T>, browseOptions = browseWholeQueue): Promise<T> {
   const { name, consuming, options } = host
   const visitEmpty = (): Promise<T> => visit([], async () => {})
@@ -59,19 +65,19 @@ export async function browse<T>(host: InspectionHost, queue: string, visit: Visi
   }
   const run = async (channel: Channel): Promise<T> => {
     const isIntake = queue === intakeName(name)
-    // A look that was killed, or one of an earlier release, holds messages without the turn.
+    // An inspection whose process was killed, or that runs in an earlier release, can hold messages without holding the inspection lock.
     if (!isIntake) await waitForNoConsumers(channel, options, queue)
     await restoreEvicted(consuming, options, queue)
     const { ready, consumers } = await queueStateOf(channel, options, queue)
     if (consumers > 0 && !isIntake) throw queueInUseError(queue, ready, consumers)
-    // The consumer of an intake moves its messages on at once.
+    // If the intake queue has a consumer, there is nothing to inspect, because that consumer forwards the messages immediately.
     if (consumers > 0 || ready === 0) return visitEmpty()
     const { result, remaining } = await holdAndVisit(host, queue, ready, visit, browseOptions)
     try {
       await waitForNoConsumers(channel, options, queue)
       if ((await queueStateOf(channel, options, queue)).ready < remaining) await restoreEvicted(consuming, options, queue, remaining)
     } catch {
-      // What was done is done, also when the broker is away now.
+      // The inspection has already taken effect, so return its result even if the broker has just become unavailable.
     }
     return result
   }
@@ -111,7 +117,11 @@ function holdAndVisit<T>(
   })
 }
 
-/** The broker notices the end of a channel a moment later. It takes away the consumer and gives back what that held in one step. */
+/**
+ * Waits until a queue has `count` ready messages or no consumers, and returns true if it has that many messages. The
+ * broker notices a closed channel only after a short delay. It then removes the consumer and requeues that consumer's
+ * messages in one step.
+ */
 export async function waitForRequeue(
   channel: Channel,
   options: ResolvedOptions,
@@ -126,11 +136,11 @@ export async function waitForRequeue(
   return false
 }
 
-/** Waits for the end of the last consumer, for up to `requeueWaitMs`. */
+/** Waits for up to `requeueWaitMs` until the queue has no consumers. */
 const waitForNoConsumers = (channel: Channel, options: ResolvedOptions, queue: string): Promise<unknown> =>
   waitForRequeue(channel, options, queue, Number.POSITIVE_INFINITY, requeueWaitMs)
 
-/** The first `count` messages, by a consumer that may hold `prefetch`. */
+/** Returns the first `count` messages of a queue. They are held unacknowledged by a consumer with the given `prefetch`. */
 async function holdFirst(
   channel: Channel,
   options: ResolvedOptions,
@@ -151,7 +161,7 @@ async function holdFirst(
     seen = messages.length
     more = deferred()
     await withTimeout(more.promise, quietMs)
-    // A broker that is silent or gone must not pass for a queue that has no more.
+    // Probe the broker, so that an unresponsive or disconnected broker is not mistaken for a queue without further messages.
     if (messages.length === seen) await queueStateOf(channel, options, queue)
   }
   return messages

@@ -1,13 +1,12 @@
 /**
- * How many partitions a topic has that somebody else declared. AMQP lists no
- * queues and shows no arguments, but tells of one name whether a queue has it;
- * the partitions of a group are made in order, so a search by halves finds the
- * last one. Where no group is named, the broker tells the number as it refuses
- * another one. Nothing is made.
+ * Discovers the number of partitions of a topic that another process declared, without creating anything. AMQP can
+ * neither list queues nor show their arguments, but it can check whether a queue with a given name exists.
  *
- * What is declared at this moment is not there yet: who published to a part of
- * the queues would leave the other groups out. So the queue or exchange that a
- * declaration makes last is looked for first.
+ * A group's partitions are created in order, so a binary search finds the last partition. If no group is given, the
+ * number is read from the error with which the broker refuses a declaration with a different number.
+ *
+ * A topic whose declaration is still in progress counts as missing, because a message published to it would reach only
+ * some of the groups. The first check is therefore for the queue or exchange that a declaration creates last.
  */
 import type { Channel } from 'amqplib'
 import { HeadraceError } from '../../../std/errors/errors.ts'
@@ -27,7 +26,7 @@ import {
   delayStepsMs,
 } from '../topology.ts'
 
-/** Throws 'topic-unknown' when one of the groups is not there. */
+/** Returns the number of partitions of a topic. Throws 'topic-unknown' if the topic or one of the groups does not exist. */
 export async function findPartitions(
   connection: RabbitConnection,
   options: ResolvedOptions,
@@ -52,8 +51,9 @@ export async function findPartitions(
 }
 
 /**
- * A topic of the first format has an intake, and no queues for delayed messages. A
- * declaration marks it before it adds those, and a new topic gets its intake after them.
+ * Returns true if a topic was created in the first release's format. Such a topic has an intake queue but no delay
+ * queues. A declaration creates the `first-format` marker before it adds delay queues to such a topic. A new topic gets
+ * its intake queue only after its delay queues.
  */
 export async function hasFirstFormat(connection: RabbitConnection, options: ResolvedOptions, topic: string): Promise<boolean> {
   const isPresent = (queue: string): Promise<boolean> => hasQueue(connection, options, queue)
@@ -73,11 +73,12 @@ async function declaredPartitions(connection: RabbitConnection, options: Resolve
   return definedPartitions(connection, options, topic)
 }
 
-/** Also of a topic that is not complete. */
+/** Returns the number of partitions that is stored for a topic, even if the topic's declaration is incomplete. */
 export async function definedPartitions(connection: RabbitConnection, options: ResolvedOptions, topic: string): Promise<number> {
   if (!(await hasQueue(connection, options, definitionName(topic)))) throw topicUnknown(topic)
   try {
-    // No queue can have this number: were it gone by now, none would be made.
+    // Declare with the invalid length -1, so that the broker's error reveals the real number. This cannot create the queue, even
+    // if it has just been deleted.
     await withChannel(connection, options, (channel) => declareDefinition(channel, options, topic, -1))
   } catch (error) {
     const known = HeadraceError.is(error) && error.code === 'topic-differs' ? error.details?.['partitions'] : undefined
@@ -87,7 +88,10 @@ export async function definedPartitions(connection: RabbitConnection, options: R
   throw topicUnknown(topic)
 }
 
-/** The first number that is not there: doubling finds a bound, halving the number. */
+/**
+ * Returns the number of the first partition that does not exist. Doubling finds an upper bound, and a binary search
+ * then finds the exact number.
+ */
 async function countPartitions(isPresent: (partition: number) => Promise<boolean>): Promise<number> {
   let present = 0
   let missing = 1
@@ -104,7 +108,10 @@ async function countPartitions(isPresent: (partition: number) => Promise<boolean
   return present
 }
 
-/** The broker closes the channel of a look at nothing, so each look has its own. */
+/**
+ * Returns true if the probed queue or exchange exists. Each probe uses a separate channel, because the broker closes
+ * the channel if the object is missing.
+ */
 async function exists(
   connection: RabbitConnection,
   options: ResolvedOptions,

@@ -1,10 +1,10 @@
 /**
- * Processes take turns to look into the queues of a topic (`browse.ts`). Two at once would
- * each get a part of the messages, and give them back in another order.
+ * A lock that lets only one process at a time inspect the queues of a topic (see `browse.ts`). Two concurrent
+ * inspections would each receive a part of the messages, and would return them in a different order.
  *
- * The turn belongs to the only consumer of the topic's empty queue. Who finds a second one
- * there steps back. That needs no message, so it works in an alarm and for a user who may
- * only read, and the turn ends with its process.
+ * A process holds the lock while it is the only consumer of the topic's always-empty queue. A process that finds a
+ * second consumer there cancels its own consumer and retries. The lock publishes no message, so it works during a
+ * broker alarm and for a read-only user. It is released when its process dies.
  */
 import type { Channel } from 'amqplib'
 import { backoffMs, pause } from '../../../std/async/backoff.ts'
@@ -19,13 +19,19 @@ export interface InspectionHost extends BrokerContext {
 
 const retryBaseMs = 10
 const retryMaxMs = 80
-/** How long a count may stand in, in milliseconds: longer than the broker bears a frozen process by default. */
+/**
+ * How long a cached message count may be used in place of a current count, in milliseconds. This is longer than the
+ * broker keeps the connection of a frozen process open by default.
+ */
 const countAgeMsMax = 120_000
 
 const countLockHolders = async ({ name, options }: InspectionHost, channel: Channel): Promise<number> =>
   (await queueStateOf(channel, options, definitionName(name))).consumers
 
-/** Waits up to `timeoutMs` for the turn. `run` may ask for states on its channel. */
+/**
+ * Calls `run` while holding the inspection lock. Waits up to `timeoutMs` for the lock. `run` may use the lock's channel
+ * to query the state of queues.
+ */
 export function withInspectionLock<T>(host: InspectionHost, run: (channel: Channel) => Promise<T>): Promise<T> {
   const { name, consuming, options } = host
   const action = `waiting for a turn at '${definitionName(name)}'`
@@ -48,7 +54,7 @@ export function withInspectionLock<T>(host: InspectionHost, run: (channel: Chann
   })
 }
 
-/** How many messages wait in the intake when no look holds them. */
+/** Returns the number of messages in the intake queue. If an inspection may be holding them, waits for that inspection to finish. */
 export async function countIntake(host: InspectionHost, channel: Channel): Promise<number> {
   const readState = (on: Channel): Promise<QueueState> => queueStateOf(on, host.options, intakeName(host.name))
   const { ready, consumers } = await readState(channel)
@@ -57,8 +63,9 @@ export async function countIntake(host: InspectionHost, channel: Channel): Promi
 }
 
 /**
- * Counts queues that are looked into. The broker does not count what a look holds, and
- * admission and metrics cannot wait for its end: they get the number from before it.
+ * Counts the messages of queues that may be under inspection. The broker's count excludes the messages that an
+ * inspection holds. Admission control and metrics cannot wait for the inspection to finish, so they get the last count
+ * from before it started.
  */
 export class InspectionSafeCounts {
   readonly #host: InspectionHost
@@ -74,7 +81,7 @@ export class InspectionSafeCounts {
     if (state.consumers > 0) {
       const last = this.#last.get(queue)
       const isRecent = last !== undefined && performance.now() - last.at < countAgeMsMax
-      // No look consumes an empty queue.
+      // The count is at least 1, because an inspection never consumes an empty queue.
       if (isRecent && (await countLockHolders(host, channel)) > 0) return Math.max(last.ready, state.ready, 1)
       state = await withInspectionLock(host, (lockChannel) => queueStateOf(lockChannel, host.options, queue))
     }

@@ -1,10 +1,11 @@
 /**
- * What comes next in a partition. RabbitMQ shows a message only by delivering it, and no
- * delivery can be undone: it counts towards a `delivery-limit` that no client can see, makes
- * the message look as if its process had died, and may turn the order (`browse.ts`).
+ * Implements `peek`, which shows the next messages of a partition. RabbitMQ can show a message only by delivering it,
+ * and a delivery cannot be undone. The delivery counts towards a `delivery-limit` that clients cannot see, makes the
+ * message appear to have been interrupted by a crash, and can change the order (see `browse.ts`).
  *
- * So a peek shows what the consumers of this process have anyway. Else it answers that
- * nothing waits, where that is known, or refuses with the numbers that the broker tells.
+ * `peek` therefore returns only the messages that the consumers in this process already hold. If they hold none, it
+ * returns an empty list when the partition is known to be empty. Otherwise it throws an error that contains the
+ * broker's counts.
  */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { partitionName, type QueueMessage, sharedPartition } from '../../contract.ts'
@@ -13,7 +14,7 @@ import type { RabbitLease } from '../leases/lease.ts'
 import { countIntake, type InspectionHost } from './inspection-lock.ts'
 import { againQueueName, partitionQueueName } from '../topology.ts'
 
-/** `leases` answers those that this process has of the partition. */
+/** Returns the next messages of a partition. `leases` returns the leases that this process holds on the partition. */
 export async function peek(
   host: InspectionHost,
   group: string,

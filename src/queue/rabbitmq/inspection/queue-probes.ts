@@ -1,8 +1,8 @@
 /**
- * Looks at queues that come often, as those of idle consumers. A channel costs the broker more
- * than a look, so each connection keeps one for the next look.
+ * Queries the state of a queue for callers that poll frequently, such as idle consumers. Opening a channel costs the
+ * broker more than the query itself, so each connection keeps one spare channel for the next query.
  *
- * What must hold: a channel serves one look at a time, so a queue that is slow or missing fails no other look.
+ * Invariant: a channel serves one query at a time, so a slow or missing queue cannot make another query fail.
  */
 import type { Channel } from 'amqplib'
 import { closeChannel, openChannel, type QueueState, queueStateOf } from '../channel-calls.ts'

@@ -1,7 +1,9 @@
 /**
- * Messages that the broker has delivered to a lease, until they are acknowledged,
- * and which of them are next. An ordered partition is one source of them; of
- * messages without a key there is a source for each priority.
+ * Tracks the messages that the broker has delivered to a lease until they are acknowledged, and selects the messages to
+ * take next.
+ *
+ * Messages are grouped by *source*. A lease on an ordered partition has one source. A lease on the messages without a
+ * key has one source for each priority.
  */
 import type { ConsumeMessage } from 'amqplib'
 import { Deque } from '../../../std/collections/deque.ts'
@@ -11,30 +13,30 @@ import { takeOrder } from '../../partition.ts'
 
 export interface Delivered extends MessagePosition {
   readonly raw: ConsumeMessage
-  /** When the broker delivered it last, by `performance.now()`. */
+  /** The time of the message's most recent delivery, from `performance.now()`. */
   deliveredAt: number
 }
 
 interface Source {
-  /** Delivered and not taken. */
+  /** The messages that the broker has delivered and that `take` has not yet returned. */
   readonly untaken: Deque<Delivered>
-  /** How many were delivered and not acknowledged. */
+  /** The number of messages that are delivered and not yet acknowledged. */
   held: number
-  /** Until when the next one may be on its way. */
+  /** The time until which another delivery from this source is expected, from `performance.now()`. */
   expectMoreUntil: number
 }
 
 /**
- * How long the next message may take when one was acknowledged of as many as the
- * broker sends ahead, in milliseconds; then its queue is taken for empty.
+ * How long to expect another delivery after a message was acknowledged while the prefetch was full, in milliseconds.
+ * After this time, the queue is assumed to be empty.
  */
 const nextDeliveryMs = 100
 
 export class Deliveries {
   readonly #sources: ReadonlyMap<number, Source>
-  /** By position, in the order of delivery. */
+  /** The unacknowledged messages, indexed by position, in the order of delivery. */
   readonly #held = new SequenceMap<Delivered>()
-  /** Takes that gave something. */
+  /** The number of `take` calls that returned messages. */
   #takeCount = 0
 
   constructor(partitions: readonly number[]) {
@@ -53,7 +55,10 @@ export class Deliveries {
     return this.#held.get(position)
   }
 
-  /** It is acknowledged. `prefetch`: how many of its source the broker sends before one is. */
+  /**
+   * Removes an acknowledged message. `prefetch` is the number of unacknowledged messages that the broker allows for the
+   * message's source.
+   */
   remove({ position, partition }: Delivered, prefetch: number): void {
     const source = this.#sourceOf(partition)
     if (source.held >= prefetch) source.expectMoreUntil = performance.now() + nextDeliveryMs
@@ -61,7 +66,7 @@ export class Deliveries {
     this.#held.remove(position)
   }
 
-  /** Those of a partition, or all of them, that are not acknowledged. */
+  /** Returns the unacknowledged messages of one partition, or of all partitions if none is given. */
   all(partition?: number): Delivered[] {
     const held = [...this.#held]
     return partition === undefined ? held : held.filter((each) => each.partition === partition)
@@ -76,13 +81,13 @@ export class Deliveries {
     return delivered
   }
 
-  /** The first that is not acknowledged. */
+  /** The oldest unacknowledged message. */
   get first(): Delivered | undefined {
     const [first] = this.#held
     return first
   }
 
-  /** Those of these positions that were not taken. No take gets them any more. */
+  /** Returns the messages at positions `first` to `last` that have not been taken yet, and excludes them from later calls of `take`. */
   withdraw(last: number, first = 0): Delivered[] {
     const withdrawn: Delivered[] = []
     for (const { untaken } of this.#sources.values()) {
@@ -95,15 +100,15 @@ export class Deliveries {
     return withdrawn
   }
 
-  /** One that was taken or withdrawn can be taken again, unless it is acknowledged by now. */
+  /** Makes a taken or withdrawn message available to `take` again, unless the message has been acknowledged in the meantime. */
   offerAgain(delivered: Delivered): void {
     if (this.get(delivered.position) !== undefined) this.#sourceOf(delivered.partition).untaken.push(delivered)
   }
 
   /**
-   * The next messages; or, when there is none to take now, in how many
-   * milliseconds there may be. Those of a source that comes first are waited for
-   * while they may be on their way.
+   * Returns the next messages. If none can be taken now, returns the number of milliseconds to wait before calling
+   * again. While a delivery is expected from a source that is earlier in the priority order, messages from later
+   * sources are held back.
    */
   take(messagesMax: number, bytesMax: number): Delivered[] | number {
     let waitMs = 0

@@ -1,4 +1,4 @@
-/** The queues on which leases are asked for (`lease-token.ts`): made when somebody asks for one first. */
+/** Manages the queues on which leases are claimed (see `lease-token.ts`). Each queue is created when its lease is first requested. */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { isRetryable } from '../../../std/async/retry.ts'
 import { withChannel } from '../channel-calls.ts'
@@ -6,7 +6,10 @@ import { probeQueue } from '../inspection/queue-probes.ts'
 import { LeaseToken, type BrokerContext } from './lease-token.ts'
 import { declareLease } from '../topology.ts'
 
-/** How long a queue may take to be ready, in milliseconds; then it is asked for again. */
+/**
+ * How long to wait for a new lease queue to become ready, in milliseconds. After this time the claim fails, and the
+ * next claim probes the queue again.
+ */
 const readyTimeoutMs = 1_000
 
 export class LeaseQueues {
@@ -17,7 +20,7 @@ export class LeaseQueues {
     this.#host = host
   }
 
-  /** Null while somebody else has the lease. */
+  /** Claims the lease on a lease queue. Returns null if another consumer holds the lease, or if the queue is not ready yet. */
   async claim(queue: string): Promise<LeaseToken | null> {
     const { consuming, options } = this.#host
     if (!this.#ready.has(queue)) {
@@ -28,17 +31,18 @@ export class LeaseQueues {
     try {
       const { consumers } = await probeQueue(consuming, options, queue)
       if (consumers > 0) return null
-      // A claim that cannot succeed would count as a delivery of the record, and a policy may limit those.
+      // Do not start a claim that a broker alarm would block. The claim would count as a delivery of the lease record, and a
+      // policy may limit the number of deliveries.
       if (this.#host.publisher.isBlocked) await this.checkClaimable()
       return await LeaseToken.claim(this.#host, queue)
     } catch (error) {
-      // Somebody deleted it: the next call makes it again.
+      // The lease queue has been deleted. The next call recreates it.
       if (HeadraceError.is(error) && error.code === 'topic-unknown') this.#ready.delete(queue)
       throw error
     }
   }
 
-  /** Throws while no lease can be claimed: that takes a message. */
+  /** Throws 'engine-unavailable' during a broker alarm. No lease can be claimed then, because a claim requires publishing a message. */
   async checkClaimable(): Promise<void> {
     const { publisher, options } = this.#host
     const alarm = await publisher.probeAlarm()
@@ -50,16 +54,16 @@ export class LeaseQueues {
   }
 
   /**
-   * A quorum queue that another process makes at this moment is there before its
-   * leader is. Whoever consumes it then loses the connection, with all of its
-   * leases (3.10): a message that the queue confirms tells that it is ready.
+   * Returns true if the queue confirms a test message, which proves that the queue is ready. A quorum queue that
+   * another process is creating becomes visible before it has a leader. On RabbitMQ 3.10, a client that consumes the
+   * queue at that moment loses its connection, and with it all of its leases.
    */
   async #probeReady(queue: string): Promise<boolean> {
     const ready = { exchange: '', routingKey: queue, content: Buffer.alloc(0), properties: { messageId: 'ready' } }
     try {
       return (await this.#host.publisher.send([ready], readyTimeoutMs))[0] === 'confirmed'
     } catch (error) {
-      // A missing right, or an alarm of the broker, would pass for a lease that somebody else has.
+      // Rethrow a missing permission or a broker alarm. Returning false would make them look like a lease that another consumer holds.
       if (isRetryable(error) && !this.#host.publisher.isBlocked) return false
       throw error
     }

@@ -1,23 +1,26 @@
 /**
- * The lease of an ordered partition, on a queue of its own with a single active
- * consumer.
+ * Implements the exclusive lease on an ordered partition, using a dedicated queue with a single active consumer. A
+ * *token* represents one claim on the lease, and the lease itself once it is granted.
  *
- * Who wants the lease consumes the queue and sends a *claim* to it. The broker
- * delivers to the oldest consumer that lives, so:
+ * To request the lease, a process consumes the queue and publishes a *claim* message to it. The broker delivers only to
+ * the oldest live consumer, so there are two cases:
  *
- * - A claimer that gets its own claim is that consumer. It then sees every
- *   record that was there before, and the lease record is the newest of them.
- * - Otherwise somebody else is, and drops the claim. A holder keeps the lease
- *   until it gives it back, or its connection ends.
+ * - The process receives its own claim, which proves that it is the active consumer. It has then also received all
+ *   earlier records, and the newest of them is the current lease record.
+ * - Another process is the active consumer, and discards the claim. A holder keeps the lease until it releases the
+ *   lease or its connection closes.
  *
- * The lease record carries what must outlive a holder: the highest epoch; the
- * positions handed out, in blocks; how often messages were tried; and whether the
- * lease is still held, which tells the next holder that this one died. The holder
- * keeps its record unacknowledged; before it is old it sends a new one and
- * acknowledges the old one, since the broker ends consumers that hold a message
- * for long (30 minutes by default).
+ * The *lease record* stores the state that must outlive a holder:
  *
- * States: claiming → granted → lost. Whoever has a token closes it, also a lost one.
+ * - The highest epoch.
+ * - The positions that have been reserved, in blocks.
+ * - The attempt counts of messages.
+ * - Whether the lease is still held. From this flag, the next holder learns that the previous holder died.
+ *
+ * The holder leaves its record unacknowledged. The broker closes a consumer that holds a message for too long (30
+ * minutes by default), so the holder periodically publishes a new record and acknowledges the old one.
+ *
+ * States: claiming → granted → lost. The caller must always close a token, even a lost token.
  */
 import { randomBytes } from 'node:crypto'
 import type { Channel, ConsumeMessage } from 'amqplib'
@@ -44,19 +47,25 @@ interface LeaseRecord {
   readonly kind: 'claim' | 'lease'
   readonly nonce: string
   readonly epoch: number
-  /** Up to here positions may have been handed out; 0 in a claim. */
+  /** The highest position that may have been assigned to a message. It is 0 in a claim. */
   readonly reserved: number
   readonly isHeld: boolean
-  /** By id: attempts and crashes of messages that are not done. */
+  /** The numbers of attempts and crashes of each unfinished message, by message id. */
   readonly tries: Readonly<Record<string, readonly [number, number]>>
 }
 
-/** How long the own claim may take to come once the broker has it, in milliseconds, and how many are sent. */
+/**
+ * How long to wait for a claim to be delivered back after the broker has confirmed it, in milliseconds, and the maximum
+ * number of claims to send.
+ */
 const claimWaitMs = 200
 const claimsMax = 6
-/** Positions that one record sets aside: more than a lease can deliver before its next record. */
+/** The number of positions that one lease record reserves. This is more than a lease can deliver before it writes its next record. */
 const positionsBlock = 2 ** 30
-/** Age at which a record is replaced, in milliseconds, and as a share of the consumer timeout of the broker. */
+/**
+ * A lease record is replaced when it reaches the lower of two ages: a fixed time in milliseconds, and a fraction of the
+ * broker's consumer timeout.
+ */
 const recordAgeMaxMs = 4 * 60_000
 const recordAgeShare = 1 / 4
 
@@ -76,7 +85,7 @@ export class LeaseToken {
   #reserved = 0
   #previousDied = false
   readonly #writes = new Coalescer(() => this.#write())
-  /** The nonce of the record that counts. */
+  /** The nonce of the current lease record. */
   #currentNonce = ''
   #isReleased = false
   #stopRenewing = (): void => {}
@@ -91,7 +100,7 @@ export class LeaseToken {
     })
   }
 
-  /** Asks for the lease; null when somebody else has it. */
+  /** Requests the lease. Returns null if another consumer holds it. */
   static async claim(host: BrokerContext, queue: string): Promise<LeaseToken | null> {
     const token = new LeaseToken(host, queue, await openChannel(host.consuming, host.options))
     try {
@@ -108,22 +117,22 @@ export class LeaseToken {
     return this.#epoch
   }
 
-  /** Whether the last holder ended without giving the lease back. */
+  /** True if the previous holder stopped without releasing the lease. */
   get previousDied(): boolean {
     return this.#previousDied
   }
 
-  /** Positions of this lease begin after this one. */
+  /** The position after which the message positions of this lease start. */
   get base(): number {
     return this.#base
   }
 
-  /** The last position that may be handed out. */
+  /** The highest position that this lease may assign to a message. */
   get reserved(): number {
     return this.#reserved
   }
 
-  /** Calls `listener` once: when the token is lost, or now when it is. */
+  /** Calls `listener` once when the token is lost, or immediately if it is already lost. */
   onLost(listener: () => void): void {
     this.#lifetime.onClose(listener)
   }
@@ -137,25 +146,34 @@ export class LeaseToken {
     return { attempts, crashes }
   }
 
-  /** Resolves when the next holder will know, by the ids of the messages. */
+  /**
+   * Stores attempt counts by message id in the lease record. Resolves when they are persisted, so that the next holder
+   * of the lease will see them.
+   */
   async recordAttempts(entries: readonly (readonly [id: string, tries: Tries])[]): Promise<void> {
     for (const [id, { attempts, crashes }] of entries) this.#attemptCounts.set(id, [attempts, crashes])
     if (!(await this.#writes.run())) throw new HeadraceError('lease-lost', 'The lease has ended.')
   }
 
-  /** Resolves when the broker has shown that the lease is still ours: by a record, or in an alarm by an answer on its channel. */
+  /**
+   * Resolves when the broker has proved that this process still holds the lease. The proof is normally a newly written
+   * lease record. During a broker alarm, it is a response on the token's channel.
+   */
   async confirm(): Promise<void> {
     const { publisher, options } = this.#host
     if ((await publisher.probeAlarm()) === null) return this.recordAttempts([])
     await queueStateOf(this.#channel, options, this.#queue)
   }
 
-  /** The message is done. */
+  /** Deletes the attempt counts of a message that is finished. */
   clearAttempts(id: string): void {
     this.#attemptCounts.delete(id)
   }
 
-  /** Tells the next holder that this one did not die, and lets it have the lease. Its positions begin after `last`, the last one that was handed out. */
+  /**
+   * Releases the lease, and records for the next holder that this holder did not crash. `last` is the last position
+   * that was assigned. The next holder's positions start after it.
+   */
   async release(last: number): Promise<void> {
     this.#stopRenewing()
     this.#reserved = last
@@ -164,7 +182,7 @@ export class LeaseToken {
     await this.close()
   }
 
-  /** Gives the lease to whoever asks next. */
+  /** Closes the token's channel, which makes the lease available to the next consumer that claims it. */
   close(): Promise<void> {
     this.#lifetime.end()
     return closeChannel(this.#host.options, this.#channel)
@@ -173,14 +191,14 @@ export class LeaseToken {
   async #claim(): Promise<boolean> {
     const consuming = this.#channel.consume(this.#queue, (raw) => this.#onDelivery(raw))
     await brokerCall(this.#host.options, `consuming '${this.#queue}'`, consuming)
-    // Again and again: a holder that leaves in the middle has dropped the first ones.
+    // Send the claim several times. A holder that releases the lease in the meantime has already discarded the first claims.
     for (let claims = 1; !(await this.#send({ kind: 'claim', epoch: 0, reserved: 0, isHeld: false, tries: {} }, claimWaitMs)); claims++)
       if (this.#lifetime.isClosed || claims >= claimsMax) return false
     const records = [...this.#heldRecords].flatMap(({ record }) => (record?.kind === 'lease' ? record : []))
-    // One that an earlier holder had sent off may come behind those of the next.
+    // Select the record by its epoch, because a record that an earlier holder published can arrive after the records of the next holder.
     const newest = Math.max(...records.map(({ epoch }) => epoch))
     const last = records.findLast(({ epoch }) => epoch === newest)
-    // The wall clock keeps it growing when somebody has deleted the queue.
+    // Using the wall clock keeps the epoch increasing even if the lease queue has been deleted.
     this.#epoch = Math.max((last?.epoch ?? 0) + 1, Date.now() * 1_000)
     this.#base = last?.reserved ?? 0
     this.#previousDied = last?.isHeld === true
@@ -194,14 +212,18 @@ export class LeaseToken {
   }
 
   /**
-   * A broker that is short of memory takes no record, and needs its consumers most:
-   * the lease stays, and the next turn tries again. It is lost when a record does not come back.
+   * Replaces the lease record before it gets too old. A broker that is low on memory accepts no new record, but it
+   * needs its consumers more than ever. In that case the lease is kept, and the next interval retries. The lease is
+   * lost if a confirmed record is not delivered back to this token.
    */
   async #renew(): Promise<void> {
     if (!(await this.#reserve().catch(isRetryable))) this.#lifetime.end()
   }
 
-  /** A record that could not be replaced goes back, and comes to its single active consumer again: that takes no publishing. */
+  /**
+   * Requeues the lease records that could not be replaced in time. The broker then redelivers them to this token, which
+   * is the single active consumer. This restarts the consumer timeout without publishing anything.
+   */
   #requeueOldRecords(ageMaxMs: number): void {
     for (const held of this.#heldRecords) {
       if (performance.now() - held.at < ageMaxMs) continue
@@ -210,7 +232,7 @@ export class LeaseToken {
     }
   }
 
-  /** Sets aside another block of positions. False when the lease is lost. */
+  /** Reserves another block of positions. Returns false if the lease is lost. */
   async #reserve(): Promise<boolean> {
     this.#reserved = Math.max(this.#reserved, this.#base) + positionsBlock
     if (!Number.isSafeInteger(this.#reserved))
@@ -218,7 +240,7 @@ export class LeaseToken {
     return this.#writes.run()
   }
 
-  /** Replaces the record. False when the lease is lost. */
+  /** Replaces the lease record. Returns false if the lease is lost. */
   async #write(): Promise<boolean> {
     const attemptCounts = Object.fromEntries(this.#attemptCounts)
     const record = { kind: 'lease', epoch: this.#epoch, reserved: this.#reserved, isHeld: !this.#isReleased, tries: attemptCounts } as const
@@ -233,7 +255,10 @@ export class LeaseToken {
     return !this.#lifetime.isClosed
   }
 
-  /** Sends a record and waits until it comes back to us. False when it did not in time, or the lease is lost. */
+  /**
+   * Publishes a record and waits until the broker delivers it back to this token. Returns false if the record does not
+   * arrive in time, or if the lease is lost.
+   */
   async #send(content: Omit<LeaseRecord, 'nonce'>, waitMs: number, nonce = newNonce()): Promise<boolean> {
     const record: LeaseRecord = { ...content, nonce }
     if (this.#lifetime.isClosed) return false
@@ -260,7 +285,7 @@ export class LeaseToken {
   }
 
   #onDelivery(raw: ConsumeMessage | null): void {
-    // The broker has cancelled the consumer: the queue was deleted, or has no leader.
+    // The broker has cancelled the consumer, because the queue was deleted or has no leader.
     if (raw === null) return this.#lifetime.end()
     if (this.#lifetime.isClosed) return
     const record = recordFrom(raw)

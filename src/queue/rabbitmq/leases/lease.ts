@@ -1,13 +1,15 @@
 /**
- * A lease on one partition: a consumer of its messages, on a channel of its own. This is
- * what the two kinds have in common: `ordered-lease.ts` and `shared-lease.ts`.
+ * The base class of the two kinds of lease, in `ordered-lease.ts` and `shared-lease.ts`. A lease consumes the messages
+ * of one partition on a dedicated channel.
  *
- * Positions count the deliveries from the base of the lease. What is delivered and not
- * acknowledged stays here, bounded by the prefetch. The broker ends a channel that holds
- * a message for `consumerTimeoutMs`, counted from its delivery and not from the start of
- * its handler: each kind has its way to `refresh` what it holds before that.
+ * Each delivery gets the next *position*, counted from the lease's base position. Delivered messages stay in memory
+ * until they are acknowledged, and the prefetch limits their number.
  *
- * States: live → over (released, lost with its connection, or its queue deleted).
+ * The broker closes a channel that holds a message for `consumerTimeoutMs`. This time counts from the delivery of the
+ * message, not from the start of its handler. Each kind of lease implements `refresh` to renew its messages before the
+ * timeout.
+ *
+ * States: live → closed (the lease was released, its connection was lost, or its queue was deleted).
  */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { checkInteger } from '../../../std/options/bounds.ts'
@@ -35,19 +37,22 @@ import type { Outgoing } from '../publishing/publisher.ts'
 import type { BrokerContext } from './lease-token.ts'
 import { messageFrom, partitionFor } from '../message-format.ts'
 
-/** How long a lease that is given back waits for the broker, in milliseconds. */
+/** How long a lease waits for the broker while it is being released, in milliseconds. */
 export const finishMsMax = 5_000
-/** How often the age of what is held is looked at within the consumer timeout. */
+/** How many times per consumer timeout the lease checks the age of its unacknowledged messages. */
 const ageChecksPerTimeout = 30
 
-/** Names the consumer that a lease begins with: of its partition, or of the messages that died with their process. */
+/**
+ * The tag of a lease's first consumer. An ordered lease uses it for its partition. A shared lease uses it for the
+ * `again` queue, which holds messages that were interrupted by crashes.
+ */
 export const firstTag = 'headrace'
 
-/** The topic, as a lease sees it. */
+/** The part of a topic's interface that a lease uses. */
 export interface LeaseHost extends BrokerContext, Partitioning {
   readonly name: string
   isPausedLocally(group: string): boolean
-  /** Sends messages on; rejects unless all of them are kept. */
+  /** Publishes messages. Rejects unless the broker confirms all of them. */
   sendConfirmed(messages: readonly Outgoing[]): Promise<void>
   addDeadLetter(lease: QueueLease, message: QueueMessage, reason: DeathReason, raw: ConsumeMessage | null): Promise<void>
   onLeaseEnded(lease: RabbitLease): void
@@ -61,12 +66,18 @@ export abstract class RabbitLease implements QueueLease {
   protected readonly lifetime = new Lifetime(() => this.#endedError())
   protected readonly deliveries: Deliveries
   protected channel: Channel
-  /** The last position handed out. */
+  /** The position that was assigned to the most recently delivered message. */
   protected lastPosition: number
-  /** Acknowledgements that the queue may not have yet: the broker passes on some thirty, and the others when those are on disk. */
+  /**
+   * The number of acknowledgements that may not have reached the quorum queue yet. The broker forwards about thirty
+   * immediately, and forwards the rest after those have been written to disk.
+   */
   protected unflushedAcks = 0
   readonly #wakeup = new Wakeup()
-  /** AMQP does not answer acknowledgements. The broker takes the calls of a channel in order, so its answer to this one proves that it had ours. */
+  /**
+   * Waits until the broker has received all earlier acknowledgements. AMQP sends no response to an acknowledgement. But
+   * the broker processes a channel's calls in order, so its response to this prefetch call serves as proof.
+   */
   readonly #ackBarrier = new Coalescer(() =>
     brokerCall(this.host.options, 'acknowledging', this.channel.prefetch(this.host.options.prefetch)),
   )
@@ -81,30 +92,30 @@ export abstract class RabbitLease implements QueueLease {
     this.deliveries = new Deliveries(partition < 0 ? keylessPartitions : [partition])
     this.channel = this.watchChannel(channel)
     this.lifetime.every(host.options.consumerTimeoutMs / ageChecksPerTimeout, 'idle', async () => {
-      // The next look tries again.
+      // If the refresh fails, the next periodic check retries it.
       if (this.#releasing === null) await this.refresh().catch(() => {})
     })
   }
 
   abstract record(records: readonly Tried[]): Promise<boolean>
   abstract putBack(message: QueueMessage, counts: Tries, delayMs: number): Promise<void>
-  /** Sees to it that no message is held for as long as the broker allows. `lifetime.settled()` waits for it. */
+  /** Ensures that no message stays unacknowledged until the broker's consumer timeout. `lifetime.settled()` waits for a running refresh. */
   protected abstract refresh(): Promise<void>
-  /** Takes a message out of `deliveries` as it is acknowledged. */
+  /** Removes a message from `deliveries` when the message is acknowledged. */
   protected abstract remove(held: Delivered): void
-  /** Before the channel of a lease that is given back is closed. */
+  /** Runs when the lease is released, before its channel is closed. */
   protected abstract finish(): Promise<void>
 
   get lost(): AbortSignal {
     return this.lifetime.signal
   }
 
-  /** Messages of a partition that were delivered and not acknowledged. */
+  /** Returns the number of messages of a partition that are delivered and not yet acknowledged. */
   unacknowledgedCount(partition: number): number {
     return this.deliveries.all(partition).length
   }
 
-  /** The first messages of a partition that are not acknowledged. */
+  /** Returns the first unacknowledged messages of a partition. */
   peek(partition: number, limit: number): QueueMessage[] {
     const held = this.deliveries.all(partition)
     return held.slice(0, limit).map((each) => this.toMessage(each))
@@ -146,7 +157,8 @@ export abstract class RabbitLease implements QueueLease {
       await this.#ackBarrier.run()
     } catch (error) {
       this.lifetime.throwIfClosed()
-      // Not known: whoever consumes next, perhaps we, begins where the broker says.
+      // It is unknown whether the broker received the acknowledgement, so give up the lease. The next holder, which may be this
+      // process, continues from the broker's state.
       this.markLost()
       throw channelError(options.target, 'acknowledging', error)
     }
@@ -161,18 +173,21 @@ export abstract class RabbitLease implements QueueLease {
     await this.acknowledge([message])
   }
 
-  /** A lease without its connection is gone; one with it lasts. */
+  /** Returns true if the lease is still held. A RabbitMQ lease needs no extension, because it lasts as long as its connection. */
   async extend(): Promise<boolean> {
     return !this.lifetime.isClosed
   }
 
-  /** Once, however often it is called: what goes back goes as a copy. */
+  /** Releases the lease. Repeated calls share a single release, because releasing twice would republish the unfinished messages twice. */
   release(): Promise<void> {
     this.#releasing ??= this.#release()
     return this.#releasing
   }
 
-  /** Acknowledges all that was delivered, taken or not. Answers how many had not been. */
+  /**
+   * Acknowledges all delivered messages, including the messages that `take` has not returned yet. Returns how many
+   * messages were unacknowledged.
+   */
   async discardAll(): Promise<number> {
     const count = this.deliveries.all().length
     this.deliveries.withdraw(this.lastPosition)
@@ -180,7 +195,7 @@ export abstract class RabbitLease implements QueueLease {
     return count
   }
 
-  /** A waiting take looks again. */
+  /** Wakes a waiting `take` call, so that it checks for messages again. */
   wake(): void {
     this.#wakeup.wake()
   }
@@ -189,7 +204,7 @@ export abstract class RabbitLease implements QueueLease {
     detach(this.#end(false))
   }
 
-  /** Makes room for a take of so many; null when there is. */
+  /** Raises the prefetch so that one `take` can return the given number of messages. Returns null if the prefetch does not need to grow. */
   protected growPrefetch(_messagesMax: number): Promise<void> | null {
     return null
   }
@@ -198,26 +213,27 @@ export abstract class RabbitLease implements QueueLease {
     return closeChannel(this.host.options, this.channel)
   }
 
-  /** The lease ends with this channel, as long as it is its own. */
+  /** Marks the lease as lost when the channel closes, unless the lease has switched to another channel by then. */
   protected watchChannel(channel: Channel): Channel {
     return channel.on('close', () => {
       if (channel === this.channel) this.markLost()
     })
   }
 
-  /** Starts the first consumer. */
+  /** Starts the lease's first consumer. */
   protected async begin(queue: string, partition: number | null, prefetch: number): Promise<this> {
     try {
       await this.consume(firstTag, queue, partition, prefetch)
       return this
     } catch (error) {
-      // The broker may have the consumer all the same: it would count as one of the group, or keep the partition from the next.
+      // Close the channel, because the broker may have registered the consumer despite the error. That consumer would count as a
+      // member of the group, or would block the partition for the next holder.
       await this.#end(false)
       throw error
     }
   }
 
-  /** Without a partition, each message says where it belongs. */
+  /** Starts a consumer on a queue. If `partition` is null, the partition of each message is derived from the message's headers. */
   protected async consume(consumerTag: string, queue: string, partition: number | null, prefetch: number): Promise<void> {
     const { channel } = this
     const deliver = (raw: ConsumeMessage | null): void => {
@@ -225,7 +241,7 @@ export abstract class RabbitLease implements QueueLease {
       if (raw === null) this.markLost()
       else this.deliver(raw, partition ?? partitionFor(raw, this.host))
     }
-    // In one go: an acknowledgement sets the prefetch, too.
+    // Issue both calls synchronously. An acknowledgement also sets the prefetch, and must not run between them.
     const calls = [channel.prefetch(prefetch), channel.consume(queue, deliver, { consumerTag })]
     await brokerCall(this.host.options, `consuming '${queue}'`, Promise.all(calls))
   }
@@ -241,7 +257,7 @@ export abstract class RabbitLease implements QueueLease {
   }
 
   async #release(): Promise<void> {
-    // The broker gives to another consumer what it did not hear of.
+    // Errors can be ignored, because the broker redelivers all unacknowledged messages to another consumer.
     if (!this.lifetime.isClosed) await this.finish().catch(() => {})
     await this.#end(true)
   }

@@ -1,11 +1,14 @@
 /**
- * The lease of an ordered partition. Its token (`lease-token.ts`) lets one holder in at a time.
+ * The lease on an ordered partition. Its token (see `lease-token.ts`) guarantees that there is only one holder at a
+ * time.
  *
- * A smaller prefetch could not keep it within the consumer timeout: other keys stand behind
- * a slow one, and consumers that hold different numbers turn the order (`queue/rabbitmq/inspection/browse.ts`). But
- * under the token nobody else consumes, so it *fetches anew*: it closes its channel, and gets
- * the same messages in the same order on another. Handlers go on meanwhile, positions stay,
- * and acknowledgements wait. If anything else comes, the lease is lost.
+ * A smaller prefetch would not keep the lease within the broker's consumer timeout. Other keys would be stuck behind a
+ * slow key, and consumers with different prefetch counts would reorder the messages (see
+ * `queue/rabbitmq/inspection/browse.ts`).
+ *
+ * Instead, the lease *refetches* its messages. It closes its channel and receives the same messages, in the same order,
+ * on a new channel. This is safe because the token keeps all other consumers out. During a refetch, handlers keep
+ * running, positions stay the same, and acknowledgements wait. If a different message arrives, the lease is lost.
  */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { detach } from '../../../std/async/detach.ts'
@@ -22,19 +25,25 @@ import type { LeaseToken } from './lease-token.ts'
 import { partitionQueueName } from '../topology.ts'
 import { headerNumber, idOf, redrivenHeader, dedupeKeyOf } from '../message-format.ts'
 
-/** The share of the consumer timeout after which messages are fetched anew. Late, since a policy may limit their deliveries. */
+/**
+ * The fraction of the consumer timeout after which unacknowledged messages are refetched. The refetch happens late,
+ * because a policy may limit how often a message is delivered.
+ */
 const ageShareMax = 2 / 3
 
-/** Under which name a token has the tries of a message. Those from before a redrive stay on record when their holder is killed. */
+/**
+ * Returns the key under which the lease token stores the attempt counts of a message. The key includes the number of
+ * redrives, because the counts from before a redrive remain stored if the lease holder was killed.
+ */
 const attemptsKey = (dedupeId: string, redriven = 0): string => (redriven === 0 ? dedupeId : `${dedupeId} ${redriven}`)
 const attemptsKeyOf = (message: QueueMessage): string => attemptsKey(dedupeKey(message.id, jobOf(message)), message.redriven)
 
 export class OrderedLease extends RabbitLease {
   readonly #token: LeaseToken
   readonly #queue: string
-  /** Never rejects. */
+  /** The refetch that is in progress, or null. This promise never rejects. */
   #refetching: Promise<void> | null = null
-  /** Those that have not come again yet, the next one last. */
+  /** The messages that have not yet been redelivered during a refetch. They are in reverse order, so the next expected message is last. */
   #awaitingRedelivery: Delivered[] = []
   readonly #allRedelivered = new Wakeup()
 
@@ -45,7 +54,7 @@ export class OrderedLease extends RabbitLease {
     token.onLost(() => this.markLost())
   }
 
-  /** Begins to consume, under a token that was granted. */
+  /** Opens a lease and starts consuming the partition. The token must already be granted. */
   static async open(host: LeaseHost, leaseOptions: LeaseOptions, token: LeaseToken): Promise<OrderedLease> {
     const lease = new OrderedLease(host, leaseOptions, token, await openChannel(host.consuming, host.options))
     return lease.begin(lease.#queue, leaseOptions.partition, host.options.prefetch)
@@ -62,7 +71,7 @@ export class OrderedLease extends RabbitLease {
     return true
   }
 
-  /** To the end of its queue. */
+  /** Puts a message back by publishing a copy to the end of its queue. */
   async putBack({ position }: QueueMessage, counts: Tries, delayMs: number): Promise<void> {
     this.lifetime.throwIfClosed()
     const held = this.deliveries.get(position)
@@ -88,7 +97,8 @@ export class OrderedLease extends RabbitLease {
   protected override deliver(raw: ConsumeMessage, partition: number): void {
     const awaited = this.#awaitingRedelivery.pop()
     if (awaited !== undefined) return this.#onRedelivered(awaited, raw)
-    // Cannot be, by the size of a block; but a position must never be given twice.
+    // A block of reserved positions is so large that this should never happen. The check guarantees that no position is ever
+    // assigned twice.
     if (this.lastPosition >= this.#token.reserved) return this.markLost()
     super.deliver(raw, partition)
   }
@@ -114,7 +124,7 @@ export class OrderedLease extends RabbitLease {
   }
 
   protected override async close(isReleased: boolean): Promise<void> {
-    // The messages first: who gets the token finds them in their queue.
+    // Close the channel before giving up the token, so that the next holder finds the unacknowledged messages back in their queue.
     await super.close(isReleased)
     await (isReleased ? this.#token.release(this.lastPosition) : this.#token.close())
   }
@@ -130,18 +140,21 @@ export class OrderedLease extends RabbitLease {
     try {
       await this.#flushAcks()
     } catch {
-      // Nothing was given back yet, so the next look tries again. Not awaited: acknowledgements wait for us.
+      // No message has been requeued yet, so the next periodic check can retry. Do not await the close, because acknowledgements
+      // are blocked until this method returns.
       return detach(closeChannel(options, next))
     }
     lifetime.throwIfClosed()
     this.channel = this.watchChannel(next)
     this.#awaitingRedelivery = this.deliveries.all().reverse()
     await closeChannel(options, old)
-    // A policy may have evicted them, and handlers must not go on with dead letters.
+    // Check that all messages are back in the queue. A policy may have evicted them, and handlers must not keep processing
+    // messages that have become dead letters.
     if (!(await lifetime.untilClosed(waitForRequeue(next, options, this.#queue, this.#awaitingRedelivery.length, options.timeoutMs))))
       return this.markLost()
     await lifetime.untilClosed(this.consume(firstTag, this.#queue, this.partition, options.prefetch))
-    // The time limit is for a silence. Two in a row: the first may be this process standing still.
+    // The timeout applies only while no message arrives. Give up after two consecutive waits without a message, because the first
+    // wait may have expired while this process was paused.
     for (let idleWaits = 0; this.#awaitingRedelivery.length > 0 && !lifetime.isClosed; ) {
       const before = this.#awaitingRedelivery.length
       await this.#allRedelivered.wait({ ms: options.timeoutMs / 2, signal: lifetime.signal })
@@ -152,7 +165,7 @@ export class OrderedLease extends RabbitLease {
 
   #onRedelivered(held: Delivered, raw: ConsumeMessage): void {
     if (!raw.content.equals(held.raw.content) || idOf(raw) !== idOf(held.raw)) return this.markLost()
-    // Nothing else: it would count as interrupted.
+    // Copy only the delivery tag. The `redelivered` flag of the new delivery would make the message count as interrupted.
     held.raw.fields.deliveryTag = raw.fields.deliveryTag
     held.deliveredAt = performance.now()
     if (this.#awaitingRedelivery.length === 0) this.#allRedelivered.wake()

@@ -1,4 +1,7 @@
-/** A message that goes back to its group. It goes as a copy, since only headers can carry its tries. */
+/**
+ * A message that is returned to its group's queue. The message is republished as a copy, because its attempt counts can
+ * be stored only in its headers.
+ */
 import type { Tries } from '../../contract.ts'
 import type { Delivered } from './deliveries.ts'
 import type { Outgoing } from '../publishing/publisher.ts'
@@ -7,7 +10,7 @@ import { attemptsHeader, crashesHeader, headerNumber, republishProperties } from
 
 export interface Requeue extends Tries {
   readonly held: Delivered
-  /** When its next try may begin, in milliseconds since 1970; 0 for at once. */
+  /** The earliest time for the message's next attempt, in milliseconds since 1970. 0 means immediately. */
   readonly dueAt: number
 }
 
@@ -18,7 +21,10 @@ export const requeueAfter = (held: Delivered, { attempts, crashes }: Tries, dela
   dueAt: delayMs > 0 ? Date.now() + delayMs : 0,
 })
 
-/** One that was not begun. A copy does not show that it came `redelivered`: that try goes on record. */
+/**
+ * Prepares the return of a message whose handler has not started. A copy loses the `redelivered` flag, so a message
+ * with that flag has the interrupted attempt added to its counts.
+ */
 export function requeueUnstarted(held: Delivered): Requeue {
   const count = (header: string): number => (headerNumber(held.raw, header) ?? 0) + (held.raw.fields.redelivered ? 1 : 0)
   return { held, attempts: count(attemptsHeader), crashes: count(crashesHeader), dueAt: 0 }

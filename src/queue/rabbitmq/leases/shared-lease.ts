@@ -1,16 +1,19 @@
 /**
- * A lease of the messages without a key. Whoever asks gets one, and consumes the queues
+ * The lease on the messages without a key. Every consumer that requests such a lease gets one, and consumes the queues
  * of all priorities.
  *
- * What is here no other consumer can have, and its consumer timeout runs. So the prefetch
- * is what is asked for at once. A message that has waited here for long all the same goes
- * back as a copy, and the prefetch to what it was at first: a handler has most of the
- * timeout for itself.
+ * A prefetched message is unavailable to other consumers, and its consumer timeout is running. The prefetch therefore
+ * follows the number of messages that the consumer requests at once. If a message still waits here for too long, it is
+ * republished as a copy, and the prefetch is reset to its initial value. This leaves most of the consumer timeout to
+ * the handler.
  *
- * A full queue, or a broker in an alarm, takes no copies. To wait for it would stop the only
- * ones who can make room. So such a message *rests* here until its next try, and is requeued
- * when it is overdue. Its tries are then known only to this lease. One whose process died
- * rests until the broker has that on record, or it could kill every consumer that starts.
+ * The broker accepts no copies while a queue is full or an alarm is active. Waiting for that to end would block the
+ * consumers, and only they can free up capacity. Such a message is therefore *parked*, which in this file means that it
+ * stays in the lease until its next attempt. Only this lease then knows its attempt counts. A parked message is
+ * requeued with a nack when it has been held for too long.
+ *
+ * A message that was interrupted by a crash stays parked until the broker has stored a copy that records the crash.
+ * Otherwise the message could crash every consumer that starts.
  */
 import { randomUUID } from 'node:crypto'
 import type { ConsumeMessage } from 'amqplib'
@@ -26,37 +29,55 @@ import { requeueCopyOf, attemptHeadersOf, type Requeue, requeueUnstarted, requeu
 import { againQueueName, partitionQueueName } from '../topology.ts'
 import { dedupeKeyOf } from '../message-format.ts'
 
-/** The share of the consumer timeout that a message may wait for its handler. */
+/** The fraction of the consumer timeout for which a message may wait for its handler to start. */
 const waitShareMax = 1 / 6
-/** The same for one that rests. A policy may limit how often it is requeued. */
+/**
+ * The fraction of the consumer timeout for which a parked message may stay in the lease. The fraction is large, because
+ * a policy may limit how often a message is requeued.
+ */
 const parkShareMax = 2 / 3
 
-/** Acknowledgements that the broker passes on at once, at least, and how long it may hold back others, about, in milliseconds. */
+/**
+ * The minimum number of acknowledgements that the broker forwards to a queue immediately, and the approximate time for
+ * which it may delay further acknowledgements, in milliseconds.
+ */
 const immediateAcksMin = 30
 const ackFlushMs = 250
 
-/** How long a lease that is given back waits for what is on its way to it, in milliseconds, and how often it looks. */
+/**
+ * How long a lease that is being released waits for deliveries in flight, and the polling interval during that wait.
+ * Both are in milliseconds.
+ */
 const fillWaitMsMax = 1_000
 const fillPollMs = 5
 
-/** Requeued messages that are remembered. One that is not, or goes to another consumer, comes as interrupted. */
+/**
+ * The maximum number of requeued messages that the lease remembers. A requeued message is redelivered as interrupted if
+ * it is not remembered, or if it goes to another consumer.
+ */
 const requeuedMax = 20_000
 
-/** Whether a message that stays here is not about to be taken again. */
+/** True if a parked message cannot be taken again immediately, because it was interrupted by a crash or its retry is not yet due. */
 const staysParked = ({ held, dueAt }: Requeue): boolean => held.raw.fields.redelivered || dueAt > Date.now()
 
 export class SharedLease extends RabbitLease {
-  /** Of each queue, and its consumers. They are named here: the broker has one whose answer came too late all the same. */
+  /**
+   * The prefetch for each priority queue, and the tags of the consumers on those queues. The client chooses the tags,
+   * because the broker can have registered a consumer even if its response arrives too late.
+   */
   #prefetch = 0
   #tags: readonly string[] = []
   #firstPrefetch = 0
   #overdue = 0
-  /** With what ends the timer of each. */
+  /** The parked messages, each with the function that cancels its timer, or null if it has no timer. */
   readonly #parked = new Map<Requeue, (() => void) | null>()
-  /** By id and job. */
+  /** The retry state of the messages that this lease has requeued, by message id and job. */
   readonly #requeued = new Map<string, Omit<Requeue, 'held'> & { readonly isInterrupted: boolean }>()
 
-  /** Of the queues of the priorities it consumes only when it is asked for messages. */
+  /**
+   * Opens a lease that at first consumes only the group's `again` queue. The lease starts consuming the priority queues
+   * when `take` is first called.
+   */
   static async open(host: LeaseHost, leaseOptions: LeaseOptions): Promise<SharedLease> {
     const channel = await openChannel(host.consuming, host.options)
     const epoch = Date.now() * 1_000
@@ -103,7 +124,7 @@ export class SharedLease extends RabbitLease {
 
   protected async refresh(): Promise<void> {
     const overdue = this.deliveries.all().findLast((held) => this.#isOverdue(held))?.position ?? 0
-    // The broker tells of an alarm only who publishes.
+    // Probe for an alarm first, because the broker reports an alarm only to connections that publish.
     if (overdue > 0) await this.lifetime.untilClosed(this.host.publisher.probeAlarm())
     this.#overdue = overdue
     const waiting = this.deliveries.withdraw(overdue).map(requeueUnstarted)
@@ -118,14 +139,18 @@ export class SharedLease extends RabbitLease {
     }
   }
 
-  /** What was not begun goes back as new: else it would count as interrupted. */
+  /**
+   * Republishes the unfinished messages as new copies before the lease is released. If the broker redelivered them
+   * instead, they would count as interrupted.
+   */
   protected async finish(): Promise<void> {
     if ((await withTimeout(this.#stopConsuming(), finishMsMax)) === timedOut) return
     const parked = new Map([...this.#parked.keys()].map((message) => [message.held, message]))
     this.#clearParked()
     const fresh = this.deliveries.all().filter(({ raw }) => !raw.fields.redelivered)
     await this.#sendBack(fresh.map((held) => parked.get(held) ?? requeueUnstarted(held)))
-    // One by one, since others are between them: no consumer is left whose end could tell that the broker has all.
+    // These messages were acknowledged one by one, because unacknowledged messages lie between them. No consumer is left whose
+    // cancellation could prove that the queues have all acknowledgements, so wait for a fixed time.
     if (this.unflushedAcks > immediateAcksMin) await pause(ackFlushMs)
   }
 
@@ -133,7 +158,10 @@ export class SharedLease extends RabbitLease {
     return performance.now() - deliveredAt > this.host.options.consumerTimeoutMs * share
   }
 
-  /** What its own queue refuses goes to `againQueue`, which no publisher fills. */
+  /**
+   * Returns messages to their queues as copies. If a queue refuses a copy that is not delayed, the copy goes to the
+   * group's `again` queue, which publishers cannot fill. Messages that still cannot be returned are parked.
+   */
   async #sendBack(messages: readonly Requeue[]): Promise<void> {
     const { name } = this.host
     const againQueue = againQueueName(name, this.group)
@@ -147,12 +175,16 @@ export class SharedLease extends RabbitLease {
     for (const message of refused) this.#park(message)
   }
 
-  /** Answers those that were not taken. No bound of ours comes between the copies and the acknowledgement, or both would be there. */
+  /**
+   * Publishes copies of the messages and acknowledges the originals. Returns the messages whose copies were not
+   * accepted. No timeout may interrupt this method between publishing and acknowledging, because both the copy and the
+   * original would then exist.
+   */
   async #publishCopies(candidates: readonly Requeue[], queueOf: (message: Requeue) => string): Promise<Requeue[]> {
     const { name, publisher } = this.host
-    // Others were purged, or went back with the channel.
+    // Skip the messages that the lease no longer holds. They were purged, or were requeued when the channel closed.
     const messages = candidates.filter(({ held }) => this.#holds(held))
-    // What is sent into an alarm arrives when that is over, beside the messages themselves.
+    // Publish nothing during a broker alarm. The copies would arrive after the alarm ends, and would duplicate the original messages.
     if (messages.length === 0 || publisher.isBlocked) return messages
     const copies = messages.map((message) => requeueCopyOf(name, message, queueOf(message)))
     const confirmations = await publisher.send(copies)
@@ -174,7 +206,7 @@ export class SharedLease extends RabbitLease {
       message,
       isInterrupted ? null : this.lifetime.after(Math.max(0, dueAt - Date.now()), 'idle', () => this.#unpark(message)),
     )
-    // A take makes room beside it.
+    // Wake a waiting `take`, which raises the prefetch to compensate for the parked message.
     if (staysParked(message)) this.wake()
   }
 
@@ -205,7 +237,7 @@ export class SharedLease extends RabbitLease {
     }
   }
 
-  /** When the consumers are gone, the queues have what was acknowledged until then. */
+  /** Cancels all consumers of the lease. After the cancellation, the queues have received all earlier acknowledgements. */
   async #stopConsuming(): Promise<void> {
     const { options, name } = this.host
     await this.lifetime.settled()
@@ -218,8 +250,8 @@ export class SharedLease extends RabbitLease {
   }
 
   /**
-   * Resolves when a consumer has all that it can have. What the broker sends it while
-   * it ends would count as interrupted.
+   * Waits until a consumer's prefetch is full or its queue is empty. A message that the broker sends while the consumer
+   * is being cancelled would count as interrupted.
    */
   async #waitUntilFilled(tag: string, queue: string): Promise<void> {
     const held = (): number => this.deliveries.all().filter(({ raw }) => raw.fields.consumerTag === tag).length
@@ -230,7 +262,7 @@ export class SharedLease extends RabbitLease {
     }
   }
 
-  /** A consumer keeps its prefetch, so another prefetch takes other consumers. */
+  /** Changes the prefetch by replacing the consumers, because the prefetch of an existing consumer cannot be changed. */
   async #setPrefetch(prefetch: number): Promise<void> {
     const { options, name } = this.host
     this.#prefetch = prefetch
@@ -238,7 +270,7 @@ export class SharedLease extends RabbitLease {
     const before = this.#tags
     const tags = new Map(keylessPartitions.map((partition) => [randomUUID(), partition]))
     this.#tags = [...tags.keys()]
-    // In one go: the channel makes these calls in order, also when nobody waits for them any more.
+    // Issue all calls synchronously. The channel then executes them in order, even if the caller stops waiting for them.
     await Promise.all([
       ...[...tags].map(([tag, partition]) => this.consume(tag, partitionQueueName(name, this.group, partition), partition, prefetch)),
       ...before.map((tag) => brokerCall(options, 'ending a consumer', this.channel.cancel(tag))),

@@ -1,22 +1,22 @@
 /**
- * How many messages may be published and not yet confirmed, found from what the
- * broker confirms.
+ * Adapts the *confirm window*, the number of messages that may be published but not yet confirmed, to the rate at which
+ * the broker confirms messages.
  *
- * Too few leave the broker idle while a confirm is on its way; too many only
- * wait there, and are published again when the connection is lost. The rate
- * tells: it grows with the window up to what the broker can do, and not beyond.
- * So the window climbs that curve, in steps of two. A size is judged by a
- * *trial*: at least `trialMs`, and as many confirms as several windows hold or
- * `trialMsMax`, all the time with the window full, for one that is not the limit tells nothing.
+ * If the window is too small, the broker is idle while confirms are in transit. If it is too large, messages only queue
+ * up in the broker, and must be republished when the connection is lost. The confirm rate rises with the window size
+ * until it reaches the broker's capacity. The window searches for that point by doubling or halving its size.
  *
- * - *Growing*: it doubles as long as a trial has confirmed clearly more than the
- *   one before it; the step that brought nothing is taken back.
- * - *Holding*: after `holdTrials` it tries half, and the next time the double,
- *   so it follows a broker that has become slower or faster. Half stays when it
- *   confirms about as much; the double when it confirms clearly more, and then
- *   it goes on growing.
+ * Each size is measured in a *trial*. A trial lasts at least `trialMs`, and ends when several windows of messages have
+ * been confirmed or `trialMsMax` has passed. The window must be full during the whole trial, because the rate says
+ * nothing about a window that is not the bottleneck.
  *
- * Where both bounds are the same it never moves.
+ * - *Growing*: the size doubles as long as each trial has a clearly higher rate than the previous trial. The last
+ *   doubling, which brought no gain, is undone.
+ * - *Holding*: after every `holdTrials` trials, the window alternately tests half and double its size, so that it
+ *   follows a broker that has become slower or faster. The halved size is kept if the rate stays about the same. The
+ *   doubled size is kept if the rate is clearly higher, and the window then resumes growing.
+ *
+ * If the lower and upper bounds are equal, the size never changes.
  */
 
 export interface WindowBounds {
@@ -24,28 +24,37 @@ export interface WindowBounds {
   readonly max: number
 }
 
-/** Where it begins, in messages: what a broker on a disk of its own needs. Too large costs little, and too small costs speed. */
+/**
+ * The initial window size, in messages. A broker with a dedicated disk needs this size. A window that is too large
+ * costs little, but a window that is too small reduces throughput.
+ */
 const startSize = 1_024
-/** Shortest trial, in milliseconds, and its confirms, in windows: confirms come in bunches. */
+/**
+ * The minimum length of a trial, both in milliseconds and in full windows of confirmed messages. A shorter trial would
+ * be inaccurate, because confirms arrive in bursts.
+ */
 const trialMs = 80
 const trialWindows = 3
-/** Longest trial, in milliseconds, however few are confirmed. */
+/** The maximum duration of a trial, in milliseconds. The trial ends after this time even if few messages were confirmed. */
 const trialMsMax = 1_000
-/** A doubled window must confirm so much more to be kept, and a halved one may confirm so much less. */
+/**
+ * A doubled window is kept if its confirm rate exceeds the previous rate times `gain`. A halved window is kept if its
+ * rate exceeds the previous rate times `loss`.
+ */
 const gain = 1.05
 const loss = 0.99
-/** Trials between two tries of another size. */
+/** The number of trials at a steady window size before a different size is tested. */
 const holdTrials = 20
 
 export class ConfirmWindow {
   readonly #bounds: WindowBounds
   #size: number
   #state: 'growing' | 'holding' | 'trying-half' = 'growing'
-  /** The size to go back to, and what it confirmed in a millisecond; its rate is 0 before the first trial. */
+  /** The window size to fall back to, and its rate in confirms per millisecond. The rate is 0 before the first trial. */
   #baseline: { readonly size: number; readonly rate: number }
   #steadyTrials = 0
   #halfIsNext = true
-  /** The trial that runs; it begins with the first full window. */
+  /** The start time of the current trial, or null if none is running. A trial starts as soon as the window is full. */
   #trialStartedAt: number | null = null
   #confirmed = 0
 
@@ -55,12 +64,15 @@ export class ConfirmWindow {
     this.#baseline = { size: this.#size, rate: 0 }
   }
 
-  /** Messages that may be unconfirmed. */
+  /** The number of messages that may currently be published but unconfirmed. */
   get size(): number {
     return this.#size
   }
 
-  /** Messages were confirmed. `full`: more of them wait to be published, so the window is what holds them back. */
+  /**
+   * Records that the broker confirmed `count` messages. `full` is true if more messages are waiting to be published,
+   * which means that the window is the bottleneck.
+   */
   recordConfirms(count: number, full: boolean, now: number): void {
     if (this.#bounds.min === this.#bounds.max) return
     if (!full) {

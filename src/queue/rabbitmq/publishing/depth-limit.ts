@@ -1,10 +1,10 @@
 /**
- * How much room partitions have.
+ * Enforces the limit on the number of messages in each partition.
  *
- * A bound in the queue's arguments could never be changed, so it is held here:
- * the broker is asked how many messages wait, and what we add meanwhile is
- * counted. So the bound is near, not exact: it does not see what other
- * processes add within `ageMaxMs`, nor what consumers hold.
+ * A limit in a queue's arguments could never be changed, so the publisher enforces the limit instead. It queries the
+ * broker for the number of waiting messages, and adds the messages that it has published since. The limit is therefore
+ * approximate. It misses the messages that other processes published within the last `ageMaxMs`, and the messages that
+ * consumers hold.
  */
 import type { Channel } from 'amqplib'
 import { Coalescer } from '../../../std/async/coalescer.ts'
@@ -12,7 +12,7 @@ import { queueStateOf, withChannel } from '../channel-calls.ts'
 import type { BrokerContext } from '../leases/lease-token.ts'
 import { partitionQueueName } from '../topology.ts'
 
-/** How long an answer of the broker is good, in milliseconds. */
+/** How long a queue depth that the broker reported stays valid, in milliseconds. */
 const ageMaxMs = 1_000
 
 interface Depth {
@@ -34,7 +34,7 @@ export class DepthLimit {
     this.#groups = groups
   }
 
-  /** How many of the messages asked for, by partition, have room. Those are counted as added. */
+  /** Returns how many of the requested messages fit into each partition, and adds those messages to the partition's known depth. */
   async reserve(requested: ReadonlyMap<number, number>, messagesMax: number): Promise<Map<number, number>> {
     const now = performance.now()
     const urgent = new Set<number>()
@@ -42,7 +42,7 @@ export class DepthLimit {
       const depth = this.#depths.get(partition)
       if (depth === undefined || depth.count + count > messagesMax) urgent.add(partition)
       else if (now - depth.fetchedAt > ageMaxMs) {
-        // Far from the bound: the answer may come later.
+        // The partition is still within its limit, so refresh its depth in the background.
         depth.fetchedAt = now
         this.#refresh([partition]).catch(() => {})
       }

@@ -1,10 +1,10 @@
-/** A message on its way to the broker. */
+/** Represents an appended message while it is being sent to the broker. */
 import { type NewMessage, partitionName } from '../../contract.ts'
 import type { Outgoing } from './publisher.ts'
 import { exchangeName } from '../topology.ts'
 import { type Properties, propertiesOf } from '../message-format.ts'
 
-/** A message of an append. Its bytes are made when it is published: until then it waits as it is. */
+/** A message from an `append` call. It is encoded only when it is published, so a waiting message has no buffer yet. */
 export class OutgoingMessage implements Outgoing {
   readonly exchange: string
   readonly #message: NewMessage

@@ -1,18 +1,17 @@
 /**
- * Publishing with confirms: persistent, mandatory, in order, within a window
- * whose size is fixed or found (`confirm-window.ts`).
+ * Publishes messages with publisher confirms. Messages are persistent and mandatory, and are sent in order. The confirm
+ * window limits the number of unconfirmed messages, and has a fixed or adaptive size (see `confirm-window.ts`).
  *
- * A message: waiting → in flight → confirmed, refused (a bound of its queue) or
- * returned (nothing is bound to its key).
+ * States of a message: waiting → in flight → confirmed, refused (its queue is full) or returned (no queue is bound to
+ * its routing key).
  *
- * - When the channel or connection is lost, all that is in flight goes back to
- *   the front of the waiting, in order, and is published again first. The broker
- *   may have some of it already: ids make that harmless.
- * - While the broker is blocked (memory, disk) nothing more is sent.
- * - Each call ends by its deadline. What it had not sent is then never sent.
- * - A message that the broker answers by closing the channel (too large, no such
- *   exchange) fails alone; the rest is published again. So that this is rare,
- *   what is larger than the broker took lately is refused here.
+ * - If the channel or connection is lost, all in-flight messages return to the front of the waiting list, in order, and
+ *   are republished first. The broker may already have some of them, but message ids make the duplicates harmless.
+ * - Nothing is sent while the broker has a memory or disk alarm.
+ * - Every call ends by its deadline. Messages that were not sent by then are never sent.
+ * - If a message makes the broker close the channel (it is too large, or its exchange does not exist), only the call
+ *   with that message fails, and the other messages are republished. To make this rare, the publisher itself refuses
+ *   messages that exceed the size limit that the broker recently reported.
  */
 import type { ConfirmChannel, Options } from 'amqplib'
 import { HeadraceError } from '../../../std/errors/errors.ts'
@@ -30,19 +29,19 @@ import type { ResolvedOptions } from '../options.ts'
 import { ConfirmWindow } from './confirm-window.ts'
 
 export interface Outgoing {
-  /** '' publishes straight to the queue that the routing key names. */
+  /** The name of the exchange. With '', the message is published directly to the queue that the routing key names. */
   readonly exchange: string
   readonly routingKey: string
-  /** Looked at once for each time that it is published. */
+  /** The message body. This property is read once each time that the message is published. */
   readonly content: Buffer
   readonly properties: Options.Publish & { readonly messageId: string }
-  /** Of the content, about. Default: looked up there. */
+  /** The approximate size of `content`, in bytes. Default: the length of `content`. */
   readonly bytes?: number
 }
 
 export type Confirmation = 'confirmed' | 'refused' | 'returned'
 
-/** Throws unless all messages, each sent straight to a queue, were confirmed. */
+/** Throws unless the broker confirmed all messages. Each message must have been published directly to a queue. */
 export function checkConfirmed(messages: readonly Outgoing[], confirmations: readonly Confirmation[]): void {
   const index = confirmations.findIndex((confirmation) => confirmation !== 'confirmed')
   if (index === -1) return
@@ -68,25 +67,28 @@ interface SendItem {
   readonly message: Outgoing
   readonly bytes: number
   returned: boolean
-  /** The broker has confirmed or refused it. */
+  /** True if the broker has confirmed or refused the message. */
   isSettled: boolean
 }
 
-/** What the broker says of messages, by their number on the channel. */
+/** An ack or nack from the broker. It identifies published messages by their sequence number on the channel. */
 interface ConfirmFrame {
   readonly deliveryTag: number
   readonly multiple: boolean
 }
 
-/** No queue of a topic has this name. */
+/** A routing key that matches no queue of any topic. */
 const unroutableKey = 'headrace:'
-/** Bytes of a message beside its body, about. */
+/** The approximate size of a message without its body, in bytes. */
 const overheadBytes = 300
-/** How much of the window is free before it is filled again. */
+/** The fraction of the confirm window that must be free before more messages are published. */
 const refillShare = 0.25
 const reopenBaseMs = 20
 const reopenMaxMs = 1_000
-/** How long the largest size of a message is known, in milliseconds: the broker may be told another. */
+/**
+ * How long the publisher remembers the broker's maximum message size, in milliseconds. The value expires because the
+ * broker can be reconfigured.
+ */
 const bytesMaxTtlMs = 10 * 60_000
 
 export class Publisher {
@@ -95,7 +97,10 @@ export class Publisher {
   readonly #window: ConfirmWindow
   readonly #lifetime = new Lifetime(queueClosed)
   #waiting = new Deque<SendItem>()
-  /** In the order of publishing on this channel, from the first that is not answered; the broker numbers them from 1. */
+  /**
+   * The messages that were published on the current channel, in order, starting with the first message that is neither
+   * confirmed nor refused. The broker numbers a channel's messages from 1.
+   */
   #sent = new Deque<SendItem>()
   #firstTag = 1
   #inFlight = 0
@@ -104,7 +109,7 @@ export class Publisher {
   #isOpening = false
   #failures = 0
   #republished = 0
-  /** The largest message that the broker takes, as it said when it refused one. */
+  /** The broker's maximum message size in bytes, as it was reported when the broker refused a larger message. */
   #bytesMax = Number.POSITIVE_INFINITY
   #bytesMaxUntil = 0
 
@@ -126,7 +131,7 @@ export class Publisher {
     return this.#inFlight
   }
 
-  /** Messages that may be in flight, at the moment. */
+  /** The number of messages that may currently be in flight. */
   get window(): number {
     return this.#window.size
   }
@@ -135,12 +140,15 @@ export class Publisher {
     return this.#waiting.length
   }
 
-  /** Messages that were published again after a loss. */
+  /** The number of messages that were republished after a channel or connection was lost. */
   get republished(): number {
     return this.#republished
   }
 
-  /** Resolves when the broker has answered every message. A rejection may have kept any of them. */
+  /**
+   * Publishes messages, and resolves when the broker has confirmed, refused or returned each of them. If the call
+   * rejects, the broker may still have stored any of the messages.
+   */
   send(messages: readonly Outgoing[], timeoutMs = this.#options.timeoutMs): Promise<Confirmation[]> {
     if (this.#lifetime.isClosed) return Promise.reject(queueClosed())
     if (messages.length === 0) return Promise.resolve([])
@@ -164,7 +172,10 @@ export class Publisher {
     })
   }
 
-  /** Why the broker takes no messages; null when it has not said so. It tells only who publishes: this sends one that goes nowhere. */
+  /**
+   * Returns the reason why the broker accepts no messages, or null if it has reported no alarm. The broker reports an
+   * alarm only to connections that publish, so this method publishes an unroutable message.
+   */
   async probeAlarm(): Promise<string | null> {
     const connection = this.#connection
     if (connection.blocked !== null) return connection.blocked
@@ -207,7 +218,7 @@ export class Publisher {
     }
   }
 
-  /** False when the channel takes nothing any more. */
+  /** Publishes one message. Returns false if the channel is closed. */
   #publish(channel: ConfirmChannel, item: SendItem): boolean {
     const { exchange, routingKey, content, properties } = item.message
     properties.persistent = true
@@ -224,7 +235,8 @@ export class Publisher {
         )
         return true
       }
-      // Its event may never follow: it can have ended in one piece with its beginning, before anybody listened.
+      // Handle the loss of the channel here, because its 'close' event may never be received. The channel can have closed
+      // immediately after it opened, before a listener was attached.
       this.#waiting.unshift(item)
       this.#onChannelLost(channel, null)
       return false
@@ -235,7 +247,7 @@ export class Publisher {
     return true
   }
 
-  /** The broker has answered a message of the channel, or all up to it. */
+  /** Handles the broker's ack or nack for one message, or for all messages up to the given delivery tag. */
   #settle(channel: ConfirmChannel, { deliveryTag, multiple }: ConfirmFrame, isAck: boolean): void {
     if (this.#channel !== channel) return
     const before = this.#inFlight
@@ -248,7 +260,8 @@ export class Publisher {
       this.#firstTag += 1
     }
     this.#window.recordConfirms(before - this.#inFlight, this.#waiting.length > 0, performance.now())
-    // Confirms come in ones and twos; what is published in larger bunches costs the system and the broker less.
+    // Confirms arrive one or two at a time. Wait until a part of the window is free, because publishing in larger batches costs
+    // the operating system and the broker less.
     if (this.#inFlight <= this.#window.size * (1 - refillShare)) this.#pump()
   }
 
@@ -277,7 +290,8 @@ export class Publisher {
       try {
         if (this.#failures > 0) await pause(backoffMs(this.#failures - 1, reopenBaseMs, reopenMaxMs), this.#lifetime.signal)
         const model = await this.#connection.acquire(this.#options.timeoutMs)
-        // No time limit: the calls have theirs, and a broker that is blocked would not read a second request either.
+        // Opening the channel has no timeout. Each `send` call has its own timeout, and a blocked broker would not read a second
+        // request either.
         this.#attachChannel(await this.#lifetime.untilClosed(model.createConfirmChannel()))
       } catch (error) {
         const cause = channelError(this.#options.target, 'opening a channel', error)
@@ -289,7 +303,10 @@ export class Publisher {
     this.#pump()
   }
 
-  /** Drops what nobody waits for: that takes no room, and the connection is not opened for it. */
+  /**
+   * Returns true if any message is waiting to be published. First drops the leading messages whose calls have already
+   * ended, so that they use no capacity and cause no reconnection.
+   */
   #hasWork(): boolean {
     for (let head = this.#waiting.peek(); head?.call.isDone === true; head = this.#waiting.peek()) this.#waiting.shift()
     return this.#waiting.length > 0
@@ -305,7 +322,7 @@ export class Publisher {
       for (const item of this.#unsettled()) {
         const { exchange, routingKey, properties: own } = item.message
         if (item.returned || own.messageId !== properties.messageId) continue
-        // One id may be on its way to several topics.
+        // Compare the destination too, because messages with the same id can be in flight to several topics.
         if (exchange !== fields.exchange || routingKey !== fields.routingKey) continue
         item.returned = true
         break
@@ -335,7 +352,7 @@ export class Publisher {
     this.#pump()
   }
 
-  /** Ends the calls whose message made the broker close the channel. */
+  /** Fails the calls whose messages caused the broker to close the channel. */
   #failOffendingCalls(cause: unknown): void {
     const { target } = this.#options
     const text = target.redact(errorMessage(cause))
@@ -363,7 +380,7 @@ export class Publisher {
     for (const item of this.#sent) if (!item.isSettled) yield item
   }
 
-  /** The next channel numbers anew. */
+  /** Clears the state of the in-flight messages. On the next channel, the broker numbers the messages from 1 again. */
   #resetSent(): void {
     this.#sent = new Deque()
     this.#firstTag = 1
@@ -387,7 +404,7 @@ export class Publisher {
   }
 
   #isTooLarge(message: Outgoing): boolean {
-    // A character has up to three bytes: most messages need not be written for this.
+    // A character needs at most three bytes in UTF-8, so most messages pass this size check without being encoded.
     return (message.bytes ?? Number.POSITIVE_INFINITY) * 3 > this.#bytesMax && message.content.length > this.#bytesMax
   }
 

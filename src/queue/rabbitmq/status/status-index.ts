@@ -1,30 +1,33 @@
 /**
- * What a reader of a topic's status stream (`status-log.ts`) knows of each tracked message.
+ * An in-memory index of the state of each tracked message, built from a topic's status stream (see `status-log.ts`).
  *
- * RabbitMQ finds no message by its id. So whoever appends, redrives, reschedules, cancels or
- * purges adds a *note* to the stream, afterwards. A quick consumer's status may come before
- * the note of its message: a result counts wherever it stands, and a death if it names that stay.
+ * RabbitMQ cannot look up a message by its id. After every append, redrive, reschedule, cancel or purge, the caller
+ * therefore writes a *note* about that operation to the stream. A *stay* is the period from the publication or redrive
+ * of a message until the message leaves the queue.
  *
- * Like the stream, it forgets the oldest first.
+ * A fast consumer can write a message's status before the note about that message is written. A 'done' status therefore
+ * applies wherever it is in the stream. A 'dead' status that precedes the note applies if it names the same stay.
+ *
+ * Like the stream, the index drops its oldest entries first.
  */
 import type { QueueMessage, Standing } from '../../contract.ts'
 import { queuedIdentityOf, dedupeKey } from '../../job-identity.ts'
 import { cancelledText, parseStatus } from '../../status/status-contract.ts'
 import { statusLogBytes } from '../topology.ts'
 
-/** In the place of a group's name. */
+/** Used in place of a group name for an entry that applies to all groups. */
 export const allGroups = '*'
 
-/** `dueAt`: in milliseconds since 1970; 0 when it is not delayed. */
+/** One message in a note. `dueAt` is in milliseconds since 1970, or 0 if the message is not delayed. */
 type NoteEntry = readonly [id: string, job: string, stay: string, dueAt: number]
 
-/** When it began and ended, in milliseconds since 1970. */
+/** The start and end times of a purge, in milliseconds since 1970. */
 interface Purge {
   readonly beganAt: number
   readonly purgedAt: number
 }
 
-/** 'moved' is 'queued' for a job that need not be the newest of its id. */
+/** The kind of change that a note records. 'moved' is like 'queued', but does not make the job the newest job of its message id. */
 export type Change = 'queued' | 'moved' | 'cancelled'
 export type Note = { readonly change: Change; readonly messages: readonly NoteEntry[] } | Purge
 
@@ -36,16 +39,25 @@ export function toNoteEntry(message: NotedMessage): NoteEntry {
 }
 
 interface Entry {
-  /** Its place in the stream. */
+  /** A sequence number that reflects the entry's order in the stream. */
   readonly order: number
   readonly text: string
   readonly dueAt: number
 }
 
-/** What an entry has as its text: a status; a stay, or '' when it is cancelled; the job that was queued last; the job that reported last. */
+/**
+ * The kind of an entry determines the meaning of its text:
+ * - 'status': the status of the message.
+ * - 'stay': the identifier of the message's current stay in the queue, or '' if the message was cancelled.
+ * - 'job': the job that was most recently queued under the message id.
+ * - 'reported': the job that most recently reported a status under the message id.
+ */
 type Kind = 'status' | 'stay' | 'job' | 'reported'
 
-/** Dropped at once: each walk from the start of a Map passes all that was deleted there. */
+/**
+ * The number of characters that a full index drops at once. Entries are dropped in bulk, because every iteration from
+ * the start of a Map has to skip the slots of the deleted entries.
+ */
 const droppedCharacters = statusLogBytes / 64
 
 export class StatusIndex {
@@ -81,14 +93,15 @@ export class StatusIndex {
     const status = report?.text ?? null
     const { state, death } = parseStatus(status)
     const [publishedAt = 0] = (stay?.text ?? '').split(' ').map(Number)
-    // Consumers of 0.2.0 name no stay.
+    // Consumers of version 0.2.0 do not record in `death` which stay of the message ended.
     const isDead = state === 'dead' && (newest === report || (death ?? `${publishedAt} 0`) === stay?.text)
     if (state === 'done' || isDead) return { status, queued: 'gone' }
     if (newest === stay && stay.text === '') return { status: cancelledText(job), queued: 'gone' }
     const purge = this.#purges.get(group)
     if (purge === undefined || purge.order < newest.order || newest.dueAt > purge.purgedAt)
       return { status, queued: { job, stay: stay?.text ?? '' } }
-    // Never 'cancelled': a purge misses what another process holds, what is in the intake, and what waits for its retry.
+    // Never report a purged message as 'cancelled'. A purge misses the messages that another process holds, that are in the
+    // intake queue, or that are waiting for a retry.
     const hasWaited = newest === stay && stay.dueAt === 0 && publishedAt <= purge.beganAt
     return { status: null, queued: hasWaited ? 'gone' : 'unseen' }
   }

@@ -1,11 +1,14 @@
 /**
- * How messages stand that somebody follows, on a stream of the topic: consumers
- * append statuses, others notes (`status-index.ts`), and a process that follows messages
- * reads it, first what is there, then what comes. The broker keeps the newest
- * `statusLogBytes`, so every process can look, also when the one that published is gone.
+ * Stores the statuses of tracked messages in one RabbitMQ stream per topic. Consumers append statuses. Publishers and
+ * operator calls append *notes* that record their changes (see `status-index.ts`). A process that queries statuses
+ * reads the stream from its start, and then follows new entries. The broker retains the newest `statusLogBytes` bytes,
+ * so any process can query a status, even after the publishing process has exited.
  *
- * One reader is enough for all that a process follows; it ends when nobody has
- * asked for a while. A topic whose messages nobody tracks has no stream.
+ * To find out when it has caught up, a process appends a *mark*, an entry with a unique id, and reads until it receives
+ * that mark.
+ *
+ * One stream reader serves all tracked messages of a process. The reader stops when no status has been requested for a
+ * while. A topic without tracked messages has no stream.
  */
 import { randomUUID } from 'node:crypto'
 import type { Channel, ConsumeMessage } from 'amqplib'
@@ -27,24 +30,27 @@ import { declareStatuses, statusStreamName, statusLogBytes } from '../topology.t
 import { headerText } from '../message-format.ts'
 
 const groupHeader = 'headrace:group'
-/** The message_id of a note. No id has a space. */
+/** The `message_id` of a note in the status stream. It cannot collide with a real message id, because ids contain no spaces. */
 const noteId = 'a note'
-/** How the message_id of a mark begins, which tells a reader that it has caught up. */
+/** The prefix of the `message_id` of a catch-up mark. A stream reader that receives its mark has read all earlier entries. */
 const markPrefix = 'mark '
-/** Messages that one note names. */
+/** The maximum number of messages that one note in the status stream lists. */
 const noteMessagesMax = 200
-/** Statuses that the broker sends ahead. */
+/** The number of stream entries that the broker sends in advance (the prefetch). */
 const readAhead = 1_000
-/** How long the stream is read when nobody asks, at least, in milliseconds. */
+/** The minimum time for which the stream reader keeps running after the last status request, in milliseconds. */
 const idleMs = 60_000
 
 export class StatusLog {
   readonly #host: DeadLettersHost
   readonly #queue: string
   readonly #watchers = new Map<string, Set<() => void>>()
-  /** One for all: the broker answers a second declaration before the stream is there, and ends the connection that publishes then. */
+  /**
+   * The declaration of the stream, which all appends share. The broker would confirm a second, concurrent declaration
+   * before the stream exists, and would then close the connection that publishes to the stream.
+   */
   #declared: Promise<void> | null = null
-  /** Null from the moment in which its reader ends. */
+  /** The index that the current stream reader fills. It is reset to null as soon as that reader stops. */
   #index: Promise<StatusIndex> | null = null
   #wasUsed = false
   #hasWarned = false
@@ -64,18 +70,24 @@ export class StatusLog {
       await declared
       await this.#host.sendConfirmed([{ exchange: '', routingKey: this.#queue, content: Buffer.from(status), properties }])
     } catch (error) {
-      // Somebody may have deleted it: the next call makes it again.
+      // The stream may have been deleted, so let the next call declare it again.
       if (this.#declared === declared) this.#declared = null
       throw error
     }
   }
 
-  /** Of tracked messages that were appended. Like the next two, it never rejects: what it tells of is done. */
+  /**
+   * Writes a note that tracked messages were appended. Like `noteChange` and `notePurge`, this method never rejects,
+   * because the operation that it records has already succeeded.
+   */
   noteAppend(messages: readonly NotedMessage[]): Promise<void> {
     return this.#warnOnFailure(this.#appendNotes(allGroups, notesOf('queued', messages)))
   }
 
-  /** Of what an operator has done with messages, as far as they are tracked. This process sees it at once. */
+  /**
+   * Writes a note that an operator changed messages. Untracked messages are left out. This process sees the change as
+   * soon as the call resolves.
+   */
   async noteChange(group: string, change: Change, messages: readonly NotedMessage[]): Promise<void> {
     const notes = notesOf(change, messages)
     if (notes.length > 0) await this.#warnOnFailure(this.#appendNotes(group, notes).then(() => this.catchUp()))
@@ -90,14 +102,17 @@ export class StatusLog {
     return this.#warnOnFailure(note())
   }
 
-  /** What has been read of the stream. */
+  /** Returns the index of the stream entries that have been read so far. Starts a stream reader if none is running. */
   read(): Promise<StatusIndex> {
     this.#wasUsed = true
     this.#index ??= this.#read()
     return this.#index
   }
 
-  /** Waits until the reader has read what is there now, or has ended: a new reader reads all by itself. */
+  /**
+   * Waits until the stream reader has read all current entries, or has stopped. A stopped reader needs no catching up,
+   * because the next reader reads the whole stream.
+   */
   catchUp(): Promise<void> {
     return this.#catchUps.run()
   }
@@ -113,13 +128,13 @@ export class StatusLog {
 
   async #appendNotes(group: string, notes: readonly Note[]): Promise<void> {
     const appendAll = (): Promise<unknown> => Promise.all(notes.map((note) => this.append(group, noteId, JSON.stringify(note))))
-    // The second try makes a stream again that was deleted.
+    // If the stream has been deleted, the second attempt recreates it.
     await appendAll().catch((error: unknown) =>
       HeadraceError.is(error) && error.code === 'topic-unknown' ? appendAll() : Promise.reject(error),
     )
   }
 
-  /** Warns once of failures in a row. */
+  /** Waits for `work`, and emits a warning instead of throwing if it fails. Consecutive failures emit only one warning. */
   async #warnOnFailure(work: Promise<void>): Promise<void> {
     try {
       await work
@@ -133,7 +148,7 @@ export class StatusLog {
 
   async #catchUp(): Promise<void> {
     const { publisher, options } = this.#host
-    // During an alarm no mark gets in, and nothing else either.
+    // During a broker alarm, the catch-up mark cannot be written. No other entry can be written either, so there is nothing to wait for.
     if (this.#index === null || publisher.isBlocked) return
     const mark = markPrefix + randomUUID()
     const caughtUp = deferred<void>()
@@ -165,7 +180,10 @@ export class StatusLog {
     )
   }
 
-  /** Resolves when all is read that was there before. `timeoutMs` bounds a silence; the size of the stream bounds the whole. */
+  /**
+   * Starts a stream reader, and resolves when it has read all entries that existed before the call. `timeoutMs` limits
+   * only the time without any delivery. The total time is limited by the size of the stream.
+   */
   async #read(): Promise<StatusIndex> {
     const { consuming, options } = this.#host
     const mark = randomUUID()
@@ -183,18 +201,19 @@ export class StatusLog {
       channel.on('close', () => reader.end())
       reader.onClose(() => {
         detach(closeChannel(options, channel))
-        // Who waits looks again, and so reads the stream anew.
+        // Wake all watchers. They query their status again, which starts a new stream reader.
         this.#wake(this.#watchers.keys())
       })
       await this.#consume(channel, reader, (raw) => {
         if (raw.properties.messageId === mark) return caughtUp.resolve(true)
         bytes += String(raw.properties.messageId).length + raw.content.length
-        // More than the stream holds: the broker has dropped the mark before the reader came to it.
+        // The reader has read more than the stream can hold, so the broker must have dropped the catch-up mark before the reader
+        // reached it.
         if (bytes > 2 * statusLogBytes) caughtUp.resolve(true)
         try {
           this.#applyEntry(index, raw)
         } catch {
-          // A note that somebody else has written: an error here would close the channel, at each reading.
+          // Ignore an invalid note that another program wrote. Throwing here would close the channel every time that the stream is read.
         }
       })
       for (let before = bytes; (await withTimeout(caughtUp.promise, options.timeoutMs)) === timedOut; before = bytes)
@@ -224,7 +243,8 @@ export class StatusLog {
     await brokerCall(options, 'setting the prefetch', channel.prefetch(readAhead))
     const fromStart = { arguments: { 'x-stream-offset': 'first' } }
     let last: ConsumeMessage | null = null
-    // All of one turn in one call: the broker is slow with single ones.
+    // Acknowledge all deliveries from one turn of the event loop in a single call, because the broker handles individual
+    // acknowledgements slowly.
     const acknowledge = (): void => {
       try {
         if (last !== null) channel.ack(last, true)

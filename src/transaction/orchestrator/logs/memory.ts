@@ -1,6 +1,6 @@
 /**
- * A saga log in memory: for tests of sagas, and for simulations. The store is
- * what survives; each log is a client of it, as a process would have.
+ * An in-memory saga log, for tests of sagas and for simulations. The store holds the data that survives a crash. Each
+ * log object is a client of the store, and represents the connection of one process.
  */
 import { checkNames } from '../../../std/options/bounds.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
@@ -20,19 +20,22 @@ import {
 
 export type SagaLogCall = Exclude<keyof SagaLog, 'engine' | 'close'>
 
-/** `lost-before`: nothing happened. `lost-after`: it happened, and the answer did not arrive. */
+/**
+ * A simulated failure of a call. With `lost-before`, the call has no effect. With `lost-after`, the call takes effect
+ * but its response is lost.
+ */
 export type SagaLogFault = 'lost-before' | 'lost-after'
 
 export interface MemorySagaLogOptions {
-  /** What several clients share. Default: a store of its own. */
+  /** The store, which several clients can share. Default: a new store. */
   readonly store?: MemorySagaStore | undefined
-  /** What happens to a call. Default: nothing. */
+  /** Returns the fault to inject into a call, or null for no fault. Default: no faults. */
   readonly fault?: ((call: SagaLogCall) => SagaLogFault | null) | undefined
-  /** Waits before and after each call. Default: none. */
+  /** Simulates latency. The returned promise is awaited before and after each call. Default: no delay. */
   readonly travel?: ((call: SagaLogCall) => Promise<void>) | undefined
 }
 
-/** What all clients of one log in memory share. */
+/** The data that all clients of one in-memory saga log share. */
 export class MemorySagaStore {
   readonly runs = new Map<string, RunRow>()
   readonly journals = new Map<string, string[]>()
@@ -41,11 +44,11 @@ export class MemorySagaStore {
 
 export interface MemorySagaLog extends SagaLog {
   readonly store: MemorySagaStore
-  /** The process of this client dies: no call of it does anything any more, and none is answered. */
+  /** Simulates a crash of this client's process. After the crash, the client's calls have no effect and fail with 'engine-unavailable'. */
   kill(): void
 }
 
-/** A saga log in memory. */
+/** Creates an in-memory saga log. */
 export function memorySagaLog(options: MemorySagaLogOptions = {}): MemorySagaLog {
   checkNames('memorySagaLog', options, ['store', 'fault', 'travel'])
   return new MemoryLog(options)

@@ -1,12 +1,10 @@
 /**
- * A saga log in a SQLite file, for the processes of one machine. Not over a
- * network file system.
+ * A saga log in a SQLite file, for the processes of one machine. The file must not be on a network file system.
  *
- * Calls are committed in groups, with synchronous=FULL: what is answered survives
- * a power cut.
+ * Calls are committed in groups, with synchronous=FULL, so an acknowledged write survives a power failure.
  *
- * It may be a file of its own, or the file of a database of the app, whose
- * commands then start runs in their own commit (`enqueueSaga`).
+ * The log can use a separate file, or the file of one of the app's databases. In the second case, the app's commands
+ * can start runs as part of their own commit (`enqueueSaga`).
  */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
 import { checkNames, checkInteger } from '../../../std/options/bounds.ts'
@@ -33,19 +31,22 @@ import { sagaTables } from '../../../connections/user-tables/saga-log.ts'
 import { scriptsOf } from '../../../connections/migration-scripts.ts'
 
 export interface SqliteSagaLogOptions {
-  /** Path of the file; it is made when it is missing, its folder is not. */
+  /** The path of the SQLite file. The file is created if it is missing, but its directory must exist. */
   readonly file: string
-  /** Longest time that a call tries while others write, in milliseconds. Default: 5000. */
+  /** How long a call is retried while other connections are writing to the file, in milliseconds. Default: 5000. */
   readonly timeoutMs?: number | undefined
-  /** Calls that wait for the file; past it 'overloaded'. Default: 10000. */
+  /** The maximum number of calls that may wait to write to the file. Further calls fail with 'overloaded'. Default: 10000. */
   readonly callsMax?: number | undefined
 }
 
 const cacheKiB = 8 * 1024
-/** Calls of one transaction. */
+/** The maximum number of calls that are committed in one transaction. */
 const groupCallsMax = 256
 
-/** The tables of a saga log in SQLite; safe to run again. Also for `schema` of a database whose commands start sagas. */
+/**
+ * The SQL that creates the tables of a saga log in SQLite. It is safe to run more than once. You can also use it in the
+ * `schema` of a database whose commands start sagas.
+ */
 export const sqliteSagaSql = scriptsOf(sagaTables).sqlite
 
 const statements = {
@@ -57,7 +58,7 @@ const statements = {
   claimable: `select * from saga_run where status = 'running' and owner in (select value from json_each(?)) and name in (select value from json_each(?))
     order by changed_at, id limit ?`,
   claim: 'update saga_run set owner = ?, epoch = epoch + 1, changed_at = ? where id = ? returning *',
-  // One statement checks the epoch and moves the run: no row, no right.
+  // A single statement checks the epoch and updates the run. If no row matches, the caller is not allowed to write to the run.
   advance: `update saga_run set records = records + ?4, status = ?5, owner = iif(?5 = 'running', owner, ''), error = ?6, changed_at = ?7
     where id = ?1 and epoch = ?2 and records = ?3 and status = 'running'`,
   record: 'insert into saga_record (id, seq, body) values (?, ?, ?)',
@@ -80,7 +81,7 @@ const statements = {
 
 type Statements = { readonly [K in keyof typeof statements]: StatementSyncInstance }
 
-/** A saga log in a SQLite file. Throws 'option-invalid', and what opening the file throws. */
+/** Opens a saga log in a SQLite file. Throws 'option-invalid', or any error from opening the file. */
 export function sqliteSagaLog(options: SqliteSagaLogOptions): SagaLog {
   checkNames('sqliteSagaLog', options, ['file', 'timeoutMs', 'callsMax'])
   return new SqliteLog(options)
@@ -102,7 +103,8 @@ class SqliteLog implements SagaLog {
     checkInteger('callsMax', callsMax, 1, 1_000_000)
     this.#path = file
     this.#callsMax = callsMax
-    // Not under its lifetime: calls that were taken are written after close(), too.
+    // The writer is not bound to the log's lifetime, because calls that were already accepted must still be written after close()
+    // is called.
     this.#file = new SqliteWriter('sagas', file, { synchronous: 'full', cacheKiB, setUp: stepsSetUp(sagaTables.sqlite, file) })
     this.#groupCommit = new GroupCommit(this.#file, { groupCallsMax, timeoutMs })
     this.#sql = this.#file.prepare(statements)
