@@ -19,7 +19,7 @@ export function allJobs(root: string): Job[] {
     })),
     ...longFiles.toSorted().map((file) => ({
       name: file,
-      args: () => (file.startsWith('test/kafka/') ? ['scripts/kafka.mjs', file] : [...vitest, file]),
+      args: () => (file.startsWith('test/kafka/') ? ['--import', 'jiti/register', 'scripts/kafka.ts', file] : [...vitest, file]),
     })),
   ]
 }

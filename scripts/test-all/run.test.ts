@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { filesOf, root } from '../../test/structure/tree.ts'
 import { temporaryFolder } from '../../test/support/apps.ts'
+import { newerEngines } from '../newer-engine-table.ts'
 import { allJobs, shardOf } from './jobs.ts'
 import { type Job, runJobs } from './run.ts'
 
@@ -54,4 +55,12 @@ test('the shards together have each long test file once', () => {
   const isLong = (name: string): boolean => name.endsWith('.long.test.ts')
   const files = ['src', 'test', 'bench', 'examples', 'scripts'].flatMap(filesOf).map(({ name }) => name)
   expect(names.filter(isLong).toSorted()).toEqual(files.filter(isLong).toSorted())
+})
+
+test('each script that a job runs exists, and each path in the table of newer engines selects a test', () => {
+  const scripts = allJobs(root).flatMap(({ args }) => args('1').filter((each) => each.startsWith('scripts/')))
+  expect(scripts.filter((script) => !existsSync(join(root, script)))).toEqual([])
+  const tests = ['src', 'test'].flatMap(filesOf).filter(({ name }) => name.endsWith('.test.ts'))
+  const paths = Object.values(newerEngines).flatMap((engine) => engine.tests)
+  expect(paths.filter((path) => !tests.some(({ name }) => name.includes(path)))).toEqual([])
 })

@@ -12,8 +12,8 @@ afterAll(() => {
 })
 
 const folder = new URL('..', import.meta.url)
-const fixed = ['commands.test.ts', 'bad-input.test.ts', 'identify.test.ts', 'strangers.test.ts']
+const fixed = ['commands.test.ts', 'bad-input.test.ts', 'identify.test.ts', 'untrusted-clients.test.ts']
 const others = readdirSync(folder).filter((name) => name.endsWith('.test.ts') && !fixed.includes(name))
 // Under a name of its own: this worker may have loaded the file before.
 for (const file of [...fixed, ...sampled(others.toSorted(), 2)])
-  describe(file, async () => void (await import(`${new URL(file, folder).pathname}?short`)))
+  describe(file, async () => void (await import(`${new URL(file, folder).pathname}?fast-path`)))
