@@ -64,7 +64,7 @@ export class Cache extends Namespace {
 
   /** Returns the most frequently requested keys, in descending order of frequency. */
   hotKeys(count?: number): HotKey[] {
-    return this.#core.hot?.top(count) ?? []
+    return this.#core.hotKeys?.top(count) ?? []
   }
 
   /** @deprecated Store the result of `hotKeys()` yourself. */
@@ -88,7 +88,7 @@ export class Cache extends Namespace {
 
   /** Rejects all waiting calls with 'cache-closed', releases the leases of the loads in flight, and closes the store and the bus. */
   close(): Promise<void> {
-    const { life: lifetime, limits, deadlines } = this.#core
+    const { lifetime, limits, deadlines } = this.#core
     return lifetime.close(async () => {
       const error = this.#core.closedError()
       for (const { local } of this.#namespaces.values()) {

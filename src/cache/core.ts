@@ -16,16 +16,16 @@ export class CacheCore {
   readonly stats = newStats()
   readonly now: () => number
   /** The clock for cache hits. It is cheaper than `now`, but accurate only to one turn of the event loop. */
-  readonly hitNow: () => number
+  readonly coarseNow: () => number
   readonly random: () => number
   readonly l1: boolean
   readonly bus: CacheBus | null
   /** True if the in-process tier (L1) may be used only while the invalidation bus is connected. */
   readonly bypass: boolean
   readonly pool: S3Fifo<Entry>
-  readonly hot: HotKeys | null
+  readonly hotKeys: HotKeys | null
   readonly deadlines = new Deadlines()
-  readonly life = new Lifetime(() => this.closedError())
+  readonly lifetime = new Lifetime(() => this.closedError())
 
   constructor(options: CacheOptions) {
     this.limits = resolveLimits(options)
@@ -36,9 +36,9 @@ export class CacheCore {
     this.now = options.now ?? (() => performance.now())
     const coarseClock = new CoarseClock(this.now)
     // If the user supplied a clock, every hit reads that clock directly, without caching the time.
-    this.hitNow = options.now !== undefined ? this.now : () => coarseClock.now()
+    this.coarseNow = options.now !== undefined ? this.now : () => coarseClock.now()
     this.random = options.random ?? Math.random
-    this.hot = this.limits.hotKeysMax === 0 ? null : new HotKeys(this.limits.hotKeysMax)
+    this.hotKeys = this.limits.hotKeysMax === 0 ? null : new HotKeys(this.limits.hotKeysMax)
     this.pool = new S3Fifo({ bytesMax: this.limits.bytesMax, entriesMax: this.limits.entriesMax }, (entry) => {
       this.stats.evictions++
       entry.index.delete(entry.key)
@@ -50,7 +50,7 @@ export class CacheCore {
   }
 
   /** Returns true if the invalidation bus currently guarantees that this process has missed no message. */
-  busInTouch(): boolean {
+  isBusConnected(): boolean {
     return this.bus !== null && performance.now() < this.bus.trustedUntil()
   }
 
@@ -58,8 +58,8 @@ export class CacheCore {
    * Returns true if this process may currently rely on its local state: the L1 entries, the in-flight loads and the
    * namespace eras (see `l2/namespace-eras.ts`).
    */
-  trusted(): boolean {
-    return !this.bypass || this.busInTouch()
+  isTrusted(): boolean {
+    return !this.bypass || this.isBusConnected()
   }
 
   /**
@@ -67,7 +67,7 @@ export class CacheCore {
    * `waitersMax`. Otherwise returns null.
    */
   admit(startsLoad: boolean): HeadraceError | null {
-    if (this.life.isClosed) return this.closedError()
+    if (this.lifetime.isClosed) return this.closedError()
     const { waitersMax } = this.limits
     const refusal = startsLoad ? this.admitLoad() : null
     if (refusal !== null) return refusal

@@ -32,7 +32,7 @@ export class HotKeys {
     this.#counts = new Uint32Array(max)
   }
 
-  note(namespace: string, key: string): void {
+  record(namespace: string, key: string): void {
     let indexes = this.#indexes.get(namespace)
     if (indexes === undefined) {
       indexes = new Map()

@@ -107,7 +107,7 @@ export class LocalState {
   readonly forMany = (value: unknown): unknown => (this.#freeze ? DefensiveCopies.of(value) : value)
 
   apply({ kind, name, version }: Change): void {
-    if (kind === 'tag') this.flights.overtakeSets(name)
+    if (kind === 'tag') this.flights.overtake(name)
     if (kind === 'key') {
       if (version === null) this.#cut(name)
       else this.raise(name, version)

@@ -85,7 +85,7 @@ export class Namespace {
   get<T>(key: string, load: Load<T>, options?: GetOptions): Promise<T> {
     const entry = this.#index.get(key)
     if (entry !== undefined) {
-      const now = this.#core.hitNow()
+      const now = this.#core.coarseNow()
       if (now < entry.plainUntil && options === undefined) {
         this.#countHit(entry)
         return Promise.resolve(entry.value as T)
@@ -107,7 +107,7 @@ export class Namespace {
   getSync<T>(key: string): T | undefined {
     const entry = this.#index.get(key)
     if (entry === undefined) return undefined
-    const now = this.#core.hitNow()
+    const now = this.#core.coarseNow()
     const isPlain = now < entry.plainUntil
     if (!isPlain && !this.#canServe(entry, undefined, now)) return undefined
     this.#countHit(entry)
@@ -158,9 +158,9 @@ export class Namespace {
     for (const tag of tags) checkKey('tag', tag)
     const { version } = options
     if (version !== undefined) checkVersion(version)
-    this.#core.life.throwIfClosed()
+    this.#core.lifetime.throwIfClosed()
     const change: Change = { kind: 'key', name: key, version: version ?? null }
-    const changes = this.#shared?.afterSets(change)?.changes ?? [change]
+    const changes = this.#shared?.orderAfterSets(change)?.changes ?? [change]
     for (const each of changes) this.#local.apply(each)
     // The value is outdated and is not stored. Still send the invalidation, because the call that raised the version floor may
     // not have notified all nodes yet.
@@ -177,7 +177,7 @@ export class Namespace {
       return this.#tiers.deliver(this.#local, [change])
     }
     // Track the `set` like an in-flight load, so that an invalidation that arrives in the meantime keeps the value out of L1.
-    const flight = this.#local.flights.trackSet(key, tags, this.#core)
+    const flight = this.#local.flights.watch(key, tags, this.#core)
     let current: LoadResult | null = null
     try {
       const content = await this.#shared.set({ flight, version: change.version, changes }, value, freshMs, this.#settings)
@@ -185,7 +185,7 @@ export class Namespace {
     } finally {
       // Invalidate again, because a concurrent read of the shared store may have put the old value back into L1.
       for (const each of changes) if (each.version === null) this.#local.apply(each)
-      this.#local.flights.remove(flight)
+      this.#local.flights.ended(flight)
     }
     if (current !== null) this.#storeInL1(key, current, freshMs, true)
   }
@@ -226,10 +226,10 @@ export class Namespace {
   }
 
   async #change(changes: readonly Change[]): Promise<void> {
-    this.#core.life.throwIfClosed()
+    this.#core.lifetime.throwIfClosed()
     const waits: Promise<void>[] = []
     const immediate = changes.filter((change) => {
-      const ordered = this.#shared?.afterSets(change) ?? null
+      const ordered = this.#shared?.orderAfterSets(change) ?? null
       for (const each of ordered?.changes ?? [change]) this.#local.apply(each)
       if (ordered !== null) waits.push(this.#tiers.deliver(this.#local, ordered.changes, ordered.stored))
       return ordered === null
@@ -251,7 +251,7 @@ export class Namespace {
   #storeInL1(key: string, content: Omit<EntryContent, 'freshUntil'>, freshMs: number, force: boolean): void {
     if (freshMs === 0) return
     const timed = { ...content, freshUntil: this.#core.now() + freshMs }
-    this.#local.put(key, this.#shared === null ? timed : this.#shared.forL1(timed), this.#settings.earlyRefresh, force)
+    this.#local.put(key, this.#shared === null ? timed : this.#shared.limitL1Ttl(timed), this.#settings.earlyRefresh, force)
   }
 
   /** Returns true if this L1 entry may be returned as a cache hit. */
@@ -261,7 +261,7 @@ export class Namespace {
       entry.belowSince === 0 &&
       (entry.seals === null || areTagsValid(entry.seals, entry.version)) &&
       (options === undefined || options.minVersion === undefined || entry.version >= options.minVersion) &&
-      this.#core.trusted()
+      this.#core.isTrusted()
     )
   }
 
@@ -274,13 +274,13 @@ export class Namespace {
   #sample(key: string): void {
     // Randomize the sampling interval. A fixed interval would give a biased sample if a program requests its keys in a fixed cycle.
     this.#getsUntilSample = 1 + Math.floor(this.#core.random() * 2 * sampleEvery)
-    this.#core.hot?.note(this.name, key)
+    this.#core.hotKeys?.record(this.name, key)
   }
 
   #refreshEarly(entry: Entry, load: Load<unknown>, options: GetOptions | undefined, now: number): void {
     const settings = resolveGet(this.#settings, options)
     if (!shouldRefreshEarly(entry.freshUntil, entry.loadMs, settings.earlyRefresh, now, this.#core.random)) return
-    if (now < entry.retryAt || this.#local.flights.isLoading(entry.key)) return
+    if (now < entry.retryAt || this.#local.flights.underWay(entry.key)) return
     if (this.#filler.start(entry.key, { load }, settings, 'refresh') instanceof Flight) this.#core.stats.early++
   }
 
@@ -326,7 +326,7 @@ export class Namespace {
   }
 
   #joinOrStart(key: string, loader: Loader, settings: Settings): Flight | HeadraceError {
-    const joined = this.#local.flights.findJoinable(key, settings.minVersion, this.#core.trusted())
+    const joined = this.#local.flights.joinable(key, settings.minVersion, this.#core.isTrusted())
     const flight = joined === null ? this.#filler.start(key, loader, settings, 'miss') : (this.#core.admit(false) ?? joined)
     if (joined !== null) this.#core.stats.joined++
     if (joined !== null || !(flight instanceof Flight)) loader.onSkip?.()

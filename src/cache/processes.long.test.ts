@@ -165,8 +165,8 @@ describe.skipIf(missing !== null)(`a cache in processes of their own${missing ==
     const version = await first().call('write', { key })
     expect(performance.now() - began).toBeLessThan(trustMs + slackMs)
     third().signal('SIGCONT')
-    const nearby = await third().call('nearby', { key })
-    expect([null, version]).toContain(nearby)
+    const getSync = await third().call('nearby', { key })
+    expect([null, version]).toContain(getSync)
     expect(await third().call('get', { key })).toEqual([version])
   })
 

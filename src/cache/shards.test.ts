@@ -16,7 +16,7 @@ describe('the ring', () => {
     fc.assert(
       fc.property(fc.string(), fc.integer({ min: 1, max: 8 }), (key, count) => {
         const names = stores(count)
-        expect(new RendezvousHash([...names].reverse(), String).of(key)).toBe(new RendezvousHash(names, String).of(key))
+        expect(new RendezvousHash([...names].reverse(), String).storeFor(key)).toBe(new RendezvousHash(names, String).storeFor(key))
       }),
     )
   })
@@ -25,12 +25,12 @@ describe('the ring', () => {
     fc.assert(
       fc.property(fc.string(), fc.integer({ min: 2, max: 8 }), fc.nat(), (key, count, which) => {
         const names = stores(count)
-        const before = new RendezvousHash(names, String).of(key)
+        const before = new RendezvousHash(names, String).storeFor(key)
         const gone = names[which % count] as string
         const after = new RendezvousHash(
           names.filter((name) => name !== gone),
           String,
-        ).of(key)
+        ).storeFor(key)
         if (before !== gone) expect(after).toBe(before)
       }),
     )
@@ -42,7 +42,7 @@ describe('the ring', () => {
       const counts = new Map<string, number>()
       const keys = 40_000
       for (let i = 0; i < keys; i++) {
-        const store = ring.of(`key-${i}`)
+        const store = ring.storeFor(`key-${i}`)
         counts.set(store, (counts.get(store) ?? 0) + 1)
       }
       for (const [, number] of counts) expect(number / (keys / count)).toBeLessThan(1.1)

@@ -39,7 +39,7 @@ export class Tiers {
   }
 
   storeOf(key: string): GuardedStore | null {
-    return this.#shards?.of(key) ?? null
+    return this.#shards?.storeFor(key) ?? null
   }
 
   share(local: LocalState, options: NamespaceOptions): SharedNamespace | null {
@@ -64,16 +64,16 @@ export class Tiers {
   }
 
   async ready(): Promise<void> {
-    const { life: lifetime } = this.#core
+    const { lifetime } = this.#core
     await lifetime.untilClosed(this.#joined).catch((error: unknown) => {
       // The first attempt to join the bus failed, but a later attempt may have succeeded.
       if (lifetime.isClosed || (this.#bus?.trustedUntil() ?? 0) <= performance.now()) throw error
     })
     for (const shared of this.#shared) {
-      if (await lifetime.untilClosed(shared.standings.claim(this.#stores))) continue
-      if (shared.standings.refused !== null) throw shared.standings.refused
+      if (await lifetime.untilClosed(shared.eras.claim(this.#stores))) continue
+      if (shared.eras.conflictError !== null) throw shared.eras.conflictError
       for (const store of this.#stores) {
-        if (store.lastError !== null) throw store.unavailable()
+        if (store.lastError !== null) throw store.unavailableError()
       }
     }
   }

@@ -42,7 +42,7 @@ export async function warm(
   get: (key: string, signal: AbortSignal) => Promise<unknown>,
   keys: Iterable<string> | AsyncIterable<string>,
   options: WarmOptions,
-  core: Pick<CacheCore, 'now' | 'life'>,
+  core: Pick<CacheCore, 'now' | 'lifetime'>,
 ): Promise<WarmReport> {
   checkNames('warm()', options, ['concurrency', 'perSecondMax', 'onProgress', 'signal'])
   const { concurrency = 8, perSecondMax = Number.POSITIVE_INFINITY, onProgress, signal } = options
@@ -50,7 +50,7 @@ export async function warm(
     throw new HeadraceError('option-invalid', `concurrency must be a whole number from 1 to ${concurrencyMax}, not ${String(concurrency)}.`)
   }
   if (!(perSecondMax > 0)) throw new HeadraceError('option-invalid', `perSecondMax must be above 0, not ${String(perSecondMax)}.`)
-  core.life.throwIfClosed()
+  core.lifetime.throwIfClosed()
   const startedAt = core.now()
   const total = Array.isArray(keys) ? keys.length : keys instanceof Set || keys instanceof Map ? keys.size : null
   const errors: { key: string; error: unknown }[] = []
@@ -91,7 +91,7 @@ export async function warm(
     thrown.push(error)
     stop()
   }
-  const removeCloseListener = core.life.onClose(stop)
+  const removeCloseListener = core.lifetime.onClose(stop)
   if (signal?.aborted === true) stop()
   signal?.addEventListener('abort', stop)
   await Promise.all(Array.from({ length: concurrency }, () => worker().catch(fail)))

@@ -15,7 +15,7 @@ export class WildcardWarnings {
   /** Call this before the invalidation is applied, because it checks whether the key or tag is still cached. */
   check({ kind, name }: Change, local: LocalState): void {
     if (!name.includes('*') || this.#warned.size >= warningsMax || this.#warned.has(name)) return
-    if (kind === 'key' ? local.index.has(name) || local.flights.isLoading(name) : local.tags.has(name)) return
+    if (kind === 'key' ? local.index.has(name) || local.flights.underWay(name) : local.tags.has(name)) return
     this.#warned.add(name)
     const message = `The cache does not support patterns. ${JSON.stringify(name)} invalidates only the ${kind} of exactly that name, and this process has no such ${kind} in the namespace '${local.namespace}'. To drop many keys, give them one tag and call invalidateTag(), or clear() their namespace.`
     process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_CACHE_PATTERN' })

@@ -104,7 +104,7 @@ export class NodeLink implements Link, CommandHolder {
       get size() {
         return pending.size
       },
-      holds: (command) => pending.size > 0 || this.#needsNextOwner(command),
+      mustWait: (command) => pending.size > 0 || this.#needsNextOwner(command),
       resend: () => this.#resendPending(),
     })
     this.#remoteNames = new RemoteNames({

@@ -30,7 +30,7 @@ export interface OpenAppOptions
   readonly wrapOpenHome?: ((open: OpenHome) => OpenHome) | undefined
   readonly nodeIdentity: NodeIdentity
   /** Stores the last known batch across restarts. Set if the owner process can be restarted. */
-  readonly memory?: LastBatchStore
+  readonly lastBatchStore?: LastBatchStore
   /** The version of Headrace. */
   readonly version: string
   /** Options for the server that accepts links from other nodes. */
@@ -90,7 +90,7 @@ async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
     openLoader: open,
     wrapOpenHome,
     nodeIdentity,
-    memory,
+    lastBatchStore,
     version,
     links = {},
     services: baseServices,
@@ -100,7 +100,7 @@ async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
   const services = { ...baseServices, databases: databasesOperation(definition.databases) }
   const authenticator = new Authenticator(identify, definition.options.queriesMax)
   const { nodeName = nodeIdentity.name, linkHost, linkPort } = definition.options
-  const home = await shareHome(homeOptions(options), { ...nodeIdentity, name: nodeName }, memory)
+  const home = await shareHome(homeOptions(options), { ...nodeIdentity, name: nodeName }, lastBatchStore)
   if (home === null) {
     const owner = await openOwner({
       ...ownerOptions,

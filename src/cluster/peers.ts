@@ -56,7 +56,7 @@ export async function listenForPeers(
       ...options,
       at,
       toNodes: true,
-      make: (accept) =>
+      createServer: (accept) =>
         createServer({ ...serverOptions, pskCallback: (_socket, identity) => keyFor(identity) }, (socket) => {
           socket.setNoDelay(true)
           if (isOpen()) accept(socket)

@@ -22,7 +22,7 @@ const unreachableMsMax = 5_000
 export interface PendingQueue {
   readonly size: number
   /** Returns true if a command with this name must wait on this node, possibly behind other pending commands. */
-  holds(command: string): boolean
+  mustWait(command: string): boolean
   /** Resends the pending commands. Called when a new owner is available. */
   resend(): void
 }
@@ -89,7 +89,7 @@ export class StandbyLink {
   #switchOwner(owner: string): void {
     this.#sentTo = owner
     this.#reachability.markReachable()
-    this.#client?.returnCommands((command) => this.#pending.holds(command))
+    this.#client?.returnCommands((command) => this.#pending.mustWait(command))
     this.#pending.resend()
   }
 

@@ -10,7 +10,7 @@ import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import { programPath } from './binaries.ts'
-import { unwatchProcess, watchProcess } from './reaper.ts'
+import { cancelKillAtExit, killAtExit } from './reaper.ts'
 import { freePort, type Server, type ServerSpec, startServer } from './server-process.ts'
 
 export interface RabbitmqServerOptions {
@@ -48,10 +48,10 @@ export async function startRabbitmq(options: RabbitmqServerOptions = {}): Promis
   const epmd = spawn(programPath('epmd'), ['-port', String(epmdPort), '-address', '127.0.0.1'], { stdio: 'ignore' })
   await once(epmd, 'spawn')
   const epmdPid = epmd.pid as number
-  watchProcess(epmdPid)
+  killAtExit(epmdPid)
   const stopEpmd = (): void => {
     epmd.kill('SIGKILL')
-    unwatchProcess(epmdPid)
+    cancelKillAtExit(epmdPid)
   }
   const spec: ServerSpec = {
     name: 'rabbitmq',

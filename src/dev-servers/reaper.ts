@@ -37,16 +37,16 @@ function send(line: string): void {
   shell.stdin?.write(`${line}\n`)
 }
 
-/** Registers a process to be killed when the current process exits, unless `unwatchProcess` is called first. */
-export function watchProcess(pid: number): void {
+/** Registers a process to be killed when the current process exits, unless `cancelKillAtExit` is called first. */
+export function killAtExit(pid: number): void {
   send(`pid ${pid}`)
 }
 
-export function unwatchProcess(pid: number): void {
+export function cancelKillAtExit(pid: number): void {
   send(`gone ${pid}`)
 }
 
 /** Registers a folder to be deleted when the current process exits. */
-export function watchFolder(path: string): void {
+export function removeAtExit(path: string): void {
   send(`folder ${path}`)
 }

@@ -15,7 +15,7 @@ import { rm } from 'node:fs/promises'
 import { createServer, type AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { unwatchProcess, watchFolder, watchProcess } from './reaper.ts'
+import { cancelKillAtExit, removeAtExit, killAtExit } from './reaper.ts'
 
 const startTimeoutMs = 30_000
 const stopTimeoutMs = 10_000
@@ -108,7 +108,7 @@ class ServerProcess implements Server {
     this.port = port
     this.#osUser = lookupOsUser(spec.runAs)
     this.#root = mkdtempSync(join(realpathSync(spec.parentFolder ?? tmpdir()), `headrace-test-${spec.name}-`))
-    watchFolder(this.#root)
+    removeAtExit(this.#root)
     changeOwner(this.#root, this.#osUser)
   }
 
@@ -150,7 +150,7 @@ class ServerProcess implements Server {
       )
     })
     failed.catch(() => {})
-    if (child.pid !== undefined) watchProcess(child.pid)
+    if (child.pid !== undefined) killAtExit(child.pid)
     const ready = new Promise<void>((resolve) => {
       const read = (chunk: Buffer): void => {
         this.#output = (this.#output + chunk.toString()).slice(-logBytesMax)
@@ -182,7 +182,7 @@ class ServerProcess implements Server {
     for (const pid of pids) sendSignal(pid, signal)
     const timeoutMs = this.#spec.stopTimeoutMs ?? stopTimeoutMs
     await withTimeout(this.#exited, timeoutMs, () => `${this.#spec.name} did not end within ${timeoutMs} ms of ${signal}:\n${this.#output}`)
-    unwatchProcess(child.pid)
+    cancelKillAtExit(child.pid)
     this.#child = null
   }
 

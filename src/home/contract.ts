@@ -235,7 +235,7 @@ export interface Batch {
    * the statements, and may only call `commit` or `abort` afterwards. If one of the statements fails, `commit` fails
    * too.
    */
-  together?<T>(calls: () => T, withCommit: boolean): T
+  pipelineCalls?<T>(calls: () => T, withCommit: boolean): T
   /** The number of round trips to database servers that the batch's calls have made so far. */
   readonly roundTrips?: number
   /** Sets a savepoint on all databases of the batch, so that later changes can be rolled back separately. */

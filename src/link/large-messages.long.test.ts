@@ -19,7 +19,7 @@ async function linked() {
   const ownersEnds: Socket[] = []
   const server = await LinkServer.open(owner, {
     at: { host: '127.0.0.1', port: 0 },
-    make: (accept) => createServer(accept).on('connection', (socket) => ownersEnds.push(socket)),
+    createServer: (accept) => createServer(accept).on('connection', (socket) => ownersEnds.push(socket)),
   })
   onTestFinished(() => server.close())
   const socket = connect(server.port, '127.0.0.1')

@@ -386,7 +386,7 @@ describe('a link to another machine', () => {
         ends.push(socket)
         accept(socket)
       })
-    const server = await LinkServer.open(owner.link, { at: { host: '127.0.0.1', port: 0 }, make })
+    const server = await LinkServer.open(owner.link, { at: { host: '127.0.0.1', port: 0 }, createServer: make })
     cleanups.push(() => server.close())
     const proxy = await TcpProxy.to(server.port)
     cleanups.push(() => proxy.close())

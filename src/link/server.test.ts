@@ -52,7 +52,7 @@ it('a link that ends waits for no edge that stands still', { timeout: 10_000 }, 
 it('a link outlives connections that cannot be accepted', async () => {
   const link = { describe: async () => ({ name: 'test' }) } as unknown as Link
   const listening = createServer()
-  const server = await LinkServer.open(link, { at: { host: '127.0.0.1', port: 0 }, make: () => listening })
+  const server = await LinkServer.open(link, { at: { host: '127.0.0.1', port: 0 }, createServer: () => listening })
   onTestFinished(() => server.close())
   for (const _time of [1, 2]) expect(() => listening.emit('error', new Error('accept ENFILE'))).not.toThrow()
 })

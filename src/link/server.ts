@@ -22,7 +22,7 @@ export interface LinkServerOptions extends Pick<ConnectionDependencies, 'watch' 
   /** The address to listen on: a Unix socket path, a pipe name, or a host and port. */
   readonly at: Pick<ListenOptions, 'path' | 'host' | 'port'>
   /** Creates the server that accepts connections. Default: a plain server that accepts any client that can reach it. */
-  readonly make?: (accept: (socket: Socket) => void) => Server
+  readonly createServer?: (accept: (socket: Socket) => void) => Server
 }
 
 export class LinkServer {
@@ -41,9 +41,9 @@ export class LinkServer {
     return server
   }
 
-  private constructor(dependencies: ConnectionDependencies & Pick<LinkServerOptions, 'make'>) {
+  private constructor(dependencies: ConnectionDependencies & Pick<LinkServerOptions, 'createServer'>) {
     this.#dependencies = dependencies
-    this.#server = (dependencies.make ?? createServer)((socket) => {
+    this.#server = (dependencies.createServer ?? createServer)((socket) => {
       const connection: Connection = new Connection(
         socket,
         dependencies,

@@ -71,7 +71,7 @@ class World {
   async run(): Promise<void> {
     // Dead letters of account.run block their key, whatever killed them, until somebody looks after them.
     const stopListening = listen('headrace:dead-letter', ({ app, command, position, id }) => {
-      if (app === 'model' && command === 'account.run') this.#raised.push(this.#raise(position, id))
+      if (app === 'model' && command === 'account.run') this.#raised.push(this.#redriveOrDrop(position, id))
     })
     afterTest(stopListening)
     await this.#app.start()
@@ -139,7 +139,7 @@ class World {
   }
 
   /** An operator: redrives what can be healed, drops the rest. */
-  async #raise(position: number, id: string): Promise<void> {
+  async #redriveOrDrop(position: number, id: string): Promise<void> {
     const heals = position % 2 === 0 && this.#fates.get(id) === 'can be healed'
     if (heals) this.#healed.add(id)
     for (;;) {
@@ -247,7 +247,7 @@ class World {
       const { account, amount } = input
       const balance = (accounts.get(account) ?? 0) + amount
       const failsInSave = input.fate === 'fails in save' && (form === 'account.run' || balance >= 0)
-      const expected = failsInSave || this.#lasts(form, id, input.fate) ? 'failed' : balance < 0 ? 'rejected' : 'committed'
+      const expected = failsInSave || this.#failsPermanently(form, id, input.fate) ? 'failed' : balance < 0 ? 'rejected' : 'committed'
       // The first difference says more than all that follow from it.
       if (body.status !== expected || body.result?.balance !== (expected === 'committed' ? balance : undefined))
         expect({ name, input, body }).toEqual({ expected, balance })
@@ -291,7 +291,7 @@ class World {
   }
 
   /** Whether the command fails for good: it has no effect. */
-  #lasts(form: string, id: string, fate: Fate): boolean {
+  #failsPermanently(form: string, id: string, fate: Fate): boolean {
     if (fate === 'dies' || fate === 'is impure') return true
     return fate === 'can be healed' && !this.#healed.has(`${form}/default/${id}`)
   }

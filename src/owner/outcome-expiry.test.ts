@@ -2,7 +2,7 @@ import { expect, onTestFinished, test, vi } from 'vitest'
 import { expireOutcomes } from './outcome-expiry.ts'
 
 /** How many outcomes are forgotten in ten seconds, of endless steps, while so many come in a second. */
-async function forgotten(perStep: number, addedPerSecond: number): Promise<number> {
+async function expired(perStep: number, addedPerSecond: number): Promise<number> {
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())
   const admission = { outcomes: 1e9 }
@@ -24,11 +24,11 @@ async function forgotten(perStep: number, addedPerSecond: number): Promise<numbe
 }
 
 test.each([0, 1_000, 30_000])('a backlog of expired outcomes goes a little faster than %i a second come', async (perSecond) => {
-  const each = (await forgotten(800, perSecond)) / 10
+  const each = (await expired(800, perSecond)) / 10
   expect(each).toBeGreaterThan(perSecond + 7_000)
   expect(each).toBeLessThan(perSecond * 1.5 + 12_000)
 })
 
 test('a step that forgets a whole table is followed by the next at once', async () => {
-  expect(await forgotten(1_000_000, 0)).toBeGreaterThan(50_000_000)
+  expect(await expired(1_000_000, 0)).toBeGreaterThan(50_000_000)
 })

@@ -61,13 +61,13 @@ export function runAsChild<Config extends { readonly paths: NodePaths }>(
       // The parent may send the 'start' message twice. Ignore the duplicate.
       if (started !== undefined) return
       process.once('disconnect', () => {
-        rmSync(message.order.paths.folder, { recursive: true, force: true })
+        rmSync(message.config.paths.folder, { recursive: true, force: true })
         process.exit(1)
       })
       // Start the guard thread before any app code runs. Pass it the parent's pid, because the parent may already have exited
       // when the thread starts.
       new Worker(orphanGuard(ppid), { eval: true }).unref()
-      started = start(message.order, parent)
+      started = start(message.config, parent)
       started.then(({ url, operationsUrl }) => sendToParent({ kind: 'ready', listening: { url, operationsUrl } }), reportFailure)
       return
     }

@@ -81,7 +81,7 @@ export interface Listening {
 }
 
 export type ToChild<StartConfig> =
-  | { readonly kind: 'start'; readonly order: StartConfig }
+  | { readonly kind: 'start'; readonly config: StartConfig }
   | { readonly kind: 'stop'; readonly failing?: boolean }
 
 export interface ChildOptions<Config> {
@@ -217,7 +217,7 @@ export class ChildSupervisor<ChildConfig> {
       cancelLoadTimeout?.()
       this.#loadMs ??= performance.now() - startedAt
     }
-    const sendConfig = (): void => void child.send({ kind: 'start', order: config } satisfies ToChild<ChildConfig>)
+    const sendConfig = (): void => void child.send({ kind: 'start', config } satisfies ToChild<ChildConfig>)
     // Send the configuration now, because this process may be busy loading the HTTP server when the child starts to listen. If
     // this message is lost, it is resent when the child sends 'here'.
     if (child.connected) sendConfig()

@@ -64,7 +64,7 @@ export class NodeProcesses implements ServedApp {
   #readers: readonly ChildSupervisor<ReaderConfig>[] = []
   readonly #lifetime = new Lifetime()
   /** The information about its predecessor that the most recent owner process received at startup. */
-  #previousOwner: OwnerConfig['past'] = null
+  #previousOwner: OwnerConfig['previousOwner'] = null
 
   constructor(options: NodeOptions) {
     const { log, ...app } = options
@@ -75,16 +75,16 @@ export class NodeProcesses implements ServedApp {
     this.#owner = new ChildSupervisor<OwnerConfig>({
       name: 'owner',
       fork: () => forkBundled('owner-main'),
-      heartbeatFiles: [paths.batchSigns, paths.checkSigns],
+      heartbeatFiles: [paths.batchHeartbeatFile, paths.validationHeartbeatFile],
       loadsApp: true,
       log,
       launchConfig: (lastExit) => ({
         ...app,
         paths,
-        life: this.#nodeIdentity,
+        nodeIdentity: this.#nodeIdentity,
         address: this.#address,
         logCommands: logsEachCommand(log),
-        past: this.#recordExit(lastExit),
+        previousOwner: this.#recordExit(lastExit),
       }),
       onFailure: (error) => this.#fail(error),
     })
@@ -94,7 +94,7 @@ export class NodeProcesses implements ServedApp {
     this.#started.catch(() => undefined)
   }
 
-  #recordExit(exit: ExitInfo | null): OwnerConfig['past'] {
+  #recordExit(exit: ExitInfo | null): OwnerConfig['previousOwner'] {
     if (exit !== null) this.#previousOwner = previousOwnerOf(exit, this.#previousOwner?.sent)
     return this.#previousOwner
   }
@@ -124,7 +124,7 @@ export class NodeProcesses implements ServedApp {
     return new ChildSupervisor<ReaderConfig>({
       name: role,
       fork: () => forkBundled('reader-main'),
-      heartbeatFiles: [paths.readers[role].signs],
+      heartbeatFiles: [paths.readers[role].heartbeatFile],
       loadsApp: true,
       log,
       launchConfig: () => ({ ...app, paths, role }),
@@ -155,7 +155,7 @@ export class NodeProcesses implements ServedApp {
   }
 
   ownerSign(): ReturnType<typeof readLastHeartbeat> {
-    return readLastHeartbeat(this.paths.batchSigns)
+    return readLastHeartbeat(this.paths.batchHeartbeatFile)
   }
 
   counts(metrics: () => Promise<string>): void {

@@ -10,8 +10,8 @@ import { HeartbeatReader } from './heartbeat-file.ts'
 
 function watched(past?: PreviousMessageRefs) {
   const folder = temporaryFolder()
-  const files = { batchSigns: join(folder, 'batch'), checkSigns: join(folder, 'check') }
-  const [batch, check] = [new HeartbeatReader(files.batchSigns), new HeartbeatReader(files.checkSigns)]
+  const files = { batchHeartbeatFile: join(folder, 'batch'), validationHeartbeatFile: join(folder, 'check') }
+  const [batch, check] = [new HeartbeatReader(files.batchHeartbeatFile), new HeartbeatReader(files.validationHeartbeatFile)]
   afterTest(() => [batch.close(), check.close()])
   const long = command('long', { input: z.object({}), key: () => 'k', timeoutMs: 100_000, run: () => accept() })
   const watch = new OwnerActivity(files, defineApp({ name: 'watched', commands: [long] }).definition, past)
@@ -72,5 +72,5 @@ it('names a check that awaits without ever letting the event loop turn, and give
   await trackValidation(watch, 7, [1], spin)
   const { guilty } = previousOwnerOf(ended()).sent
   watch.tick()
-  expect({ signs: turns.size, guilty, follows: watch.tracksAsync }).toEqual({ signs: 1, guilty: [[7, 1]], follows: false })
+  expect({ heartbeats: turns.size, guilty, follows: watch.tracksAsync }).toEqual({ heartbeats: 1, guilty: [[7, 1]], follows: false })
 })

@@ -62,12 +62,12 @@ export class OwnerActivity implements BatchObserver, ValidationTracker {
   #flush: () => void = () => {}
 
   constructor(
-    files: { readonly batchSigns: string; readonly checkSigns: string },
+    files: { readonly batchHeartbeatFile: string; readonly validationHeartbeatFile: string },
     { options, commands }: Definition,
     past: PreviousMessageRefs | undefined,
   ) {
-    this.#batchHeartbeat = new HeartbeatWriter(files.batchSigns)
-    this.#validationHeartbeat = new HeartbeatWriter(files.checkSigns)
+    this.#batchHeartbeat = new HeartbeatWriter(files.batchHeartbeatFile)
+    this.#validationHeartbeat = new HeartbeatWriter(files.validationHeartbeatFile)
     this.#validationMs = options.handlerTimeoutMs
     for (const [name, command] of commands) {
       const { timeoutMs = 0 } = command.options

@@ -26,19 +26,19 @@ import { ReaderLink } from './reader-link.ts'
 
 export interface OwnerConfig extends LaunchConfig {
   readonly paths: NodePaths
-  readonly life: NodeIdentity
+  readonly nodeIdentity: NodeIdentity
   /** The address on which the node listens, or null if the address is not known yet. */
   readonly address: NodeAddress | null
   /** True if a line is logged for each command. */
   readonly logCommands: boolean
-  readonly past: (PreviousOwner & { readonly sent: PreviousMessageRefs }) | null
+  readonly previousOwner: (PreviousOwner & { readonly sent: PreviousMessageRefs }) | null
 }
 
 /** The interval between the heartbeats that show that the event loop is running, in milliseconds. */
 const tickEveryMs = 1_000
 
 runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLogs }) => {
-  const { paths, past: previousOwner, life: nodeIdentity, address, logCommands } = config
+  const { paths, previousOwner, nodeIdentity, address, logCommands } = config
   if (previousOwner !== null) suppressPermissionWarnings()
   const { definition, dataDir, leaveQueue } = await loadConfiguredApp(config)
   if (previousOwner === null) definition.deprecations.forEach(warnDeprecated)
@@ -65,7 +65,7 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
     leaveQueue,
     wrapOpenHome: retryWhileInUse,
     nodeIdentity: { ...nodeIdentity, hasFailed: () => hasFailed },
-    memory: new LastBatchFile(paths.lastBatch),
+    lastBatchStore: new LastBatchFile(paths.lastBatch),
     version,
     links,
     previousOwner,

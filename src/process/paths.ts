@@ -19,10 +19,10 @@ export interface NodePaths {
   /** The socket (a named pipe on Windows) on which edges connect to the owner. */
   readonly owner: string
   /** For each role, the socket on which the owner connects to the process, and the heartbeat file of the process. */
-  readonly readers: Readonly<Record<ReaderRole, { readonly socket: string; readonly signs: string }>>
+  readonly readers: Readonly<Record<ReaderRole, { readonly socket: string; readonly heartbeatFile: string }>>
   /** The owner's two heartbeat files, for batches and for input validation (see `heartbeat-file.ts`). */
-  readonly batchSigns: string
-  readonly checkSigns: string
+  readonly batchHeartbeatFile: string
+  readonly validationHeartbeatFile: string
   /** The file that stores the last batch that this node has seen (see `last-batch-file.ts`). */
   readonly lastBatch: string
 }
@@ -35,11 +35,11 @@ export function makePaths(): NodePaths {
     folder,
     owner: socketPath('owner'),
     readers: {
-      reader: { socket: socketPath('reader'), signs: join(folder, 'queries') },
-      authenticator: { socket: socketPath('auth'), signs: join(folder, 'identities') },
+      reader: { socket: socketPath('reader'), heartbeatFile: join(folder, 'queries') },
+      authenticator: { socket: socketPath('auth'), heartbeatFile: join(folder, 'identities') },
     },
-    batchSigns: join(folder, 'batch'),
-    checkSigns: join(folder, 'check'),
+    batchHeartbeatFile: join(folder, 'batch'),
+    validationHeartbeatFile: join(folder, 'check'),
     lastBatch: join(folder, 'last-batch'),
   }
 }

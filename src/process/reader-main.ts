@@ -22,7 +22,7 @@ runAsChild<ReaderConfig>(async (config, { forwardLogs }) => {
   const { definition, dataDir } = await loadConfiguredApp(app)
   forwardLogs(definition.name)
   handleUnhandledRejections(definition.name)
-  const { socket, signs: heartbeatFile } = paths.readers[role]
+  const { socket, heartbeatFile } = paths.readers[role]
   rmSync(socket, { force: true })
   // Remove the queries for the authenticator. Otherwise a long query timeout would delay the detection of a hung authenticator.
   const served = role === 'reader' ? definition : { ...definition, queries: new Map() }

@@ -154,7 +154,7 @@ export async function preparedIn(url: string, deployment: string): Promise<strin
 const leftPerDeath = 500
 
 /** Without one row of this kind for each database: by these, the next start knows that nothing is lost. */
-function butOneEach<Row extends { readonly gid: string }>(kind: string, rows: readonly Row[]): Row[] {
+function withoutOneRowEach<Row extends { readonly gid: string }>(kind: string, rows: readonly Row[]): Row[] {
   const ofKind = rows.filter(({ gid }) => gid.startsWith(`${kind}_`))
   const allowed = [...new Map(ofKind.map((row) => [row.gid.replace(/[^_]+$/, ''), row])).values()]
   return rows.filter((row) => !allowed.includes(row))
@@ -182,7 +182,7 @@ export async function leftOnServers(
     const deaths = new Set(markers.map(({ gid }) => parseGid(gid)?.epoch)).size
     if (markers.length > leftPerDeath * deaths) broken(`${where} keeps ${markers.length} markers of ${deaths} processes`)
     const decided = await readServer<{ gid: string }>(url, `select gid from ${ownTable(url, 'decision')}`)
-    for (const { gid } of butOneEach('watermark', decided))
+    for (const { gid } of withoutOneRowEach('watermark', decided))
       if (!gid.startsWith('claim_')) broken(`${where} has a decision, though home decides: ${gid}`)
     const partitions = await readServer<{ epoch: number | string }>(
       url,
@@ -193,7 +193,7 @@ export async function leftOnServers(
       if (Number(each.epoch) !== epoch) found.push(`4 only the owner commits: ${where} is under epoch ${each.epoch}, home under ${epoch}`)
     if (partitions.length === 0) found.push(`4 only the owner commits: ${where} knows no epoch`)
   }
-  for (const { gid, verdict } of butOneEach('note', decisions)) broken(`home still keeps the decision to ${verdict} ${gid}`)
+  for (const { gid, verdict } of withoutOneRowEach('note', decisions)) broken(`home still keeps the decision to ${verdict} ${gid}`)
   return found
 }
 

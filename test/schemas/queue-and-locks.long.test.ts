@@ -103,7 +103,7 @@ describe.skipIf(missing !== null).each(parts)(
       await sql('create schema shop')
       expect(await take('a', {}, `${url}?options=-c%20search_path%3Dshop`)).toBe(false)
       await expect(sql(released)).rejects.toThrow(`type "${tables.table}" already exists`)
-      await expect(sql(tables.after('public'))).rejects.toThrow(`${tables.scriptName}('ops')`)
+      await expect(sql(tables.setUpSql('public'))).rejects.toThrow(`${tables.scriptName}('ops')`)
       await expect(take('a', { headraceSchema: 'other' })).rejects.toThrow('headrace migrate --schema other')
       expect(await schemas()).toEqual(['ops'])
       expect(await take('a', { schema: 'shop' })).toBe(true)
@@ -137,7 +137,7 @@ describe.skipIf(missing !== null).each(parts)(
     it('is not one that a script has made beside the set of the other programs', async () => {
       const { sql, take } = await database()
       await take('a')
-      await sql(`create schema ops; ${tables.after('ops')}`)
+      await sql(`create schema ops; ${tables.setUpSql('ops')}`)
       await expect(take('a', { headraceSchema: 'ops' })).rejects.toThrow('programs without headraceSchema use the tables in public')
     })
 

@@ -71,17 +71,17 @@ export class Invalidator {
    * Returns true if the key or tag has a pending invalidation without a version. In that case, the store's data for
    * that key or tag must not be used.
    */
-  isCut(namespace: string, kind: 'key' | 'tag', name: string): boolean {
+  hasPendingCut(namespace: string, kind: 'key' | 'tag', name: string): boolean {
     return this.#pending.size > 0 && this.#pending.has(idOf(namespace, { kind, name, version: null }))
   }
 
   /** Returns true if the namespace was cleared, and this store has not received the `clear()` yet. */
-  isCleared(namespace: string, store: GuardedStore): boolean {
+  hasPendingClear(namespace: string, store: GuardedStore): boolean {
     return this.#pending.size > 0 && this.#pending.get(idOf(namespace, clearAllChange))?.stores.includes(store) === true
   }
 
   /** Returns the version of the tag's pending invalidation, which the store may not have received yet. Returns 0 if there is none. */
-  floorOf(namespace: string, tag: string): number {
+  pendingFloorOf(namespace: string, tag: string): number {
     return this.#pending.get(idOf(namespace, { kind: 'tag', name: tag, version: 0 }))?.change.version ?? 0
   }
 
@@ -98,7 +98,7 @@ export class Invalidator {
       stores: this.#storesOf(namespace, change),
       isPublished: false,
     }))
-    // From this point, reads of the store take the pending invalidations without a version into account (see `isCut`).
+    // From this point, reads of the store take the pending invalidations without a version into account (see `hasPendingCut`).
     const added = batch.filter((item) => this.#addPending(item))
     if (after !== null) {
       await after
@@ -118,7 +118,7 @@ export class Invalidator {
   }
 
   /** Publishes the invalidations only to the other nodes. Use it when the store has already applied them. */
-  async tell(namespace: string, changes: readonly Change[]): Promise<void> {
+  async publish(namespace: string, changes: readonly Change[]): Promise<void> {
     await this.#sendToBus(changes.map((change) => ({ namespace, change })))
   }
 
@@ -131,7 +131,7 @@ export class Invalidator {
 
   #storesOf(namespace: string, { name }: Change): readonly GuardedStore[] {
     if (this.#shards === null) return []
-    return name === allKeysTag ? this.#shards.all : [this.#shards.of(`${namespace}:${name}`)]
+    return name === allKeysTag ? this.#shards.all : [this.#shards.storeFor(`${namespace}:${name}`)]
   }
 
   /**
@@ -195,7 +195,7 @@ export class Invalidator {
       await driver.change(changes, this.#core.limits.floorKeepMs)
       return true
     })
-    if (done === null) throw store.unavailable()
+    if (done === null) throw store.unavailableError()
     for (const item of items) {
       item.stores = item.stores.filter((each) => each !== store)
       if (item.change.name === allKeysTag) this.#onEraEnded(item.namespace)
@@ -253,7 +253,7 @@ export class Invalidator {
    * failures would postpone the retry forever.
    */
   #scheduleRetry(ms: number): void {
-    if (!this.#retrying) this.#cancelRetry ??= this.#core.life.after(ms, 'idle', () => this.#retryPending())
+    if (!this.#retrying) this.#cancelRetry ??= this.#core.lifetime.after(ms, 'idle', () => this.#retryPending())
   }
 
   async #retryPending(): Promise<void> {
@@ -261,7 +261,7 @@ export class Invalidator {
     this.#retrying = true
     const due = [...this.#pending.values()].filter(({ isDeferred }) => !isDeferred)
     let failed = false
-    for (let from = 0; from < due.length && !this.#core.life.isClosed; from += retryChangesMax) {
+    for (let from = 0; from < due.length && !this.#core.lifetime.isClosed; from += retryChangesMax) {
       try {
         await this.#attemptAll(due.slice(from, from + retryChangesMax))
       } catch {

@@ -42,8 +42,8 @@ export class GuardedStore {
     }
     return new Promise((resolve) => {
       const call: TimedWait = {
-        over: false,
-        late: () => {
+        isDone: false,
+        onTimeout: () => {
           this.#recordFailure(new HeadraceError('cache-unavailable', `${this.driver.name} did not answer within ${this.#timeoutMs} ms.`))
           resolve(null)
         },
@@ -51,14 +51,14 @@ export class GuardedStore {
       this.#core.deadlines.after(this.#timeoutMs, call)
       this.#invoke(run).then(
         (result) => {
-          if (call.over) return detach(Promise.resolve(releaseLate?.(result)))
-          call.over = true
+          if (call.isDone) return detach(Promise.resolve(releaseLate?.(result)))
+          call.isDone = true
           this.#recordSuccess()
           resolve(result)
         },
         (error: unknown) => {
-          if (call.over) return
-          call.over = true
+          if (call.isDone) return
+          call.isDone = true
           this.#recordFailure(error)
           resolve(null)
         },
@@ -80,7 +80,7 @@ export class GuardedStore {
   }
 
   /** Returns the error to throw when a caller must be informed that the store could not be reached. */
-  unavailable(): HeadraceError {
+  unavailableError(): HeadraceError {
     if (this.#isClosed) return new HeadraceError('cache-unavailable', `The cache was closed before ${this.driver.name} had answered.`)
     const { lastError } = this
     if (HeadraceError.is(lastError) && lastError.code === 'engine-refused') return lastError

@@ -38,7 +38,7 @@ export class NamespaceEras {
   readonly #eras = new Map<GuardedStore, EraState>()
   readonly #pendingFetches = new Map<GuardedStore, { readonly flushes: number; readonly result: Promise<boolean> }>()
   /** The error that is set if another app uses the namespace with a different serializer. The shared store is then bypassed. */
-  refused: HeadraceError | null = null
+  conflictError: HeadraceError | null = null
 
   constructor(core: CacheCore, local: LocalState, serializer: Serializer) {
     this.#core = core
@@ -51,16 +51,16 @@ export class NamespaceEras {
    * different serializer registered.
    */
   async claim(stores: readonly GuardedStore[]): Promise<boolean> {
-    const results = await Promise.all(stores.map(async (store) => this.stands(store)))
+    const results = await Promise.all(stores.map(async (store) => this.ensureEra(store)))
     return results.every(Boolean)
   }
 
   /** Returns true if this store has our serializer registered for the namespace, and the namespace's era is known. Never rejects. */
-  stands(store: GuardedStore): true | Promise<boolean> {
+  ensureEra(store: GuardedStore): true | Promise<boolean> {
     const known = this.#eras.get(store)
     // While the bus is disconnected, a `clear()` may have completed at any time, even after a pending fetch was sent. So always
     // start a new fetch.
-    if (!this.#core.trusted()) return this.#fetch(store, known)
+    if (!this.#core.isTrusted()) return this.#fetch(store, known)
     if (known !== undefined && this.#isRecent(known, 1)) {
       // Refresh the era in the background before it expires, so that no hit has to wait for the fetch.
       if (!this.#isRecent(known, 0.5)) detach(this.#fetchOnce(store, known))
@@ -89,7 +89,7 @@ export class NamespaceEras {
    * `clear()` can then have been missed only within that time.
    */
   #isRecent({ fetchedAt, flushes }: EraState, periods: number): boolean {
-    const ttlMs = this.#core.busInTouch() ? eraTtlMs : this.#core.limits.l1TtlMsWithoutBus
+    const ttlMs = this.#core.isBusConnected() ? eraTtlMs : this.#core.limits.l1TtlMsWithoutBus
     return flushes === this.#local.flushes && this.#core.now() - fetchedAt < ttlMs * periods
   }
 
@@ -111,11 +111,11 @@ export class NamespaceEras {
         this.#eras.set(store, { era, format: `${serializerId} ${era}`, fetchedAt, flushes })
       return true
     }
-    this.refused ??= new HeadraceError(
+    this.conflictError ??= new HeadraceError(
       'cache-namespace-taken',
       `The cache namespace '${namespace}' is in use with the serializer '${serializer}', but this app has '${serializerId}'. Use another namespace or the same serializer. Until then, the reads of this app bypass the shared store.`,
     )
-    const { message } = this.refused
+    const { message } = this.conflictError
     publish('headrace:notice', () => ({ app: this.#core.name, level: 'error', message }))
     return false
   }

@@ -18,7 +18,7 @@ export class RendezvousHash<Store> {
     return this.#stores.map(({ store }) => store)
   }
 
-  of(key: string): Store {
+  storeFor(key: string): Store {
     const [first, ...others] = this.#stores
     if (first === undefined) throw new RangeError('A ring needs a store')
     if (others.length === 0) return first.store

@@ -71,7 +71,7 @@ export class SharedNamespace {
   readonly #invalidator: Invalidator
   readonly #serializer: Serializer
   readonly #sets = new LastWriteWins<PutResult, LoadResult | null>()
-  readonly standings: NamespaceEras
+  readonly eras: NamespaceEras
 
   constructor(core: CacheCore, local: LocalState, shards: RendezvousHash<GuardedStore>, invalidator: Invalidator, serializer: Serializer) {
     this.#core = core
@@ -79,12 +79,12 @@ export class SharedNamespace {
     this.#shards = shards
     this.#invalidator = invalidator
     this.#serializer = serializer
-    this.standings = new NamespaceEras(core, local, serializer)
+    this.eras = new NamespaceEras(core, local, serializer)
   }
 
   read(key: string): Promise<StoreRead | null> {
     const name = this.#storeKey(key)
-    const store = this.#shards.of(name)
+    const store = this.#shards.storeFor(name)
     const read = (driver: CacheStore): Promise<StoreRead> => driver.read(name)
     const usable = this.#isUsable('key', key, store)
     if (usable === true) return store.call(read)
@@ -93,10 +93,10 @@ export class SharedNamespace {
 
   async lease(key: string, floor: number, minVersion: number, refresh: boolean, settings: Settings): Promise<SharedLease | null> {
     const name = this.#storeKey(key)
-    const store = this.#shards.of(name)
+    const store = this.#shards.storeFor(name)
     if (!(await this.#isUsable('key', key, store))) return null
     const { leaseMs, floorKeepMs } = this.#core.limits
-    const format = this.standings.formatOf(store)
+    const format = this.eras.formatOf(store)
     const result: LeaseAnswer | null = await store.call(
       (driver) => driver.lease({ key: name, floor, minVersion, leaseMs, refresh, floorKeepMs, staleKeepMs: keepMsOf(0, settings) }),
       (late) => {
@@ -113,8 +113,8 @@ export class SharedNamespace {
   extendWhileLoading(key: string, token: string): () => void {
     const name = this.#storeKey(key)
     const { leaseMs } = this.#core.limits
-    const stop = this.#core.life.every(leaseMs / 2, 'idle', async () => {
-      if ((await this.#shards.of(name).call((driver) => driver.extend(name, token, leaseMs))) === false) stop()
+    const stop = this.#core.lifetime.every(leaseMs / 2, 'idle', async () => {
+      if ((await this.#shards.storeFor(name).call((driver) => driver.extend(name, token, leaseMs))) === false) stop()
     })
     return stop
   }
@@ -130,15 +130,15 @@ export class SharedNamespace {
     loaded: LoadResult,
     settings: Settings,
     replaces: boolean,
-  ): { readonly loaded: LoadResult; readonly answer: Promise<FillAnswer | null> } {
+  ): { readonly loaded: LoadResult; readonly result: Promise<FillAnswer | null> } {
     const name = this.#storeKey(key)
-    const store = this.#shards.of(name)
+    const store = this.#shards.storeFor(name)
     const { freshMs, version } = loaded
     const body = this.#pack(loaded, format)
     const roundTripped = this.#readBack(body, format, loaded)
     if (freshMs === 0 || body.length > store.driver.bodyBytesMax) {
       if (freshMs > 0) this.#core.stats.tooLarge++
-      return { loaded: roundTripped, answer: this.#releaseUnfilled(key, token, version) }
+      return { loaded: roundTripped, result: this.#releaseUnfilled(key, token, version) }
     }
     const { floorKeepMs } = this.#core.limits
     const request: FillRequest = {
@@ -152,7 +152,7 @@ export class SharedNamespace {
       keepMs: keepMsOf(freshMs, settings),
       floorKeepMs,
     }
-    return { loaded: roundTripped, answer: store.call((driver) => driver.fill(request)) }
+    return { loaded: roundTripped, result: store.call((driver) => driver.fill(request)) }
   }
 
   /**
@@ -160,9 +160,9 @@ export class SharedNamespace {
    * whether the key was invalidated during the load, as the result of a fill would.
    */
   #releaseUnfilled(key: string, token: string, version: number): Promise<FillAnswer | null> {
-    if (this.#core.busInTouch()) return this.release(key, token).then(() => 'too-large')
+    if (this.#core.isBusConnected()) return this.release(key, token).then(() => 'too-large')
     const name = this.#storeKey(key)
-    return this.#shards.of(name).call(async (driver) => {
+    return this.#shards.storeFor(name).call(async (driver) => {
       try {
         const [held, { floor }] = await Promise.all([driver.extend(name, token, this.#core.limits.leaseMs), driver.read(name)])
         if (!held) return 'superseded'
@@ -175,11 +175,11 @@ export class SharedNamespace {
 
   async release(key: string, token: string): Promise<void> {
     const name = this.#storeKey(key)
-    await this.#shards.of(name).call((driver) => driver.release(name, token).then(() => true))
+    await this.#shards.storeFor(name).call((driver) => driver.release(name, token).then(() => true))
   }
 
   /**
-   * Stores the value of a `set`, and publishes `changes`, the invalidations from `afterSets`. If the value has a
+   * Stores the value of a `set`, and publishes `changes`, the invalidations from `orderAfterSets`. If the value has a
    * version, the key's version floor is raised to it. Returns null if the store has a newer value. Rejects if it cannot
    * confirm that no older value is served.
    */
@@ -191,7 +191,7 @@ export class SharedNamespace {
       // normal invalidation, which is retried until it succeeds.
       const isPublished =
         (isBelowFloor || stored?.result === 'stored') &&
-        (await this.#invalidator.tell(this.#local.namespace, changes).then(
+        (await this.#invalidator.publish(this.#local.namespace, changes).then(
           () => true,
           () => false,
         ))
@@ -209,7 +209,7 @@ export class SharedNamespace {
    * An invalidation without a version is always included. A value that is set without a version takes the store's
    * current version floor as its version, even a newly raised floor, so raising the floor alone may not drop the value.
    */
-  afterSets(change: Change): { readonly changes: readonly Change[]; readonly stored: Promise<void> } | null {
+  orderAfterSets(change: Change): { readonly changes: readonly Change[]; readonly stored: Promise<void> } | null {
     const stored = change.kind === 'key' ? this.#sets.whenStored(change.name, change.version !== null) : null
     if (stored === null) return null
     return { changes: change.version === null ? [change] : [{ ...change, version: null }, change], stored }
@@ -219,15 +219,15 @@ export class SharedNamespace {
   async #put(flight: Flight, version: number | null, value: unknown, freshMs: number, settings: Settings): Promise<PutResult> {
     const { key, tags } = flight
     const name = this.#storeKey(key)
-    const store = this.#shards.of(name)
+    const store = this.#shards.storeFor(name)
     const usable = await this.#isUsable('key', key, store)
-    const format = this.standings.formatOf(store)
+    const format = this.eras.formatOf(store)
     const original: LoadResult = {
       value,
       version: version ?? this.#local.floors.get(key),
       freshMs,
       loadMs: 0,
-      seals: await this.seals(tags),
+      seals: await this.snapshotTags(tags),
     }
     const body = this.#pack(original, format)
     const loaded = this.#readBack(body, format, original)
@@ -253,9 +253,9 @@ export class SharedNamespace {
   }
 
   /** Returns snapshots of the current state of the tags, for a load that is about to start. */
-  async seals(tags: readonly string[]): Promise<readonly TagSnapshot[]> {
+  async snapshotTags(tags: readonly string[]): Promise<readonly TagSnapshot[]> {
     if (tags.length === 0) return emptyList
-    const known = this.#core.busInTouch() ? this.#local.tags.known(tags) : null
+    const known = this.#core.isBusConnected() ? this.#local.tags.known(tags) : null
     if (known !== null) return known
     // If the store is unavailable, use snapshots that are local to this process. They become invalid when the store is available again.
     return (await this.#fetchTagMarks(tags)) ?? this.#local.seal(tags)
@@ -265,9 +265,9 @@ export class SharedNamespace {
    * Returns the tag snapshots of a stored value. Returns null if one of its tags has been invalidated, or if the state
    * of a tag cannot be read.
    */
-  async sealsOf({ content, tags }: SharedValue): Promise<readonly TagSnapshot[] | null> {
+  async validSnapshotsOf({ content, tags }: SharedValue): Promise<readonly TagSnapshot[] | null> {
     const names = tags.map(({ tag }) => tag)
-    const current = (this.#core.busInTouch() ? this.#local.tags.known(names) : null) ?? (await this.#fetchTagMarks(names))
+    const current = (this.#core.isBusConnected() ? this.#local.tags.known(names) : null) ?? (await this.#fetchTagMarks(names))
     if (current === null || content === null) return null
     const snapshots = current.map((snapshot, index) => ({ ...snapshot, stamp: tags[index]?.stamp ?? '' }))
     return areTagsValid(snapshots, Number.MAX_SAFE_INTEGER) ? snapshots : null
@@ -277,7 +277,7 @@ export class SharedNamespace {
    * Limits how long a value stays in L1 if there is no bus, because this process is then not notified when other
    * processes invalidate the value.
    */
-  forL1(content: EntryContent): EntryContent {
+  limitL1Ttl(content: EntryContent): EntryContent {
     const { bus, l1, limits, now } = this.#core
     if (bus !== null || !l1) return content
     return { ...content, freshUntil: Math.min(content.freshUntil, now() + limits.l1TtlMsWithoutBus) }
@@ -287,7 +287,7 @@ export class SharedNamespace {
   decode(key: string, { entry, floor, belowMs }: StoreRead): SharedValue {
     const now = this.#core.now()
     const packed =
-      entry === null ? null : unpack(entry.body, this.#serializer, this.standings.formatOf(this.#shards.of(this.#storeKey(key))))
+      entry === null ? null : unpack(entry.body, this.#serializer, this.eras.formatOf(this.#shards.storeFor(this.#storeKey(key))))
     return {
       content:
         packed === null || entry === null
@@ -305,9 +305,13 @@ export class SharedNamespace {
    */
   #isUsable(kind: 'key' | 'tag', name: string, store: GuardedStore): boolean | Promise<boolean> {
     const { namespace } = this.#local
-    if (this.standings.refused !== null || this.#invalidator.isCut(namespace, kind, name) || this.#invalidator.isCleared(namespace, store))
+    if (
+      this.eras.conflictError !== null ||
+      this.#invalidator.hasPendingCut(namespace, kind, name) ||
+      this.#invalidator.hasPendingClear(namespace, store)
+    )
       return false
-    return this.standings.stands(store)
+    return this.eras.ensureEra(store)
   }
 
   async #fetchTagMarks(tags: readonly string[]): Promise<readonly TagSnapshot[] | null> {
@@ -317,12 +321,12 @@ export class SharedNamespace {
       // detects, or it changes the count afterwards.
       const before = local.changesOf(tags)
       for (const tag of tags) {
-        if (!(await this.#isUsable('tag', tag, this.#shards.of(this.#storeKey(tag))))) return null
+        if (!(await this.#isUsable('tag', tag, this.#shards.storeFor(this.#storeKey(tag))))) return null
       }
       const marks = await Promise.all(
         tags.map((tag) => {
           const name = this.#storeKey(tag)
-          return this.#shards.of(name).call((driver) => driver.mark(name, newToken()))
+          return this.#shards.storeFor(name).call((driver) => driver.mark(name, newToken()))
         }),
       )
       if (marks.includes(null)) return null
@@ -331,7 +335,7 @@ export class SharedNamespace {
       for (const [index, tag] of tags.entries()) {
         const mark = marks[index]
         if (mark === null || mark === undefined) continue
-        local.learn(tag, { ...mark, floor: Math.max(mark.floor, this.#invalidator.floorOf(this.#local.namespace, tag)) })
+        local.learn(tag, { ...mark, floor: Math.max(mark.floor, this.#invalidator.pendingFloorOf(this.#local.namespace, tag)) })
       }
       if (local.full) this.#local.flush()
       return local.known(tags)

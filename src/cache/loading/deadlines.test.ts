@@ -5,18 +5,18 @@ import { Deadlines } from './deadlines.ts'
 it('a wait is not late that ends with what came while the process stood still', async () => {
   const reply = await bufferedResponse()
   const deadlines = new Deadlines()
-  const late = vi.fn()
+  const onTimeout = vi.fn()
   // More lengths than have a queue of their own.
-  const waits = Array.from({ length: 40 }, () => ({ over: false, late }))
+  const waits = Array.from({ length: 40 }, () => ({ isDone: false, onTimeout }))
   for (const [place, wait] of waits.entries()) deadlines.after(10 + place, wait)
   const replied = reply.read().then(() => {
-    for (const wait of waits) wait.over = true
+    for (const wait of waits) wait.isDone = true
   })
   reply.send()
   blockEventLoop(100)
   await replied
   await new Promise((resolve) => setTimeout(resolve, 10))
-  expect(late).not.toHaveBeenCalled()
+  expect(onTimeout).not.toHaveBeenCalled()
   deadlines.close()
   reply.close()
 })

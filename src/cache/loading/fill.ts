@@ -63,7 +63,7 @@ export class Filler {
   /** Returns the entry as a stale value if it may be served without checking the shared store. Otherwise returns null. */
   staleIfTrusted(entry: Entry, now: number): StaleValue | null {
     // During the pause after a failed load, the entry can be trusted, because the store has just been checked.
-    const known = this.#mustRevalidate ? now < entry.retryAt : this.#core.trusted()
+    const known = this.#mustRevalidate ? now < entry.retryAt : this.#core.isTrusted()
     return known ? this.#local.staleOf(entry, now) : null
   }
 
@@ -95,7 +95,7 @@ export class Filler {
     const { stats } = this.#core
     const end = (): void => {
       if (loader.batched !== true) stats.loading--
-      this.#local.flights.remove(flight)
+      this.#local.flights.ended(flight)
     }
     let shouldRefresh = false
     try {
@@ -117,7 +117,7 @@ export class Filler {
     } finally {
       loader.onSkip?.()
     }
-    if (shouldRefresh && !this.#local.flights.isLoading(flight.key)) this.start(flight.key, loader, settings, 'refresh')
+    if (shouldRefresh && !this.#local.flights.underWay(flight.key)) this.start(flight.key, loader, settings, 'refresh')
   }
 
   async #loadWithoutStore(flight: Flight, loader: Loader, settings: Settings): Promise<FillResult> {
@@ -152,7 +152,7 @@ export class Filler {
       // If the store did not respond to the read, do not request a lease, which could add a second timeout.
       if (read === null) return this.#loadWithoutStore(flight, loader, settings)
     }
-    return this.#core.life.track(this.#fillWithLease(shared, flight, loader, settings, purpose))
+    return this.#core.lifetime.track(this.#fillWithLease(shared, flight, loader, settings, purpose))
   }
 
   async #fillWithLease(
@@ -166,7 +166,7 @@ export class Filler {
     let refresh = purpose === 'refresh'
     const deadline = this.#core.now() + settings.loadTimeoutMs
     for (;;) {
-      this.#core.life.throwIfClosed()
+      this.#core.lifetime.throwIfClosed()
       flight.answering = this.#missesInvalidations
       const lease = await shared.lease(key, this.#local.floors.get(key), flight.minVersion, refresh, settings)
       if (lease === null || lease.state === 'leased') {
@@ -211,7 +211,7 @@ export class Filler {
    * callers as a stale value where possible.
    */
   async #useStoredValue(shared: SharedNamespace, flight: Flight, read: SharedValue, settings: Settings): Promise<FillResult | null> {
-    return this.#useIfValid(shared, flight, read, read.tags.length === 0 ? noSnapshots : await shared.sealsOf(read), settings)
+    return this.#useIfValid(shared, flight, read, read.tags.length === 0 ? noSnapshots : await shared.validSnapshotsOf(read), settings)
   }
 
   #useIfValid(
@@ -235,7 +235,7 @@ export class Filler {
         // If the load fails, the L1 entry is served as a stale value for a while. So the L1 entry must match the value in the store.
         this.#local.forget(flight.key)
         if (content.version >= floor && this.#local.storable(flight, content.version, validSnapshots))
-          this.#local.put(flight.key, shared.forL1({ ...content, seals: validSnapshots }), settings.earlyRefresh)
+          this.#local.put(flight.key, shared.limitL1Ttl({ ...content, seals: validSnapshots }), settings.earlyRefresh)
       }
       flight.offer({
         ...content,
@@ -245,7 +245,7 @@ export class Filler {
       return null
     }
     if (this.#core.l1 && this.#local.storable(flight, content.version, validSnapshots))
-      this.#local.put(flight.key, shared.forL1({ ...content, seals: validSnapshots }), settings.earlyRefresh)
+      this.#local.put(flight.key, shared.limitL1Ttl({ ...content, seals: validSnapshots }), settings.earlyRefresh)
     this.#core.stats.sharedHits++
     return {
       value: content.value,
@@ -262,24 +262,24 @@ export class Filler {
   ): Promise<FillResult> {
     const stopExtending = shared.extendWhileLoading(flight.key, lease.token)
     try {
-      const snapshots = lease.read.tags.length === 0 ? noSnapshots : await shared.sealsOf(lease.read)
+      const snapshots = lease.read.tags.length === 0 ? noSnapshots : await shared.validSnapshotsOf(lease.read)
       this.#useIfValid(shared, flight, lease.read, snapshots, settings)
       const replaces = lease.read.content === null || snapshots === null
       let loaded = await this.#load(flight, loader, settings, lease.read.floor)
-      if (this.#core.busInTouch()) {
+      if (this.#core.isBusConnected()) {
         // There is no need to wait for the store's response. If the store has an invalidation that the bus has not delivered yet,
         // all waiting gets started before that invalidation completed.
         const fill = shared.fill(flight.key, lease, loaded, settings, replaces)
         loaded = fill.loaded
         this.#storeInL1(flight, loaded, settings)
-        detach(this.#core.life.track(fill.answer))
+        detach(this.#core.lifetime.track(fill.result))
         return { value: loaded.value, shouldRefresh: false }
       }
       for (let isLastAttempt = false; ; isLastAttempt = true) {
         const fill = shared.fill(flight.key, lease, loaded, settings, replaces)
         loaded = fill.loaded
         flight.answering = this.#missesInvalidations
-        const result = await fill.answer
+        const result = await fill.result
         if (result === 'below-floor' || result === 'superseded') {
           this.#core.stats.refusedFills++
           // The store refused the value, so load once more. New callers must start a separate load. For the callers that are
@@ -296,7 +296,7 @@ export class Filler {
         return { value: loaded.value, shouldRefresh: false }
       }
     } catch (error) {
-      detach(this.#core.life.track(shared.release(flight.key, lease.token)))
+      detach(this.#core.lifetime.track(shared.release(flight.key, lease.token)))
       throw error
     } finally {
       stopExtending()
@@ -361,7 +361,7 @@ export class Filler {
   }
 
   #snapshotTags(tags: readonly string[]): readonly TagSnapshot[] | Promise<readonly TagSnapshot[]> {
-    return this.#shared === null ? this.#local.seal(tags) : this.#shared.seals(tags)
+    return this.#shared === null ? this.#local.seal(tags) : this.#shared.snapshotTags(tags)
   }
 
   /** Returns snapshots of the tags of a finished load. A tag that changed after the load started gets `invalidStamp`. */
@@ -382,7 +382,7 @@ export class Filler {
     }
     if (loaded.freshMs === 0) return this.#local.forget(key)
     const content = { ...loaded, freshUntil: this.#core.now() + loaded.freshMs }
-    this.#local.put(key, this.#shared === null ? content : this.#shared.forL1(content), settings.earlyRefresh)
+    this.#local.put(key, this.#shared === null ? content : this.#shared.limitL1Ttl(content), settings.earlyRefresh)
   }
 }
 

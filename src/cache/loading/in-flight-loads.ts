@@ -22,7 +22,7 @@ export class InFlightLoads {
    * Returns a load of the key that a new caller may join, or null. If `trusted` is false, any invalidation may have
    * been missed, so the caller may join only a load that has not started yet.
    */
-  findJoinable(key: string, minVersion: number, trusted: boolean): Flight | null {
+  joinable(key: string, minVersion: number, trusted: boolean): Flight | null {
     const flights = this.#keys.get(key)
     if (flights === undefined) return null
     const open = trusted ? flights.loading.find((flight) => flight.takes(minVersion)) : undefined
@@ -35,14 +35,14 @@ export class InFlightLoads {
   }
 
   /** Returns true if the key has a running load whose result can still be stored, or a queued load. */
-  isLoading(key: string): boolean {
+  underWay(key: string): boolean {
     const flights = this.#keys.get(key)
     return flights !== undefined && (flights.waiting !== null || flights.loading.some((flight) => flight.takes(0)))
   }
 
   /**
    * Starts the load and returns true, or queues it and returns false if the key already has two running loads. Call
-   * this only if the key has no queued load, that is, after `findJoinable` returned null or `isLoading` returned false.
+   * this only if the key has no queued load, that is, after `joinable` returned null or `underWay` returned false.
    */
   start(flight: Flight, start: () => void): boolean {
     let flights = this.#keys.get(flight.key)
@@ -63,7 +63,7 @@ export class InFlightLoads {
    * Registers a `set` as a `Flight` that no caller can join. Its only purpose is to record the invalidations that
    * arrive during the `set`.
    */
-  trackSet(key: string, tags: readonly string[], core: FlightDependencies): Flight {
+  watch(key: string, tags: readonly string[], core: FlightDependencies): Flight {
     const flight = new Flight(key, 0, core)
     flight.open = false
     flight.tags = tags
@@ -74,7 +74,7 @@ export class InFlightLoads {
     return flight
   }
 
-  remove(flight: Flight): void {
+  ended(flight: Flight): void {
     this.#pendingSets.delete(flight)
     const flights = this.#keys.get(flight.key)
     if (flights === undefined) return
@@ -116,7 +116,7 @@ export class InFlightLoads {
   }
 
   /** Marks each pending `set` that has this tag as outdated, because its value is from before the tag's invalidation. */
-  overtakeSets(tag: string): void {
+  overtake(tag: string): void {
     for (const flight of this.#pendingSets) {
       if (tag === allKeysTag || flight.tags.includes(tag)) flight.overtaken = true
     }

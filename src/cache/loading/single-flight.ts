@@ -45,9 +45,9 @@ export function acceptsStale(stale: StaleValue, settings: Settings, withinMs: nu
   return now < stale.freshUntil || now - stale.freshUntil < withinMs
 }
 
-/** A caller that waits for an in-flight load. `late` is called when its `hardTimeoutMs` expires. */
+/** A caller that waits for an in-flight load. `onTimeout` is called when its `hardTimeoutMs` expires. */
 class Waiter implements TimedWait {
-  over = false
+  isDone = false
   /** The number of load attempts that had already started when this caller joined. */
   joinedAfter = 0
   readonly settings: Settings
@@ -67,7 +67,7 @@ class Waiter implements TimedWait {
     this.flight = flight
   }
 
-  late(): void {
+  onTimeout(): void {
     this.flight.late(this)
   }
 }
@@ -260,7 +260,7 @@ export class Flight {
   #removeWaiter(waiter: Waiter): void {
     if (!this.#waiters.delete(waiter)) return
     this.#core.stats.waiting--
-    waiter.over = true
+    waiter.isDone = true
     if (waiter.softTimer !== undefined) clearTimeout(waiter.softTimer)
     if (waiter.onAbort !== undefined) waiter.settings.signal?.removeEventListener('abort', waiter.onAbort)
   }

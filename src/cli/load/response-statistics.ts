@@ -117,7 +117,7 @@ export class ResponseStatistics {
     if (response.kind === 'transport') return
     const ms = completedAt - job.dueAt
     this.#histogram.recordValue(Math.min(latencyMaxUs, Math.max(1, Math.round(ms * 1000))))
-    const bar = barEndsMs.findIndex((result) => ms <= result)
+    const bar = barEndsMs.findIndex((barEndMs) => ms <= barEndMs)
     this.#bars[bar === -1 ? barEndsMs.length - 1 : bar]! += 1
   }
 

@@ -40,7 +40,7 @@ runAsChild<EdgeLaunchConfig>(async ({ paths, flags, edges }) => {
       release: async () => link.close(),
       // Nothing to report here. The parent process, which started the edges, reports the node's address.
       listens: () => {},
-      ownerSign: () => readLastHeartbeat(paths.batchSigns),
+      ownerSign: () => readLastHeartbeat(paths.batchHeartbeatFile),
       counts: (figures) => {
         link.metrics = figures
       },

@@ -72,7 +72,7 @@ export class KafkaWriter implements LogWriter {
   readonly #topic: string
   readonly #coordinator: Broker
   readonly #producer: Producer
-  readonly #attempt: Operation
+  readonly #operation: Operation
   readonly #sequences: NumericMap
   #partitions: readonly Partition[]
   #receipts: Partition
@@ -104,7 +104,7 @@ export class KafkaWriter implements LogWriter {
     this.#receipts = found.receipts
     this.#coordinator = found.coordinator
     this.#producer = found.producer
-    this.#attempt = {
+    this.#operation = {
       description: `publish to the topic '${found.topic}'`,
       privileges: `Write on the topic, and on '${found.receipts.topic}'`,
     }
@@ -122,7 +122,7 @@ export class KafkaWriter implements LogWriter {
     const { errorCode } = await this.#session.call(this.#coordinator, (client, connection) =>
       client.endTxnV3.api.async(connection, transactionalId, producerId, producerEpoch, true),
     )
-    this.#session.check(errorCode, this.#attempt)
+    this.#session.check(errorCode, this.#operation)
   }
 
   async close(): Promise<void> {
@@ -162,7 +162,7 @@ export class KafkaWriter implements LogWriter {
     const results = resultsByTransaction.flatMap(({ topicResults }) => topicResults.flatMap(({ resultsByPartition }) => resultsByPartition))
     const failures = results.map(({ partitionErrorCode }) => partitionErrorCode).filter((code) => code !== 0)
     // If one partition fails, the other partitions only report that they were not attempted, so pick the actual error.
-    if (failures.length > 0) this.#session.check(failures.find((code) => code !== codes.notAttempted) ?? failures[0], this.#attempt)
+    if (failures.length > 0) this.#session.check(failures.find((code) => code !== codes.notAttempted) ?? failures[0], this.#operation)
   }
 
   /**
@@ -210,7 +210,7 @@ export class KafkaWriter implements LogWriter {
       this.#batchBytesMax = Math.min(this.#batchBytesMax, batch.reduce((sum, each) => sum + each.bytes, 0) / 2)
       return
     }
-    this.#session.check(errorCode, this.#attempt)
+    this.#session.check(errorCode, this.#operation)
     outgoing.splice(0, batch.length)
     const name = `${partition.topic}:${partition.index}`
     this.#sequences.set(name, (this.#sequences.getWithDefault(name, 0) + batch.length) % sequencesMax)

@@ -37,7 +37,7 @@ export interface MovableTables extends TableGroup {
   /** Throws if the tables are in use and must not be moved. Called both before and after the tables are locked. */
   refuseInUse?(run: Run, schema: string): Promise<void>
   /** Returns statements to run after the move, such as a script that updates the schema name inside functions. */
-  after?(schema: string): string
+  setUpSql?(schema: string): string
 }
 
 export interface Move {
@@ -93,7 +93,7 @@ export async function moveTables(run: Run, movable: MovableTables, { to, named, 
   if (survivor.schema === to) return done
   await run(moveSql(survivor, to))
   const note = isSeparate || base === null || base === to ? 'null' : nameLiteral(notePrefix + base)
-  await run(`comment on column ${inSchema(to, table)}.${column} is ${note}; ${movable.after?.(to) ?? ''}`)
+  await run(`comment on column ${inSchema(to, table)}.${column} is ${note}; ${movable.setUpSql?.(to) ?? ''}`)
   return [...done, `Moved ${name} from ${survivor.schema} to ${to}.`]
 }
 

@@ -43,7 +43,7 @@ const clientStates = new WeakMap<object, ClientState>()
  * Returns an object that identifies the physical connection of `client`. A user-supplied pool may return a new wrapper
  * around the same client each time.
  */
-function wireOf(client: EventEmitter & { readonly connection?: object }): object {
+function connectionIdentityOf(client: EventEmitter & { readonly connection?: object }): object {
   if (client.connection !== undefined) return client.connection
   // If a wrapper simply forwards `on` to the real client, the call returns that real client.
   const wrapped: typeof client = client.on('end', ignored)
@@ -131,7 +131,7 @@ export class ConnectionPool {
       } catch (error) {
         throw postgresError(this.options.name, error, 'connect')
       }
-      const known = clientStates.get(wireOf(client))
+      const known = clientStates.get(connectionIdentityOf(client))
       const state = known ?? (await this.#initializeClient(client))
       if (this.lifetime.isClosed) client.release()
       this.lifetime.throwIfClosed()
@@ -241,7 +241,7 @@ export class ConnectionPool {
       const onBroken = (error?: Error): void => state.onBroken?.(error)
       client.on('error', onBroken)
       client.on('end', onBroken)
-      clientStates.set(wireOf(client), state)
+      clientStates.set(connectionIdentityOf(client), state)
       return state
     } catch (error) {
       client.release(true)

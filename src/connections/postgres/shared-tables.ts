@@ -35,7 +35,7 @@ export interface SharedTables extends MovableTables {
   /** The name of the exported function that returns the SQL script for these tables. Used in error messages. */
   readonly scriptName: string
   /** Returns SQL that creates or upgrades the tables, and writes the schema name into their SQL functions. */
-  after(schema: string): string
+  setUpSql(schema: string): string
 }
 
 export interface SchemaOptions {
@@ -163,13 +163,13 @@ ${script}end $guarded$;
 
 /** Returns the statements that create or upgrade the tables in their schema. Run them in one transaction. */
 export function setUpSql(tables: SharedTables, options: SchemaOptions, { schema, isMade }: SharedLocation): string {
-  if (isMade || schema === 'public' || options.schema !== undefined) return tables.after(schema)
+  if (isMade || schema === 'public' || options.schema !== undefined) return tables.setUpSql(schema)
   return `do $place$ declare headrace_schema text := ${nameLiteral(schema)}; begin
 perform pg_advisory_xact_lock(${tables.lock});
 if ${schemasFor(tables, base)} not in ('{}', array[headrace_schema]) then ${raise(`Another program has just created ${tables.name} in a schema other than %. Try again.`, 'headrace_schema')} end if;
 ${createSchemaSql}
 end $place$;
-${tables.after(schema)}
+${tables.setUpSql(schema)}
 comment on column ${inSchema(schema, tables.table)}.${tables.column} is '${notePrefix}public';
 ${reserveNameSql(tables)}`
 }

@@ -11,13 +11,13 @@ export async function saveHotKeys(tiers: Tiers, hotKeys: readonly HotKey[]): Pro
   if (store === null) return
   const body = Buffer.from(JSON.stringify(hotKeys))
   const request = { key, token: null, version: null, raise: false, body, freshMs: keepMs, keepMs, floorKeepMs: keepMs }
-  if ((await store.call((driver) => driver.fill(request))) === null) throw store.unavailable()
+  if ((await store.call((driver) => driver.fill(request))) === null) throw store.unavailableError()
 }
 
 export async function loadHotKeys(tiers: Tiers): Promise<HotKey[]> {
   const store = tiers.storeOf(key)
   if (store === null) return []
   const read = await store.call((driver) => driver.read(key))
-  if (read === null) throw store.unavailable()
+  if (read === null) throw store.unavailableError()
   return read.entry === null ? [] : (JSON.parse(Buffer.from(read.entry.body).toString()) as HotKey[])
 }

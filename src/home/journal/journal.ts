@@ -64,9 +64,9 @@ export class Journal {
     const file = new AppFile(options, { marker: null, reader: openDatabase(name, path, { synchronous: 'full', readOnly: true }) })
     try {
       // Check for the journal's tables, because the file may instead be an app's own database that is named 'journal'.
-      const tables = file.run("select 1 from sqlite_master where name in ('meta', 'entry', 'outcome', 'redo', 'entry_parked')").all()
+      const tables = file.statement("select 1 from sqlite_master where name in ('meta', 'entry', 'outcome', 'redo', 'entry_parked')").all()
       if (isDamaged(log))
-        throw corruptFileError(options, `its WAL ${path}-wal is corrupt, with ${log.commitsBehind} commits after the damage`)
+        throw corruptFileError(options, `its WAL ${path}-wal is corrupt, with ${log.commitsAfter} commits after the damage`)
       if (tables.length === 5) return new Journal(file)
       file.close()
       return null
@@ -77,7 +77,7 @@ export class Journal {
   }
 
   private constructor(file: AppFile) {
-    const rows = file.run('select name, value from meta').all() as { name: string; value: string | number }[]
+    const rows = file.statement('select name, value from meta').all() as { name: string; value: string | number }[]
     const meta = new Map(rows.map(({ name, value }) => [name, value]))
     const state = (Object.keys(formats) as JournalState[]).find((each) => formats[each] === Number(meta.get('format')))
     if (state === undefined)
@@ -97,13 +97,13 @@ export class Journal {
 
   /** A map from database name to file name, for the SQLite files that were written under this journal. */
   get files(): Map<string, string> {
-    const rows = this.file.run('select name, path from file').all() as { name: string; path: string }[]
+    const rows = this.file.statement('select name, path from file').all() as { name: string; path: string }[]
     return new Map(rows.map(({ name, path }) => [name, basename(path)]))
   }
 
   /** Returns true if any of the given command names occurs among the journal's waiting commands, dead letters or most recent outcomes. */
   hasAnyOf(commands: readonly string[]): boolean {
-    const sent = this.file.run(
+    const sent = this.file.statement(
       `select substr(id, 1, instr(id, '/') - 1) as name from (select id from outcome order by n desc limit ${lastOutcomes})
        union select command from dead union select command from entry`,
     )
@@ -112,7 +112,7 @@ export class Journal {
 
   /** Runs SQLite's quick integrity check on the journal. Throws 'data-corrupt' if the check fails. */
   check(): void {
-    const { quick_check: finding } = this.file.run('pragma quick_check(1)').get() as { quick_check: string }
+    const { quick_check: finding } = this.file.statement('pragma quick_check(1)').get() as { quick_check: string }
     if (finding !== 'ok') throw corruptFileError(this.file, finding)
   }
 
@@ -122,8 +122,8 @@ export class Journal {
    */
   async setState(state: JournalState, done: readonly { readonly name: string }[] = []): Promise<void> {
     await this.#write(() => {
-      this.file.run("update meta set value = ? where name = 'format'").run(formats[state])
-      for (const { name } of done) this.file.run('delete from file where name = ?').run(name)
+      this.file.statement("update meta set value = ? where name = 'format'").run(formats[state])
+      for (const { name } of done) this.file.statement('delete from file where name = ?').run(name)
     })
     // Move the change from the WAL into the main file, because users copy and delete the file without its WAL.
     this.file.truncateWal()
@@ -131,7 +131,7 @@ export class Journal {
 
   get counts(): { readonly outcomes: number; readonly waiting: number; readonly dead: number } {
     return this.file
-      .run(
+      .statement(
         'select (select count(*) from outcome) as outcomes, (select count(*) from entry) as waiting, (select count(*) from dead) as dead',
       )
       .get() as { outcomes: number; waiting: number; dead: number }
@@ -173,7 +173,7 @@ export class Journal {
    */
   blockedKeys(): Omit<BlockedKey, 'parked'>[] {
     return this.file
-      .run(
+      .statement(
         `select key, cast(retry_at as integer) as retryAt from blocked
          where retry_at is null or exists (select 1 from entry where parked = 1 and key = blocked.key)
          union all select distinct key, 0 from entry where parked = 1 and key not in (select key from blocked)`,
@@ -201,13 +201,13 @@ export class Journal {
 
   /** Returns the outcome for an id, or null. This scans all outcomes, so use it only for a single lookup by an operator. */
   outcome(id: string): StoredOutcome | null {
-    const row = this.file.run(`${selectOutcomes} where id = ?`).get(id) as WithChecksum<StoredOutcome> | undefined
+    const row = this.file.statement(`${selectOutcomes} where id = ?`).get(id) as WithChecksum<StoredOutcome> | undefined
     return row === undefined ? null : this.#outcomeOf(row)
   }
 
   /** Returns the position of the waiting command with this id, or null if no such command exists. */
   waiting(id: string): number | null {
-    return (this.file.run('select min(position) as position from entry where id = ?').get(id) as { position: number | null }).position
+    return (this.file.statement('select min(position) as position from entry where id = ?').get(id) as { position: number | null }).position
   }
 
   /**
@@ -260,7 +260,7 @@ export class Journal {
     sizeField: SizeField,
   ): Generator<Item[]> {
     let [page, characters] = [[] as Item[], 0]
-    for (const row of this.file.run(select).iterate() as Iterable<Row>) {
+    for (const row of this.file.statement(select).iterate() as Iterable<Row>) {
       const item = itemOf(row)
       page.push(item)
       characters += item[sizeField].length

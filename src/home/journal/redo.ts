@@ -27,7 +27,7 @@ export async function redoFiles(journal: Journal, files: readonly AppFile[]): Pr
   for (const { file, redo } of pending) {
     await file.open()
     const move = (batch: number): unknown =>
-      file.run(`update ${journalTable} set batch = ? where scope = ?`).run(batch, scopeOf(journal, file))
+      file.statement(`update ${journalTable} set batch = ? where scope = ?`).run(batch, scopeOf(journal, file))
     await new SecondaryFile(file).redo(redo, { table: journalTable, move })
     if (redo.length > 0) crashPoint('journal.after-redo')
     syncLog(file)
@@ -36,7 +36,7 @@ export async function redoFiles(journal: Journal, files: readonly AppFile[]): Pr
 
 /** Returns the database names of the files that are missing some of the journal's batches. */
 export function filesBehind(journal: Journal, files: readonly AppFile[]): string[] {
-  const later = journal.file.run('select 1 from redo where file = ? and batch > ?')
+  const later = journal.file.statement('select 1 from redo where file = ? and batch > ?')
   return files.filter((file) => later.get(file.name, batchOf(journal, file) ?? 0) !== undefined).map(({ name }) => name)
 }
 
@@ -52,7 +52,7 @@ function missingRedo(journal: Journal, file: AppFile): Redo[] {
     const remedy = 'Restore all files of the app from one backup; nothing was changed.'
     throw new HeadraceError('data-diverged', `SQLite '${name}' (${path}) ${why}. ${remedy}`, { details: { database: name, path } })
   }
-  const known = journal.file.run('select dropped from file where name = ?').get(name) as { dropped: number } | undefined
+  const known = journal.file.statement('select dropped from file where name = ?').get(name) as { dropped: number } | undefined
   if (known === undefined) return []
   const fileBatch =
     batchOf(journal, file) ??
@@ -62,7 +62,7 @@ function missingRedo(journal: Journal, file: AppFile): Redo[] {
   if (fileBatch < known.dropped)
     refuse(`is an old copy: it has batch ${fileBatch}, and ${journal.file.path} relies on batch ${known.dropped}`)
   const rows = journal.file
-    .run('select batch, file as name, changes, crc from redo where file = ? and batch > ? order by batch')
+    .statement('select batch, file as name, changes, crc from redo where file = ? and batch > ? order by batch')
     .all(name, fileBatch) as (Redo & { crc: number })[]
   for (const { batch, changes, crc } of rows)
     if (crc32(changes) !== crc) throw corruptFileError(journal.file, `the redo of batch ${batch} for '${name}' has a wrong checksum`)
@@ -70,7 +70,7 @@ function missingRedo(journal: Journal, file: AppFile): Redo[] {
 }
 
 function refuseOmittedFiles(journal: Journal, files: readonly AppFile[]): void {
-  const names = journal.file.run('select distinct file as name from redo').all() as { name: string }[]
+  const names = journal.file.statement('select distinct file as name from redo').all() as { name: string }[]
   const omitted = names.find(({ name }) => !files.some((file) => file.name === name))
   if (omitted === undefined) return
   throw new HeadraceError(

@@ -63,7 +63,7 @@ export class PostgresBatch implements Batch {
     return this.#failures.roundTrips
   }
 
-  together<T>(calls: () => T, withCommit: boolean): T {
+  pipelineCalls<T>(calls: () => T, withCommit: boolean): T {
     this.#waitsForCommit = withCommit
     return this.#dependencies.branch.pipelineCalls(calls, withCommit)
   }

@@ -37,9 +37,9 @@ const retryMsMax = 1_000
  * The timeout for counting the waiting commands and events, in milliseconds. After an outage, the backlog is large and
  * must be read from disk.
  */
-const countMsMax = 60_000
+const longReadMsMax = 60_000
 /** The interval at which the server is probed during a long read, in milliseconds. */
-const countProbeMs = 1_000
+const longReadProbeMs = 1_000
 /** The maximum time to wait for a commit that may still be in progress, in milliseconds. After that, the commit's session is terminated. */
 const lockTimeoutMs = 2_000
 /** The error codes that indicate that home's row stayed locked for longer than the timeout. */
@@ -238,10 +238,10 @@ export async function countWaiting(participant: PostgresParticipant): Promise<Co
 export async function runLongRead(participant: PostgresParticipant, statement: PipelineStatement): Promise<Row[]> {
   const connection = await participant.acquireConnection()
   try {
-    const parts = [cachedPart('begin'), cachedPart(`set local statement_timeout = ${countMsMax}`), statement, cachedPart('commit')]
-    const counting = connection.sendPipeline(participant.systemSchema.qualifyParts(parts), 'call', countMsMax + deadlineGraceMs)
+    const parts = [cachedPart('begin'), cachedPart(`set local statement_timeout = ${longReadMsMax}`), statement, cachedPart('commit')]
+    const counting = connection.sendPipeline(participant.systemSchema.qualifyParts(parts), 'call', longReadMsMax + deadlineGraceMs)
     // Probe the server while waiting, so that only a responsive server gets the full timeout.
-    while ((await withTimeout(counting, countProbeMs)) === timedOut)
+    while ((await withTimeout(counting, longReadProbeMs)) === timedOut)
       if (!(await isResponsive(participant)) && connection.pending > 0)
         throw new HeadraceError('engine-unavailable', `PostgreSQL '${participant.name}' has stopped responding.`)
     return (await counting)[2]?.rows ?? []

@@ -10,7 +10,7 @@ it('finds the few among the many that wait by an index of their own, and counts 
   const dead = [deadLetterOf(entryOf(1), true), deadLetterOf(entryOf(2), true)]
   await commitOf(home, { dead, parked: [entryOf(3)], blocked: [{ key: 'k', retryAt: null }], events: [event] })
   await home.markEvents([{ ...event, n: 1, refusal: { code: 'topic-unknown', message: 'no', diedAt: 1 } }])
-  const run = vi.spyOn(AppFile.prototype, 'run')
+  const run = vi.spyOn(AppFile.prototype, 'statement')
   onTestFinished(() => run.mockRestore())
 
   const plansOf = async (call: () => Promise<unknown>): Promise<string> => {

@@ -21,8 +21,8 @@ export interface DatabaseLocation {
 
 /** Stores the locations of the app's databases in home. Must be called inside the startup transaction. */
 export function writeLocations(home: AppFile, others: readonly Pick<FileOptions, 'name' | 'path'>[], servers: readonly string[]): void {
-  home.run('delete from headrace_place').run()
-  const insert = home.run('insert into headrace_place (name, file) values (?, ?)')
+  home.statement('delete from headrace_place').run()
+  const insert = home.statement('insert into headrace_place (name, file) values (?, ?)')
   insert.run(home.name, basename(home.path))
   for (const { name, path } of others) insert.run(name, relativeIfInside(dirname(home.path), path))
   for (const name of servers) insert.run(name, null)

@@ -12,7 +12,7 @@ const pages = `select (page_count - freelist_count) * page_size as held, freelis
  */
 export function spaceOf(file: AppFile): HomeSpace | null {
   try {
-    const { held, reusable } = file.run(pages).get() as { held: number; reusable: number }
+    const { held, reusable } = file.statement(pages).get() as { held: number; reusable: number }
     const { usedBytes, freeBytes } = diskUsage(file.path)
     // Some file systems do not report a size.
     if (usedBytes + freeBytes === 0) return null

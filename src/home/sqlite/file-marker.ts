@@ -21,7 +21,7 @@ interface MarkedFile {
   readonly path: string
   /** This process's in-memory copy of the file marker. */
   marker: FileMarker | null
-  run(text: string): StatementSyncInstance
+  statement(text: string): StatementSyncInstance
   afterCommit(action: () => void): void
 }
 
@@ -117,7 +117,7 @@ export function batchWithoutWal(path: string): number | null {
 export function insertMarker(file: MarkedFile, marker: FileMarker): void {
   const { home, name, epoch, batch, moved, position, openMs, open, tried, queue } = marker
   file
-    .run(
+    .statement(
       'insert into headrace_home (one, format, home, name, epoch, batch, moved, position, open_ms, open, tried, queue, crc) values (1, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)',
     )
     .run(
@@ -148,7 +148,7 @@ export function updateMarker(file: MarkedFile, change: Partial<Omit<FileMarker, 
   const marker = { ...before, ...change }
   const { epoch, batch, moved, position, openMs, open, tried, queue } = marker
   const { changes } = file
-    .run(
+    .statement(
       'update headrace_home set epoch = ?, batch = ?, moved = ?, position = ?, open_ms = ?, open = ?, tried = ?, queue = ?, crc = ? where one = 1 and epoch = ? and batch = ?',
     )
     .run(epoch, batch, moved, position, openMs, open, tried, queue, crcOf(marker), before.epoch, before.batch)

@@ -107,7 +107,7 @@ export class AppFile {
   }
 
   /** Returns the prepared statement for an SQL text, and caches it. The cache stays small, because Headrace uses few distinct texts. */
-  run(text: string): StatementSyncInstance {
+  statement(text: string): StatementSyncInstance {
     const known = this.#statements.get(text)
     if (known !== undefined) return known
     const statement = this.database.prepare(text)
@@ -126,7 +126,7 @@ export class AppFile {
       const row = `(${Array(rows[0]?.length ?? 0)
         .fill('?')
         .join(', ')})`
-      const insert = this.run(`${head} values ${Array(count).fill(row).join(', ')}`)
+      const insert = this.statement(`${head} values ${Array(count).fill(row).join(', ')}`)
       for (; rows.length - next >= count; next += count) insert.run(...rows.slice(next, next + count).flat())
     }
   }
@@ -168,7 +168,7 @@ export class AppFile {
   }
 
   savepoint(action: 'savepoint' | 'rollback to' | 'release'): void {
-    this.run(`${action} headrace`).run()
+    this.statement(`${action} headrace`).run()
   }
 
   /** Registers an in-memory update to run after the open transaction has committed. */

@@ -89,7 +89,7 @@ export function readHomeSummary(path: string): HomeSummary | null {
     if (marker === null) return null
     if (marker.position === null)
       return { identity: marker.home, isHome: false, isUsed: false, databases: [], claims: [], firstOutcomesMax: null }
-    const notes = new DecisionTable({ run: (text) => database.prepare(text) })
+    const notes = new DecisionTable({ statement: (text) => database.prepare(text) })
     const [outcomesMax] = notes.find(outcomesMaxNote)?.participants ?? []
     return {
       identity: marker.home,

@@ -52,7 +52,7 @@ export function checkIntegrity({ name, path, schema }: FileOptions, isHome: bool
   if (isHome && isDamaged(wal))
     refuse(
       'data-corrupt',
-      `has a damaged WAL: ${wal.badFrame < 0 ? 'the header' : `frame ${wal.badFrame + 1}`} of ${path}-wal is corrupt, with ${wal.commitsBehind} commits after it. Restore the file and its WAL from a backup.`,
+      `has a damaged WAL: ${wal.badFrame < 0 ? 'the header' : `frame ${wal.badFrame + 1}`} of ${path}-wal is corrupt, with ${wal.commitsAfter} commits after it. Restore the file and its WAL from a backup.`,
     )
   let reader: DatabaseSyncInstance | null = null
   try {

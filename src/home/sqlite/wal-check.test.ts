@@ -60,7 +60,7 @@ const frameStart = (frame: number): number => headerBytes + frame * frameBytes
 
 describe('a write-ahead log', () => {
   it('is whole as SQLite wrote it', () => {
-    expect(examined(log)).toEqual({ goodFrames: commits.at(-1), badFrame: null, commitsBehind: 0 })
+    expect(examined(log)).toEqual({ goodFrames: commits.at(-1), badFrame: null, commitsAfter: 0 })
   })
 
   it('is not damaged because commits come while it is read', ({ onTestFinished }) => {
@@ -104,7 +104,7 @@ describe('a write-ahead log', () => {
       // Not the size in the frame's header: another byte there makes a commit of a frame that is none.
       fc.property(fc.integer({ min: lastBegins, max: lastEnds - 1 }), fc.integer({ min: 8, max: frameBytes - 1 }), (frame, offset) => {
         const report = examined(withByteFlipped(frameStart(frame) + offset))
-        expect(report?.commitsBehind).toBeLessThanOrEqual(1)
+        expect(report?.commitsAfter).toBeLessThanOrEqual(1)
         expect(report?.goodFrames).toBeGreaterThanOrEqual(lastBegins)
         expect(report?.goodFrames).toBeLessThan(lastEnds)
       }),
@@ -116,7 +116,7 @@ describe('a write-ahead log', () => {
     fc.assert(
       fc.property(fc.nat(frames - 1), fc.integer({ min: 24, max: frameBytes - 1 }), (frame, offset) => {
         const report = examined(withByteFlipped(frameStart(frame) + offset))
-        expect(report).toEqual({ goodFrames: frame, badFrame: frame, commitsBehind: commits.filter((end) => end > frame).length })
+        expect(report).toEqual({ goodFrames: frame, badFrame: frame, commitsAfter: commits.filter((end) => end > frame).length })
       }),
     )
   })
@@ -148,21 +148,21 @@ describe('a write-ahead log', () => {
         const report = examined(withByteFlipped(frameStart(frame) + offset))
         expect(report?.goodFrames).toBe(frame)
         expect(report?.badFrame).toBe(frame)
-        expect(report?.commitsBehind).toBeGreaterThan(1)
+        expect(report?.commitsAfter).toBeGreaterThan(1)
       }),
     )
   })
 
   it('is damaged where any byte of its header is wrong, since SQLite would ignore all of it', () => {
     for (let offset = 0; offset < headerBytes; offset++) {
-      expect(examined(withByteFlipped(offset)), `byte ${offset}`).toEqual({ goodFrames: 0, badFrame: -1, commitsBehind: commits.length })
+      expect(examined(withByteFlipped(offset)), `byte ${offset}`).toEqual({ goodFrames: 0, badFrame: -1, commitsAfter: commits.length })
     }
   })
 
   it('is damaged when its header is gone, since that is on disk before the first frame', () => {
     const without = Buffer.from(log)
     without.fill(0, 0, headerBytes)
-    expect(examined(without)).toEqual({ goodFrames: 0, badFrame: -1, commitsBehind: commits.length })
+    expect(examined(without)).toEqual({ goodFrames: 0, badFrame: -1, commitsAfter: commits.length })
     expect(examined(Buffer.alloc(log.length))).toBeNull()
   })
 

@@ -19,7 +19,7 @@ export interface WalReport {
   /** The index of the first invalid frame of the current WAL, or -1 if the header is invalid. Null if no commit is affected. */
   readonly badFrame: number | null
   /** The number of commits in the current WAL at or after the first invalid frame. */
-  readonly commitsBehind: number
+  readonly commitsAfter: number
 }
 
 /**
@@ -28,7 +28,7 @@ export interface WalReport {
  */
 export function isDamaged(report: WalReport | null): report is WalReport & { readonly badFrame: number } {
   if (report === null || report.badFrame === null) return false
-  return report.commitsBehind > (report.badFrame < 0 ? 0 : 1)
+  return report.commitsAfter > (report.badFrame < 0 ? 0 : 1)
 }
 
 export const headerBytes = 32
@@ -46,7 +46,7 @@ export function examineWal(path: string, signature = ''): WalReport | null {
   // Read the WAL again, because a running node may have appended frames during the first read, which looks like damage. Real
   // damage is at the same frame both times.
   const second = readWal(path, signature)
-  return second === null || second.badFrame === first.badFrame ? second : { ...second, badFrame: null, commitsBehind: 0 }
+  return second === null || second.badFrame === first.badFrame ? second : { ...second, badFrame: null, commitsAfter: 0 }
 }
 
 function readWal(path: string, signature: string): WalReport | null {
@@ -80,7 +80,7 @@ function examine(file: number, header: Buffer, size: number, signature: string):
   const frame = Buffer.alloc(frameBytes)
   let goodFrames = 0
   let badFrame: number | null = null
-  let commitsBehind = 0
+  let commitsAfter = 0
   // The commit that contains the invalid frame always counts, even if another program wrote it.
   let hasSignature = true
   for (let index = 0; headerBytes + (index + 1) * frameBytes <= size; index++) {
@@ -101,10 +101,10 @@ function examine(file: number, header: Buffer, size: number, signature: string):
     if (!ours) continue
     hasSignature ||= frame.includes(signature)
     if (!isCommit(frame)) continue
-    if (hasSignature) commitsBehind += 1
+    if (hasSignature) commitsAfter += 1
     hasSignature = false
   }
-  return { goodFrames, badFrame: commitsBehind === 0 ? null : badFrame, commitsBehind }
+  return { goodFrames, badFrame: commitsAfter === 0 ? null : badFrame, commitsAfter }
 }
 
 /**
@@ -131,17 +131,17 @@ function examineWithoutHeader(file: number, header: Buffer, size: number, signat
   })
   const erased = header.every((byte) => byte === 0)
   if (!checksumContinues && !erased && header.compare(salts, 0, salts.length, 16, 24) !== 0) return null
-  let commitsBehind = 0
+  let commitsAfter = 0
   let hasSignature = false
   for (let offset = headerBytes; offset + frame.length <= size; offset += frame.length) {
     readSync(file, frame, 0, frame.length, offset)
     if (frame.compare(salts, 0, salts.length, 8, 16) !== 0) break
     hasSignature ||= frame.includes(signature)
     if (!isCommit(frame)) continue
-    if (hasSignature) commitsBehind += 1
+    if (hasSignature) commitsAfter += 1
     hasSignature = false
   }
-  return commitsBehind === 0 ? null : { goodFrames: 0, badFrame: -1, commitsBehind }
+  return commitsAfter === 0 ? null : { goodFrames: 0, badFrame: -1, commitsAfter }
 }
 
 /** Only the last frame of a commit contains the size of the database. In all other frames, that field is zero. */

@@ -69,7 +69,7 @@ export class WriteQueue {
    * The first claim in each key's write queue, and when this client first saw it there. The entries outlive a call,
    * because a single call may time out before a dead client's claim is overdue.
    */
-  readonly #heads = new Map<string, { readonly revision: bigint; readonly since: number }>()
+  readonly #firstClaims = new Map<string, { readonly revision: bigint; readonly since: number }>()
 
   constructor(connection: EtcdConnection, leases: KeyLeases, client: string) {
     this.#connection = connection
@@ -125,7 +125,7 @@ export class WriteQueue {
       overdue = null
       if (first === undefined || !hasClaim) continue
       if (position === 0) {
-        this.#heads.delete(key)
+        this.#firstClaims.delete(key)
         return { claim: first.revision, item }
       }
       const headAgeMs = this.#headAgeMs(key, first)
@@ -140,10 +140,10 @@ export class WriteQueue {
 
   #headAgeMs(key: string, { revision }: KeyValue): number {
     const now = performance.now()
-    const known = this.#heads.get(key)
+    const known = this.#firstClaims.get(key)
     if (known?.revision === revision) return now - known.since
-    dropOldest(this.#heads, trackedKeysMax - 1)
-    this.#heads.set(key, { revision, since: now })
+    dropOldest(this.#firstClaims, trackedKeysMax - 1)
+    this.#firstClaims.set(key, { revision, since: now })
     return 0
   }
 

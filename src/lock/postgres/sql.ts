@@ -85,7 +85,7 @@ export const sharedLocks: SharedTables = {
   functions: 'headrace_lock1%',
   sessions: 'headrace-lock:',
   scriptName: 'postgresLocksSql',
-  after: postgresLocksSql,
+  setUpSql: postgresLocksSql,
 }
 
 const functions = (s: string): string => `

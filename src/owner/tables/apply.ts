@@ -119,7 +119,7 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
   const timeoutMsOf = (command: Command): number => definitionOf(command).options.timeoutMs ?? limits.handlerTimeoutMs
   const timeoutMs = commands.reduce((longest, command) => Math.max(longest, timeoutMsOf(command)), 0)
   const roundTrip = <T>(start: () => Promise<T>, ms = timeoutMs): Promise<T> =>
-    callHandler(attempt, { commands, timeoutMs: ms }, 'statements', () => batch.together?.(start, false) ?? start())
+    callHandler(attempt, { commands, timeoutMs: ms }, 'statements', () => batch.pipelineCalls?.(start, false) ?? start())
   const segment = new TableSegment({
     costs: attempt.costs,
     timeoutMsOf,
@@ -141,8 +141,8 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
   if (count < commands.length) requeue(attempt, [commands.slice(count)])
   const decidedAt = performance.now()
   results.times.decideMs += decidedAt - startedAt
-  if (mayDefer && batch.together !== undefined && attempt.remainingSegments.length === 0 && attempt.deferred === null) {
-    batch.together(() => Promise.all([segment.cache.flush(), layout.verify()]), true).catch(() => schemas.clear())
+  if (mayDefer && batch.pipelineCalls !== undefined && attempt.remainingSegments.length === 0 && attempt.deferred === null) {
+    batch.pipelineCalls(() => Promise.all([segment.cache.flush(), layout.verify()]), true).catch(() => schemas.clear())
     return
   }
   // An altered table is not a failure of a handler, so the error from `verify` is rethrown unchanged.

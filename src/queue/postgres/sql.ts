@@ -92,7 +92,7 @@ export const sharedQueueTables: SharedTables = {
   functions: 'headrace_queue%',
   sessions: 'headrace-queue:',
   scriptName: 'postgresQueueSql',
-  after: postgresQueueSql,
+  setUpSql: postgresQueueSql,
 }
 
 function functions(s: string): string {

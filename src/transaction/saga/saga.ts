@@ -126,13 +126,13 @@ export function defineSaga<const Name extends string, Input, Results>(
     readonly steps: (saga: SagaSteps<Input, unknown>) => SagaSteps<Input, Results> | FinalSagaSteps<Input, Results>
   },
 ): Saga<Name, Input, Results> {
-  const owner = `the saga '${name}'`
-  checkKeys(owner, definition, ['input', 'steps'])
+  const subject = `the saga '${name}'`
+  checkKeys(subject, definition, ['input', 'steps'])
   const stored = storedName('saga', name, definition.input)
-  checkFunction(owner, 'steps', definition.steps)
-  const built: unknown = definition.steps(new StepsBuilder(owner, []) as unknown as SagaSteps<Input, unknown>)
+  checkFunction(subject, 'steps', definition.steps)
+  const built: unknown = definition.steps(new StepsBuilder(subject, []) as unknown as SagaSteps<Input, unknown>)
   if (!(built instanceof StepsBuilder) || built.stages.length === 0)
-    throw new HeadraceError('saga-invalid', `${owner} has no steps: return saga.step(…).step(…).`)
+    throw new HeadraceError('saga-invalid', `${subject} has no steps: return saga.step(…).step(…).`)
   const { stages } = built
   return Object.freeze({
     kind: 'saga',
@@ -153,8 +153,8 @@ class StepsBuilder {
   readonly #owner: string
   readonly #inGroup: boolean
 
-  constructor(owner: string, stages: readonly Stage[], inGroup = false) {
-    this.#owner = owner
+  constructor(subject: string, stages: readonly Stage[], inGroup = false) {
+    this.#owner = subject
     this.stages = stages
     this.#inGroup = inGroup
   }
@@ -180,23 +180,23 @@ class StepsBuilder {
       name,
       steps.map((each) => each.name),
     )
-    const owner = `the step '${name}' of ${this.#owner}`
-    checkKeys(owner, step, ['do', 'undo', 'final', 'undoLimits', ...callLimitNames])
-    checkFunction(owner, 'do', step.do)
+    const subject = `the step '${name}' of ${this.#owner}`
+    checkKeys(subject, step, ['do', 'undo', 'final', 'undoLimits', ...callLimitNames])
+    checkFunction(subject, 'do', step.do)
     const final = step.final === true
     if (final && this.#inGroup)
-      throw new HeadraceError('saga-invalid', `${owner} is final, so it cannot be in a group, because a group may have to be undone.`)
+      throw new HeadraceError('saga-invalid', `${subject} is final, so it cannot be in a group, because a group may have to be undone.`)
     if (final && step.undo !== undefined)
-      throw new HeadraceError('saga-invalid', `${owner} is final and has an undo. A step can have only one of the two.`)
+      throw new HeadraceError('saga-invalid', `${subject} is final and has an undo. A step can have only one of the two.`)
     if (!final && steps.some((each) => each.final))
-      throw new HeadraceError('saga-invalid', `${owner} comes after a final step, so it must be final too.`)
-    if (!final) checkFunction(owner, 'undo (or final: true)', step.undo)
+      throw new HeadraceError('saga-invalid', `${subject} comes after a final step, so it must be final too.`)
+    if (!final) checkFunction(subject, 'undo (or final: true)', step.undo)
     const { undo, retriesMax, retryBaseMs, retryMaxMs, timeoutMs } = step
     return {
       name,
       final,
-      limits: checkCallLimits(owner, { retriesMax, retryBaseMs, retryMaxMs, timeoutMs }, forwardLimits),
-      undoLimits: checkCallLimits(`undo of ${owner}`, step.undoLimits ?? {}, finishLimits),
+      limits: checkCallLimits(subject, { retriesMax, retryBaseMs, retryMaxMs, timeoutMs }, forwardLimits),
+      undoLimits: checkCallLimits(`undo of ${subject}`, step.undoLimits ?? {}, finishLimits),
       do: (context) => step.do(context),
       ...(undo === undefined ? {} : { undo: (context) => undo.call(step, context) }),
     }

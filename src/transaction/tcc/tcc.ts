@@ -88,16 +88,16 @@ export function defineTcc<const Name extends string, Input, Results>(
     readonly deadlineMs?: number | undefined
   },
 ): Tcc<Name, Input, Results> {
-  const owner = `the TCC '${name}'`
-  checkKeys(owner, definition, ['input', 'participants', 'deadlineMs'])
+  const subject = `the TCC '${name}'`
+  checkKeys(subject, definition, ['input', 'participants', 'deadlineMs'])
   const stored = storedName('tcc', name, definition.input)
   const { deadlineMs = 60_000 } = definition
-  checkInteger(`deadlineMs of ${owner}`, deadlineMs, 1, 24 * hour)
-  checkFunction(owner, 'participants', definition.participants)
+  checkInteger(`deadlineMs of ${subject}`, deadlineMs, 1, 24 * hour)
+  checkFunction(subject, 'participants', definition.participants)
   // biome-ignore lint/complexity/noBannedTypes: no results yet.
-  const built: unknown = definition.participants(new ParticipantsBuilder(owner, []) as unknown as TccParticipants<Input, {}>)
+  const built: unknown = definition.participants(new ParticipantsBuilder(subject, []) as unknown as TccParticipants<Input, {}>)
   if (!(built instanceof ParticipantsBuilder) || built.all.length === 0)
-    throw new HeadraceError('saga-invalid', `${owner} has no participants: return tcc.participant(…).participant(…).`)
+    throw new HeadraceError('saga-invalid', `${subject} has no participants: return tcc.participant(…).participant(…).`)
   const { all } = built
   return Object.freeze({
     kind: 'tcc',
@@ -113,8 +113,8 @@ class ParticipantsBuilder {
   readonly all: readonly CheckedParticipant[]
   readonly #owner: string
 
-  constructor(owner: string, all: readonly CheckedParticipant[]) {
-    this.#owner = owner
+  constructor(subject: string, all: readonly CheckedParticipant[]) {
+    this.#owner = subject
     this.all = all
   }
 
@@ -124,16 +124,16 @@ class ParticipantsBuilder {
       name,
       this.all.map((each) => each.name),
     )
-    const owner = `the participant '${name}' of ${this.#owner}`
-    checkKeys(owner, handlers, ['try', 'confirm', 'cancel', 'tryLimits', 'finishLimits'])
-    for (const each of ['try', 'confirm', 'cancel'] as const) checkFunction(owner, each, handlers[each])
+    const subject = `the participant '${name}' of ${this.#owner}`
+    checkKeys(subject, handlers, ['try', 'confirm', 'cancel', 'tryLimits', 'finishLimits'])
+    for (const each of ['try', 'confirm', 'cancel'] as const) checkFunction(subject, each, handlers[each])
     return new ParticipantsBuilder(this.#owner, [
       ...this.all,
       {
         name,
         handlers,
-        tryLimits: checkCallLimits(`try of ${owner}`, handlers.tryLimits ?? {}, forwardLimits),
-        finishLimits: checkCallLimits(`confirm and cancel of ${owner}`, handlers.finishLimits ?? {}, finishLimits),
+        tryLimits: checkCallLimits(`try of ${subject}`, handlers.tryLimits ?? {}, forwardLimits),
+        finishLimits: checkCallLimits(`confirm and cancel of ${subject}`, handlers.finishLimits ?? {}, finishLimits),
       },
     ])
   }

@@ -83,19 +83,19 @@ export function defineThreePhase<const Name extends string, Input>(
     readonly deadlineMs?: number | undefined
   },
 ): ThreePhase<Name, Input> {
-  const owner = `the three-phase commit '${name}'`
-  checkKeys(owner, definition, ['input', 'participants', 'deadlineMs'])
+  const subject = `the three-phase commit '${name}'`
+  checkKeys(subject, definition, ['input', 'participants', 'deadlineMs'])
   const stored = storedName('three-phase', name, definition.input)
   const { deadlineMs = 60_000, participants } = definition
-  checkInteger(`deadlineMs of ${owner}`, deadlineMs, 1, 24 * hour)
+  checkInteger(`deadlineMs of ${subject}`, deadlineMs, 1, 24 * hour)
   const checked: CheckedParticipant[] = []
   for (const [each, handlers] of Object.entries(participants ?? {})) {
     checkBranch(
-      owner,
+      subject,
       each,
       checked.map((other) => other.name),
     )
-    const participantLabel = `the participant '${each}' of ${owner}`
+    const participantLabel = `the participant '${each}' of ${subject}`
     checkKeys(participantLabel, handlers, [...Object.keys(operations), 'voteLimits', 'preLimits', 'finishLimits'])
     for (const call of Object.keys(operations) as Call[]) checkFunction(participantLabel, call, handlers[call])
     const finish = checkCallLimits(`doCommit and abort of ${participantLabel}`, handlers.finishLimits ?? {}, finishLimits)
@@ -110,7 +110,7 @@ export function defineThreePhase<const Name extends string, Input>(
       },
     })
   }
-  if (checked.length === 0) throw new HeadraceError('saga-invalid', `${owner} has no participants.`)
+  if (checked.length === 0) throw new HeadraceError('saga-invalid', `${subject} has no participants.`)
   return Object.freeze({
     kind: 'three-phase',
     name,

@@ -9,7 +9,7 @@ import { decisionOf } from '../../sql/system-tables.ts'
 
 /** The prepared statements of one connection. Each SQL text is prepared only once. */
 export interface Statements {
-  run(text: string): StatementSyncInstance
+  statement(text: string): StatementSyncInstance
 }
 
 export class DecisionTable {
@@ -24,12 +24,12 @@ export class DecisionTable {
   /** Inserts a decision. The caller must have checked, in the same transaction, that no decision exists for this gid. */
   insert({ gid, verdict, participants, decidedAt }: Decision): void {
     this.#statements
-      .run(`insert into ${this.#table} (gid, verdict, participants, decided_at) values (?, ?, ?, ?)`)
+      .statement(`insert into ${this.#table} (gid, verdict, participants, decided_at) values (?, ?, ?, ?)`)
       .run(gid, verdict, JSON.stringify(participants), decidedAt)
   }
 
   find(gid: string): Decision | null {
-    const row = this.#statements.run(`select * from ${this.#table} where gid = ?`).get(gid) as Row | undefined
+    const row = this.#statements.statement(`select * from ${this.#table} where gid = ?`).get(gid) as Row | undefined
     return row === undefined ? null : decisionOf(row)
   }
 
@@ -37,12 +37,12 @@ export class DecisionTable {
   list(prefix: string, limit: number): Decision[] {
     // A range condition lets SQLite use the primary key. '~' sorts after every character that a gid can contain.
     const rows = this.#statements
-      .run(`select * from ${this.#table} where gid >= ? and gid < ? || '~' order by decided_at, gid limit ?`)
+      .statement(`select * from ${this.#table} where gid >= ? and gid < ? || '~' order by decided_at, gid limit ?`)
       .all(prefix, prefix, limit) as Row[]
     return rows.map(decisionOf)
   }
 
   forget(gids: readonly string[]): void {
-    this.#statements.run(`delete from ${this.#table} where gid in (select value from json_each(?))`).run(JSON.stringify(gids))
+    this.#statements.statement(`delete from ${this.#table} where gid in (select value from json_each(?))`).run(JSON.stringify(gids))
   }
 }

@@ -21,7 +21,7 @@ class StatementCache implements Statements {
     this.#database = database
   }
 
-  run(text: string): StatementSyncInstance {
+  statement(text: string): StatementSyncInstance {
     const cached = this.#statements.get(text)
     if (cached !== undefined) return cached
     const statement = this.#database.prepare(text)
@@ -44,14 +44,14 @@ export class SystemTables {
   }
 
   marker(gid: string): BranchEnd | null {
-    const select = this.#statements.run('select committed from headrace_branch where gid = ? and participant = ?')
+    const select = this.#statements.statement('select committed from headrace_branch where gid = ? and participant = ?')
     return branchEndOf(select.get(gid, this.#name) as Row | undefined)
   }
 
   /** Inserts the marker that records how the branch ended. Throws 'gid-taken' if the marker already exists. */
   mark(gid: string, end: BranchEnd): void {
     const { changes } = this.#statements
-      .run('insert into headrace_branch (gid, participant, committed, at) values (?, ?, ?, unixepoch()) on conflict do nothing')
+      .statement('insert into headrace_branch (gid, participant, committed, at) values (?, ?, ?, unixepoch()) on conflict do nothing')
       .run(gid, this.#name, end === 'committed' ? 1 : 0)
     if (Number(changes) !== 1) throw this.#gidTakenError(gid, 'marker')
   }
@@ -73,7 +73,7 @@ export class SystemTables {
   forget(gids: readonly string[]): void {
     this.#decisions.forget(gids)
     this.#statements
-      .run('delete from headrace_branch where participant = ? and gid in (select value from json_each(?))')
+      .statement('delete from headrace_branch where participant = ? and gid in (select value from json_each(?))')
       .run(this.#name, JSON.stringify(gids))
   }
 
@@ -82,12 +82,12 @@ export class SystemTables {
    * 'epoch-outdated' and changes nothing.
    */
   raiseEpochs(epochs: readonly PartitionEpoch[]): void {
-    const find = this.#statements.run('select epoch from headrace_epoch where deployment = ? and part = ?')
+    const find = this.#statements.statement('select epoch from headrace_epoch where deployment = ? and part = ?')
     for (const requested of epochs) {
       const row = find.get(requested.deployment, requested.partition) as { readonly epoch: number } | undefined
       if (row !== undefined && row.epoch > requested.epoch) throw epochOutdatedError(`SQLite '${this.#name}'`, requested, row.epoch)
     }
-    const raise = this.#statements.run(
+    const raise = this.#statements.statement(
       'insert into headrace_epoch (deployment, part, epoch) values (?, ?, ?) on conflict do update set epoch = excluded.epoch where headrace_epoch.epoch < excluded.epoch',
     )
     for (const { deployment, partition, epoch } of epochs) raise.run(deployment, partition, epoch)

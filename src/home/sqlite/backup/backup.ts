@@ -55,7 +55,7 @@ export interface BackupResult {
 /** A point-in-time snapshot of one SQLite file, with its file marker. */
 interface FileSnapshot extends FileOptions {
   readonly snapshot: Snapshot
-  readonly mark: FileMarker | null
+  readonly marker: FileMarker | null
 }
 
 /** Returns the locations of the app's databases, as stored in the given home file. */
@@ -108,7 +108,7 @@ export async function copyApp(home: string, folder: string, onProgress: OnProgre
     const files = copies.map(({ name, path }) => ({ name, bytes: statSync(path).size }))
     renameSync(unfinished, folder)
     fsyncPath(parent)
-    return { files, counts, queue: snapshots.at(-1)?.mark?.queue ?? null }
+    return { files, counts, queue: snapshots.at(-1)?.marker?.queue ?? null }
   } catch (error) {
     rmSync(unfinished, { recursive: true, force: true })
     throw copyError(error)
@@ -189,12 +189,12 @@ function trySnapshots(home: string, isRunning: boolean): FileSnapshot[] | null {
       if (!isRunning) checkIntegrity(file, file.path === home).reader?.close()
       snapshots.push(snapshotFile(file, isRunning))
     }
-    const { mark: homeMark, snapshot } = snapshots.at(-1) as FileSnapshot
+    const { marker: homeMark, snapshot } = snapshots.at(-1) as FileSnapshot
     const selectRequiredBatch = snapshot.reader.prepare('select has from headrace_member where name = ?')
-    const isReached = ({ name, mark }: FileSnapshot): boolean =>
-      mark !== null &&
-      mark.epoch === homeMark?.epoch &&
-      mark.batch >= ((selectRequiredBatch.get(name) as { has: number } | undefined)?.has ?? 0)
+    const isReached = ({ name, marker }: FileSnapshot): boolean =>
+      marker !== null &&
+      marker.epoch === homeMark?.epoch &&
+      marker.batch >= ((selectRequiredBatch.get(name) as { has: number } | undefined)?.has ?? 0)
     isConsistent = !isRunning || snapshots.every(isReached)
     return isConsistent ? snapshots : null
   } finally {
@@ -207,7 +207,7 @@ function snapshotFile(file: FileOptions, isRunning: boolean): FileSnapshot {
   let snapshot: Snapshot | null = null
   try {
     snapshot = new Snapshot(path, isRunning)
-    return { ...file, snapshot, mark: readMarker(snapshot.reader, path) }
+    return { ...file, snapshot, marker: readMarker(snapshot.reader, path) }
   } catch (error) {
     snapshot?.close()
     throw sqliteError(`${name}' (${path})`, error)

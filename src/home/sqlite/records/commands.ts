@@ -39,7 +39,7 @@ export class Commands {
     this.#file = file
     this.#seed = crc32(identity)
     // Read pages of rows as arrays. This takes less than half the time of reading single rows as objects.
-    const page = file.run(
+    const page = file.statement(
       `select position, key, parked, iif(octet_length(entry) <= ${pagedBytesMax}, entry, null), crc
        from headrace_command where position > ? order by position limit ${pageRows}`,
     )
@@ -52,7 +52,7 @@ export class Commands {
       }
       isFull = rows.length === pageRows
     }
-    this.blockedCount = (file.run('select count(*) as n from headrace_blocked_key').get() as { n: number }).n
+    this.blockedCount = (file.statement('select count(*) as n from headrace_blocked_key').get() as { n: number }).n
   }
 
   /** Inserts commands that are new to home, or that were removed earlier in this transaction. */
@@ -71,7 +71,9 @@ export class Commands {
   remove(positions: readonly number[]): { readonly entry: Entry; readonly parked: number }[] {
     if (positions.length === 0 || this.waiting === 0) return []
     const rows = this.#file
-      .run('delete from headrace_command where position in (select value from json_each(?)) returning position, key, parked, entry, crc')
+      .statement(
+        'delete from headrace_command where position in (select value from json_each(?)) returning position, key, parked, entry, crc',
+      )
       .all(JSON.stringify(positions)) as CommandRow[]
     const removed = rows.map((row) => ({ entry: this.#entryOf(row), parked: row.parked }))
     this.#file.afterCommit(() => {
@@ -119,18 +121,18 @@ export class Commands {
 
   block(key: string, retryAt: number | null): void {
     this.blockIfFree(key)
-    this.#file.run('update headrace_blocked_key set retry_at = ? where key = ?').run(retryAt, key)
+    this.#file.statement('update headrace_blocked_key set retry_at = ? where key = ?').run(retryAt, key)
   }
 
   /** Blocks a key whose commands have just been parked. Does nothing if the key is already blocked. */
   blockIfFree(key: string): void {
-    const insert = this.#file.run('insert into headrace_blocked_key (key, retry_at) values (?, 0) on conflict (key) do nothing')
+    const insert = this.#file.statement('insert into headrace_blocked_key (key, retry_at) values (?, 0) on conflict (key) do nothing')
     if (insert.run(key).changes > 0) this.#file.afterCommit(() => this.blockedCount++)
   }
 
   /** Unblocks a key that has no parked commands left, unless a dead letter blocks the key. */
   freeIfEmpty(key: string): void {
-    const free = this.#file.run(
+    const free = this.#file.statement(
       'delete from headrace_blocked_key where key = ? and retry_at is not null and not exists (select 1 from headrace_command where parked = 1 and key = headrace_blocked_key.key)',
     )
     if (free.run(key).changes > 0) this.#file.afterCommit(() => this.blockedCount--)
@@ -138,7 +140,7 @@ export class Commands {
 
   blockedKeys(): BlockedKey[] {
     const rows = this.#file
-      .run(
+      .statement(
         `select key, retry_at, (select count(*) from headrace_command where parked = 1 and key = headrace_blocked_key.key) as parked
          from headrace_blocked_key order by key`,
       )
@@ -155,7 +157,7 @@ export class Commands {
 
   #select(where: string, values: readonly (string | number)[], limit: number, bytesMax: number): Entry[] {
     const rows = this.#file
-      .run(`select position, key, parked, entry, crc from headrace_command where ${where} order by position limit ?`)
+      .statement(`select position, key, parked, entry, crc from headrace_command where ${where} order by position limit ?`)
       .iterate(...values, limit) as Iterable<CommandRow>
     const entries: Entry[] = []
     let bytes = 0

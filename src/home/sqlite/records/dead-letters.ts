@@ -15,7 +15,7 @@ export class DeadLetters {
 
   constructor(file: AppFile) {
     this.#file = file
-    this.size = (file.run('select count(*) as n from headrace_dead_letter').get() as { n: number }).n
+    this.size = (file.statement('select count(*) as n from headrace_dead_letter').get() as { n: number }).n
   }
 
   insert(deadLetters: readonly DeadLetter[]): void {
@@ -36,29 +36,31 @@ export class DeadLetters {
 
   list(after: number, limit: number, bytesMax?: number): DeadLetter[] {
     const rows = this.#file
-      .run('select position, letter, crc from headrace_dead_letter where position > ? order by position limit ?')
+      .statement('select position, letter, crc from headrace_dead_letter where position > ? order by position limit ?')
       .all(after, bytesMax === undefined ? limit : this.#countWithin(after, limit, bytesMax)) as DeadLetterRow[]
     return rows.map((row) => this.#deadLetterOf(row))
   }
 
   bytes(positions: readonly number[]): Map<number, number> {
     const rows = this.#file
-      .run('select position, octet_length(letter) as bytes from headrace_dead_letter where position in (select value from json_each(?))')
+      .statement(
+        'select position, octet_length(letter) as bytes from headrace_dead_letter where position in (select value from json_each(?))',
+      )
       .all(JSON.stringify(positions)) as { position: number; bytes: number }[]
     return new Map(rows.map(({ position, bytes }) => [position, bytes]))
   }
 
   find(position: number): DeadLetter | null {
-    const row = this.#file.run('select position, letter, crc from headrace_dead_letter where position = ?').get(position)
+    const row = this.#file.statement('select position, letter, crc from headrace_dead_letter where position = ?').get(position)
     return row === undefined ? null : this.#deadLetterOf(row as DeadLetterRow)
   }
 
   has(position: number): boolean {
-    return this.#file.run('select 1 from headrace_dead_letter where position = ?').get(position) !== undefined
+    return this.#file.statement('select 1 from headrace_dead_letter where position = ?').get(position) !== undefined
   }
 
   delete(position: number): void {
-    this.#file.run('delete from headrace_dead_letter where position = ?').run(position)
+    this.#file.statement('delete from headrace_dead_letter where position = ?').run(position)
     this.#file.afterCommit(() => {
       this.size -= 1
     })
@@ -67,7 +69,7 @@ export class DeadLetters {
   /** Returns the dead letters that block any of these keys. */
   blocking(keys: readonly string[]): Pick<DeadLetter, 'position' | 'key'>[] {
     return this.#file
-      .run('select position, key from headrace_dead_letter where blocks = 1 and key in (select value from json_each(?))')
+      .statement('select position, key from headrace_dead_letter where blocks = 1 and key in (select value from json_each(?))')
       .all(JSON.stringify(keys)) as Pick<DeadLetter, 'position' | 'key'>[]
   }
 
@@ -77,7 +79,7 @@ export class DeadLetters {
    */
   #countWithin(after: number, limit: number, bytesMax: number): number {
     const rows = this.#file
-      .run('select octet_length(letter) as bytes from headrace_dead_letter where position > ? order by position limit ?')
+      .statement('select octet_length(letter) as bytes from headrace_dead_letter where position > ? order by position limit ?')
       .all(after, limit) as { bytes: number }[]
     let [count, sum] = [0, 0]
     while (count < rows.length && sum < bytesMax) sum += rows[count++]?.bytes ?? 0

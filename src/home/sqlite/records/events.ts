@@ -18,7 +18,7 @@ export class Events {
   constructor(file: AppFile) {
     this.#file = file
     const { size, dead, last } = file
-      .run(
+      .statement(
         `select (select count(*) from headrace_event) as size, (select count(*) from headrace_event where ${isDead}) as dead,
          (select coalesce(max(n), 0) from headrace_event) as last`,
       )
@@ -42,7 +42,7 @@ export class Events {
 
   list(limit: number, after: number): QueuedEvent[] {
     if (this.size + this.deadSize === 0) return []
-    const rows = this.#file.run('select n, event, crc from headrace_event where n > ? order by n limit ?').all(after, limit) as {
+    const rows = this.#file.statement('select n, event, crc from headrace_event where n > ? order by n limit ?').all(after, limit) as {
       n: number
       event: string
       crc: number
@@ -53,7 +53,7 @@ export class Events {
   skip(topics: readonly string[], after: number, spanMax: number): number {
     const last = Math.min(after + spanMax, this.#last)
     const other = this.#file
-      .run(
+      .statement(
         `select n from headrace_event where n > ? and n <= ?
          and substr(event, 1, instr(event, ',') - 1) not in (select value from json_each(?)) order by n limit 1`,
       )
@@ -63,7 +63,7 @@ export class Events {
 
   delete(numbers: readonly number[]): void {
     const { changes } = this.#file
-      .run('delete from headrace_event where n in (select value from json_each(?))')
+      .statement('delete from headrace_event where n in (select value from json_each(?))')
       .run(JSON.stringify(numbers))
     this.#file.afterCommit(() => {
       this.size -= Number(changes)
@@ -71,7 +71,7 @@ export class Events {
   }
 
   mark(events: readonly QueuedEvent[]): number {
-    const update = this.#file.run(`update headrace_event set event = ?, crc = ? where n = ? and (${isDead}) = ?`)
+    const update = this.#file.statement(`update headrace_event set event = ?, crc = ? where n = ? and (${isDead}) = ?`)
     const changed = events.filter(
       (event) => Number(update.run(...withChecksum(toStoredEvent(event)), event.n, event.refusal ? 0 : 1).changes) > 0,
     )
@@ -85,7 +85,7 @@ export class Events {
 
   listDead(after: number, limit: number): DeadItem[] {
     if (this.deadSize === 0) return []
-    const rows = this.#file.run(`select n from headrace_event where n > ? and ${isDead} order by n limit ?`).all(after, limit) as {
+    const rows = this.#file.statement(`select n from headrace_event where n > ? and ${isDead} order by n limit ?`).all(after, limit) as {
       n: number
     }[]
     // Read the events one at a time, because they may be large.
@@ -93,7 +93,7 @@ export class Events {
   }
 
   drop(n: number): boolean {
-    const changes = Number(this.#file.run(`delete from headrace_event where n = ? and ${isDead}`).run(n).changes)
+    const changes = Number(this.#file.statement(`delete from headrace_event where n = ? and ${isDead}`).run(n).changes)
     this.#file.afterCommit(() => {
       this.deadSize -= changes
     })

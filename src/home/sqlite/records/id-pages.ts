@@ -72,12 +72,12 @@ export class IdPages {
   constructor(file: AppFile, isIndexed: boolean) {
     this.#file = file
     this.#index = isIndexed ? new FingerprintIndex() : null
-    const { bytes, pages } = file.run('select total(length(ids)) as bytes, count(*) as pages from headrace_id_page').get() as {
+    const { bytes, pages } = file.statement('select total(length(ids)) as bytes, count(*) as pages from headrace_id_page').get() as {
       bytes: number
       pages: number
     }
     const load = pages === 0 ? undefined : this.#index?.load(bytes / bytesPerId, pages)
-    for (const page of file.run('select * from headrace_id_page order by last').iterate() as Iterable<PageRow>) {
+    for (const page of file.statement('select * from headrace_id_page order by last').iterate() as Iterable<PageRow>) {
       const words = wordsOf(this.#verify(page))
       const place = this.#lastRows.push(page.last) - 1
       if (load !== undefined) addTo(load, words, place)
@@ -166,7 +166,7 @@ export class IdPages {
   oldest(openMsMax: number): { readonly first: number; readonly last: number } | null {
     const [last] = this.#lastRows
     const isOld =
-      last !== undefined && this.#file.run('select 1 from headrace_id_page where last = ? and open_ms <= ?').get(last, openMsMax)
+      last !== undefined && this.#file.statement('select 1 from headrace_id_page where last = ? and open_ms <= ?').get(last, openMsMax)
     return isOld ? { first: this.#first as number, last } : null
   }
 
@@ -180,8 +180,8 @@ export class IdPages {
     let count = 0
     while (count * 2 < words.length && rowAt(words, count * 2, page.last) <= row) count += 1
     const left = { ...page, ids: page.ids.subarray(count * bytesPerId) }
-    if (left.ids.length === 0) this.#file.run('delete from headrace_id_page where last = ?').run(page.last)
-    else this.#file.run('update headrace_id_page set ids = ?, crc = ? where last = ?').run(left.ids, crcOf(left), page.last)
+    if (left.ids.length === 0) this.#file.statement('delete from headrace_id_page where last = ?').run(page.last)
+    else this.#file.statement('update headrace_id_page set ids = ?, crc = ? where last = ?').run(left.ids, crcOf(left), page.last)
     this.#file.afterCommit(() => {
       this.#size -= count
       this.#first = row + 1
@@ -206,7 +206,7 @@ export class IdPages {
     }
     const page = { last, open_ms: Math.floor(openMs), ids: new Uint8Array(words.buffer), bits: 40 }
     this.#file
-      .run('insert into headrace_id_page (last, open_ms, ids, bits, crc) values (?, ?, ?, ?, ?)')
+      .statement('insert into headrace_id_page (last, open_ms, ids, bits, crc) values (?, ?, ?, ?, ?)')
       .run(page.last, page.open_ms, page.ids, page.bits, crcOf(page))
     this.#file.afterCommit(() => {
       this.#first ??= firstRowOf(page)
@@ -216,7 +216,7 @@ export class IdPages {
   }
 
   #read(last: number): PageRow {
-    const page = this.#file.run('select * from headrace_id_page where last = ?').get(last) as PageRow | undefined
+    const page = this.#file.statement('select * from headrace_id_page where last = ?').get(last) as PageRow | undefined
     if (page === undefined) throw corruptFileError(this.#file, `the page of ids up to row ${last} is missing`)
     return this.#verify(page)
   }

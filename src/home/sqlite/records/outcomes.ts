@@ -47,7 +47,7 @@ export class Outcomes {
     this.#fingerprintOf = createFingerprinter(identity)
     this.pages = new IdPages(file, isIndexed)
     const { last } = this.pages
-    const rest = file.run('select n, outcomes, crc from headrace_outcome where n > ? order by n').all(last ?? 0) as OutcomeRow[]
+    const rest = file.statement('select n, outcomes, crc from headrace_outcome where n > ? order by n').all(last ?? 0) as OutcomeRow[]
     this.#next = last === null ? (rest[0]?.n ?? 1) : last + 1
     for (const row of rest) {
       if (row.n !== this.#next) throw corruptFileError(file, `row ${this.#next} of its outcomes is missing`)
@@ -101,7 +101,7 @@ export class Outcomes {
     for (const n of this.#rowsOf(ids)) {
       // Leave the id in the row, so that the row has as many entries as its page of ids lists.
       const after = this.#read(n).map((values): Values => (deleted.has(values[0]) ? [values[0]] : values))
-      this.#file.run('update headrace_outcome set outcomes = ?, crc = ? where n = ?').run(...withChecksum(after, n), n)
+      this.#file.statement('update headrace_outcome set outcomes = ?, crc = ? where n = ?').run(...withChecksum(after, n), n)
     }
   }
 
@@ -119,7 +119,7 @@ export class Outcomes {
   ): number {
     const upTo = this.#lastToDrop(first, last)
     const failed = stays === null ? [] : this.#failedIn(first, upTo).filter(({ position }) => stays(position))
-    this.#file.run('delete from headrace_outcome where n <= ?').run(upTo)
+    this.#file.statement('delete from headrace_outcome where n <= ?').run(upTo)
     const dropped = this.pages.dropUpTo(upTo)
     this.insert(failed, openMs)
     this.#file.afterCommit(() => {
@@ -130,7 +130,7 @@ export class Outcomes {
 
   /** Returns the last row to delete in one call. `octet_length` returns the size of a row without reading its text. */
   #lastToDrop(first: number, last: number): number {
-    const sizes = this.#file.run('select n, octet_length(outcomes) as bytes from headrace_outcome where n between ? and ? order by n')
+    const sizes = this.#file.statement('select n, octet_length(outcomes) as bytes from headrace_outcome where n between ? and ? order by n')
     let sum = 0
     for (const { n, bytes } of sizes.iterate(first, last) as Iterable<{ n: number; bytes: number }>) {
       sum += bytes
@@ -141,7 +141,7 @@ export class Outcomes {
 
   #failedIn(first: number, last: number): StoredOutcome[] {
     const rows = this.#file
-      .run(`select n, outcomes, crc from headrace_outcome where n between ? and ? and instr(outcomes, '"failed"') order by n`)
+      .statement(`select n, outcomes, crc from headrace_outcome where n between ? and ? and instr(outcomes, '"failed"') order by n`)
       .all(first, last) as OutcomeRow[]
     return rows.flatMap((row) =>
       this.#valuesOf(row).flatMap((values) => (isFull(values) && values[1] === 'failed' ? outcomeOf(values) : [])),
@@ -153,7 +153,7 @@ export class Outcomes {
   }
 
   #read(n: number): Values[] {
-    const row = this.#file.run('select n, outcomes, crc from headrace_outcome where n = ?').get(n) as OutcomeRow | undefined
+    const row = this.#file.statement('select n, outcomes, crc from headrace_outcome where n = ?').get(n) as OutcomeRow | undefined
     if (row === undefined) throw corruptFileError(this.#file, `row ${n} of its outcomes is missing`)
     return this.#valuesOf(row)
   }

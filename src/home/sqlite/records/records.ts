@@ -46,12 +46,12 @@ export class Records {
     for (const { key, retryAt } of blocked) this.commands.block(key, retryAt)
     this.dead.insert(dead)
     this.events.insert(events, setAside)
-    if (positions !== undefined) this.#file.run('replace into headrace_position values (1, ?, ?)').run(...withChecksum(positions))
+    if (positions !== undefined) this.#file.statement('replace into headrace_position values (1, ?, ?)').run(...withChecksum(positions))
     for (const key of new Set(removed.flatMap((taken) => (taken.parked === 1 ? [taken.entry.key] : [])))) this.commands.freeIfEmpty(key)
   }
 
   positions(): string | null {
-    const row = this.#file.run('select positions, crc from headrace_position').get() as { positions: string; crc: number } | undefined
+    const row = this.#file.statement('select positions, crc from headrace_position').get() as { positions: string; crc: number } | undefined
     return row === undefined ? null : parseChecked<string>(this.#file, 'the position in the log', row.positions, row.crc)
   }
 

@@ -140,6 +140,6 @@ describe('the notes of a file', () => {
     const { file, rows } = await watched('')
     file.database.exec('insert into visit values (null, 1); delete from visit')
     rows.check()
-    expect(file.run('select * from headrace_keyless').all()).toEqual([])
+    expect(file.statement('select * from headrace_keyless').all()).toEqual([])
   })
 })

@@ -55,7 +55,7 @@ export class NullKeyGuard {
    */
   check(): void {
     if (this.#columns.size === 0) return
-    const notes = this.#file.run('select name, row, comes from headrace_keyless order by rowid').all() as unknown as Note[]
+    const notes = this.#file.statement('select name, row, comes from headrace_keyless order by rowid').all() as unknown as Note[]
     const left = new Map<string, Note>()
     for (const note of notes) {
       const key = `${note.row} ${note.name}`
@@ -68,7 +68,7 @@ export class NullKeyGuard {
     }
     for (const note of left.values())
       if (this.#exists(note)) throw this.#refusal(note.name, 'Give each row a value in every primary key column.')
-    if (notes.length > 0) this.#file.run('delete from headrace_keyless').run()
+    if (notes.length > 0) this.#file.statement('delete from headrace_keyless').run()
   }
 
   /**
@@ -93,7 +93,7 @@ export class NullKeyGuard {
 
   #exists({ name, row }: Note): boolean {
     const columns = this.#columns.get(name) ?? []
-    return this.#file.run(`select 1 from main.${quoted(name)} where _rowid_ = ? and ${hasNull(columns)}`).get(row) !== undefined
+    return this.#file.statement(`select 1 from main.${quoted(name)} where _rowid_ = ? and ${hasNull(columns)}`).get(row) !== undefined
   }
 
   #refusal(table: string, remedy: string): HeadraceError {

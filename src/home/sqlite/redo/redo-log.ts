@@ -21,13 +21,13 @@ export class RedoLog {
 
   constructor(file: AppFile) {
     this.#file = file
-    this.#namesAtOpen = (file.run('select distinct name from headrace_redo').all() as { name: string }[]).map(({ name }) => name)
-    this.bytes = (file.run('select coalesce(sum(length(changes)), 0) as n from headrace_redo').get() as { n: number }).n
+    this.#namesAtOpen = (file.statement('select distinct name from headrace_redo').all() as { name: string }[]).map(({ name }) => name)
+    this.bytes = (file.statement('select coalesce(sum(length(changes)), 0) as n from headrace_redo').get() as { n: number }).n
   }
 
   insert({ batch, name, changes }: Redo): void {
     this.#file
-      .run('insert into headrace_redo (batch, name, changes, crc) values (?, ?, ?, ?)')
+      .statement('insert into headrace_redo (batch, name, changes, crc) values (?, ?, ?, ?)')
       .run(batch, name, changes, crcOf({ batch, name, changes }))
     this.#file.afterCommit(() => {
       this.bytes += changes.length
@@ -37,7 +37,7 @@ export class RedoLog {
   /** Returns the redo of a database for all batches after `batch`, in order. Throws 'data-corrupt'. */
   after(name: string, batch: number): Redo[] {
     const rows = this.#file
-      .run('select batch, name, changes, crc from headrace_redo where name = ? and batch > ? order by n')
+      .statement('select batch, name, changes, crc from headrace_redo where name = ? and batch > ? order by n')
       .all(name, batch) as (Redo & { crc: number })[]
     for (const row of rows)
       if (crcOf(row) !== row.crc) throw corruptFileError(this.#file, `the redo of batch ${row.batch} for '${name}' has a wrong checksum`)
@@ -49,7 +49,7 @@ export class RedoLog {
    * null if home has no record of the file.
    */
   requiredBatch(name: string): number | null {
-    const row = this.#file.run('select has from headrace_member where name = ?').get(name) as { has: number } | undefined
+    const row = this.#file.statement('select has from headrace_member where name = ?').get(name) as { has: number } | undefined
     return row?.has ?? null
   }
 
@@ -60,11 +60,11 @@ export class RedoLog {
   drop(batches: ReadonlyMap<string, number>): void {
     for (const [name, batch] of batches)
       this.#file
-        .run('insert into headrace_member (name, has) values (?, ?) on conflict (name) do update set has = excluded.has')
+        .statement('insert into headrace_member (name, has) values (?, ?) on conflict (name) do update set has = excluded.has')
         .run(name, batch)
     // Delete without a WHERE clause if possible, because SQLite then empties the table without visiting its rows.
-    if (this.#namesAtOpen.every((name) => batches.has(name))) this.#file.run('delete from headrace_redo').run()
-    else for (const name of batches.keys()) this.#file.run('delete from headrace_redo where name = ?').run(name)
+    if (this.#namesAtOpen.every((name) => batches.has(name))) this.#file.statement('delete from headrace_redo').run()
+    else for (const name of batches.keys()) this.#file.statement('delete from headrace_redo where name = ?').run(name)
     this.#file.afterCommit(() => {
       this.bytes = 0
     })

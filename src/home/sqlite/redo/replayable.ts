@@ -11,7 +11,7 @@ import { literal, quoted } from './stored-table.ts'
 export function refuseUnreplayable(file: AppFile): void {
   // A deferred constraint could fail this file's commit after home has already committed the batch.
   const deferred = file
-    .run("select name from sqlite_master where type = 'table' and replace(sql, char(10), ' ') like '%deferrable%initially%deferred%'")
+    .statement("select name from sqlite_master where type = 'table' and replace(sql, char(10), ' ') like '%deferrable%initially%deferred%'")
     .get() as { name: string } | undefined
   if (deferred !== undefined)
     throw new HeadraceError(
@@ -20,7 +20,7 @@ export function refuseUnreplayable(file: AppFile): void {
       { details: { database: file.name, table: deferred.name } },
     )
   const keyless = file
-    .run(
+    .statement(
       `select name from pragma_table_list as t where schema = 'main' and type = 'table' and name not like 'sqlite\\_%' escape '\\'
          and not exists (select 1 from pragma_table_info(t.name) where pk > 0)`,
     )
@@ -44,7 +44,7 @@ const keyColumns = `
  * looks up rows with the column's collation, so it could read the wrong row.
  */
 function refuseLooseKeys(file: AppFile): void {
-  for (const { name, column, collation } of file.run(keyColumns).all() as { name: string; column: string; collation: string }[]) {
+  for (const { name, column, collation } of file.statement(keyColumns).all() as { name: string; column: string; collation: string }[]) {
     // No pragma reports the collation of a column. A column of a compound select inherits the collation, so test comparisons on
     // such a select reveal it.
     const probe = `select case when k = 'A' then 'NOCASE' when k = 'a ' then 'RTRIM' end as own
@@ -66,7 +66,7 @@ function refuseLooseKeys(file: AppFile): void {
  * refuse the updates. The table itself is not refused, because the app may never use it.
  */
 export function refuseForeignIndexes(file: AppFile): void {
-  const tables = file.run("select distinct tbl_name as name from sqlite_master where type = 'index'").all() as { name: string }[]
+  const tables = file.statement("select distinct tbl_name as name from sqlite_master where type = 'index'").all() as { name: string }[]
   for (const [index, { name }] of tables.entries()) {
     const why = whyNotPrepared(file, `reindex main.${quoted(name)}`)
     if (why === null) continue
@@ -89,7 +89,7 @@ function whyNotPrepared(file: AppFile, statement: string): string | null {
 
 /** Returns the shadow tables in which FTS3 and FTS4 store their settings. */
 export function statTables(file: AppFile): string[] {
-  const found = file.run("select name from pragma_table_list where schema = 'main' and type = 'shadow' and name glob '*_stat'").all()
+  const found = file.statement("select name from pragma_table_list where schema = 'main' and type = 'shadow' and name glob '*_stat'").all()
   return (found as { name: string }[]).map(({ name }) => name)
 }
 
@@ -98,7 +98,9 @@ export function statTables(file: AppFile): string[] {
  * the commit, after the redo has been recorded.
  */
 export function refuseAutomerge(file: AppFile, tables: readonly string[], code: 'database-unfit' | 'statement-refused'): void {
-  const merging = tables.find((table) => file.run(`select 1 from main.${quoted(table)} where id = 2 and value <> 0`).get() !== undefined)
+  const merging = tables.find(
+    (table) => file.statement(`select 1 from main.${quoted(table)} where id = 2 and value <> 0`).get() !== undefined,
+  )
   if (merging === undefined) return
   const table = merging.slice(0, -'_stat'.length)
   throw new HeadraceError(

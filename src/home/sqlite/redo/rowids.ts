@@ -39,10 +39,12 @@ export class RowidRecorder {
   take(): Map<string, Uint8Array> {
     const lists = new Map<string, Uint8Array>()
     if (this.#tables.length === 0) return lists
-    const noted = this.#file.run('select distinct table_index as tableIndex from temp.headrace_rowid').all() as { tableIndex: number }[]
+    const noted = this.#file.statement('select distinct table_index as tableIndex from temp.headrace_rowid').all() as {
+      tableIndex: number
+    }[]
     for (const { name, query } of noted.flatMap(({ tableIndex }) => this.#tables[tableIndex] ?? []))
-      lists.set(name, (this.#file.run(query).get() as { list: Uint8Array }).list)
-    if (noted.length > 0) this.#file.run('delete from temp.headrace_rowid').run()
+      lists.set(name, (this.#file.statement(query).get() as { list: Uint8Array }).list)
+    if (noted.length > 0) this.#file.statement('delete from temp.headrace_rowid').run()
     return lists
   }
 }

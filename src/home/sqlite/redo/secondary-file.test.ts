@@ -240,7 +240,7 @@ test('redo leaves a counter alone that another program has raised since the cras
   const changes = await redoOf(await sideWith(schema), 'insert into ticket default values')
   const side = await sideWith(`${schema} insert into job values (7); delete from job`)
   await side.redo([{ changes, batch: 2 }])
-  expect(side.file.run('select name, seq from sqlite_sequence order by name').all()).toEqual([
+  expect(side.file.statement('select name, seq from sqlite_sequence order by name').all()).toEqual([
     { name: 'job', seq: 7 },
     { name: 'ticket', seq: 1 },
   ])

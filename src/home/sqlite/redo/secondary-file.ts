@@ -40,7 +40,7 @@ export class SecondaryFile {
   readonly file: AppFile
   readonly #nullKeys: NullKeyGuard
   readonly #rowids: RowidRecorder
-  readonly #prepare: Prepare = (text) => this.file.run(text)
+  readonly #prepare: Prepare = (text) => this.file.statement(text)
   #statTables: readonly string[] = []
   #hasCounters = false
   #countersBefore: Counters = []
@@ -156,7 +156,7 @@ export class SecondaryFile {
     this.#statTables = statTables(this.file)
     refuseAutomerge(this.file, this.#statTables, 'database-unfit')
     this.#stopWatching()
-    this.#hasCounters = this.file.run('select 1 from sqlite_master where name = ?').get(counterTable) !== undefined
+    this.#hasCounters = this.file.statement('select 1 from sqlite_master where name = ?').get(counterTable) !== undefined
     refuseForeignIndexes(this.file)
     this.#nullKeys.watch()
     this.#rowids.watch(this.#prepare)
@@ -181,7 +181,7 @@ export class SecondaryFile {
   }
 
   get #currentSchemaVersion(): number {
-    return (this.file.run('pragma schema_version').get() as { schema_version: number }).schema_version
+    return (this.file.statement('pragma schema_version').get() as { schema_version: number }).schema_version
   }
 
   #endSession(): void {
