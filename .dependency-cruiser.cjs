@@ -1,10 +1,13 @@
 /**
- * Which folder may import which. Product code imports only downwards, and types count as imports.
- * There is one exception: every folder may import the types of a contract (`contract.ts`, `*-contract.ts`).
- * Tests and the files in `test-support` may import anything.
+ * Defines which folder may import which other folders. Product code imports only from lower layers, and type imports
+ * count as imports. There is one exception: every folder may import the types of a contract (`contract.ts`,
+ * `*-contract.ts`). Tests and the files in `test-support` may import anything.
  */
 
-/** The folders of src from the bottom up, each with the folders that it may import besides `std`. ARCHITECTURE.md draws these layers. */
+/**
+ * The folders of src, from the lowest layer to the highest. Each entry lists the folders that the folder may import in
+ * addition to `std`. ARCHITECTURE.md has a diagram of these layers.
+ */
 const mayImport = {
   std: [],
   models: [],
@@ -42,7 +45,7 @@ for (const [level, folder] of folders.entries()) {
   if (above !== undefined) throw new Error(`src/${folder} may not import src/${above}, which is not below it.`)
 }
 
-/** The npm package of each engine. Only folders and files that are named after the engine import it. */
+/** The npm client package of each engine. Only folders and files that are named after an engine may import its package. */
 const clients = {
   sqlite: '@photostructure/sqlite',
   postgres: 'pg',
@@ -58,7 +61,10 @@ const engines = ['memory', 'etcd', ...Object.keys(clients)].join('|')
 const contract = String.raw`^src/.*(?:^|[/-])contract\.ts$`
 const test = String.raw`\.(test|test-d)\.ts$`
 const forTests = [test, '/test-support/']
-/** `deprecated/x` has the old names of the folder `x`, and counts as a part of it. */
+/**
+ * Returns a pattern that matches the given folders of src. `deprecated/x` contains the deprecated names of the folder
+ * `x`, and counts as a part of `x`.
+ */
 const inFolders = (...names) => `^src/(?:deprecated/)?(?:${names.join('|')})/`
 
 module.exports = {

@@ -1,11 +1,10 @@
 /**
- * A file `*.long.test.ts` holds slow tests, such as crash matrices and power cuts.
- * A run that names no test leaves these files out.
+ * The Vitest configuration. Files named `*.long.test.ts` contain slow tests, such as crash matrices and simulated power
+ * failures. A run without a file or test name filter skips these files.
  *
- * `headrace` and its subpaths mean src in here, as package.json names them: one
- * copy of the package in the test process, and it is the source. Processes that
- * tests start resolve the same names by themselves, to dist: one copy there too,
- * and it is what users run. No test imports dist.
+ * In the test process, `headrace` and the subpaths that package.json exports resolve to src. Child processes that tests
+ * start resolve the same names to dist, which is the code that users run. Each process therefore loads only one copy of
+ * the package. No test imports dist.
  */
 import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
@@ -19,7 +18,7 @@ const { exports: entries } = JSON.parse(readFileSync(here('./package.json'), 'ut
   exports: Record<string, string | { readonly default: string }>
 }
 
-/** Every entry of the package, by the name it is imported under. */
+/** Maps the import name of each entry point of the package to its source file. */
 const alias = Object.entries(entries).flatMap(([subpath, target]) =>
   typeof target === 'string'
     ? []
@@ -37,14 +36,17 @@ const namesTests = filter.length > 0 || options.testNamePattern !== undefined
 const seed = seedOfRun(here('.'))
 process.env['HEADRACE_SEED'] = String(seed)
 
-/** Each of these files installs a project for minutes. They form one matrix, of which a commit runs one file. */
+/** Each of these test files installs a project, which takes minutes. Each commit therefore runs only one of these files. */
 const installs = ['beside', 'dockerfile', 'from-git', 'nestjs', 'new-project'].map((name) => `test/docs/${name}.long.test.ts`)
 
 /** The files that `npm run test:long` leaves out. The Kafka tests need a newer Node.js, which `npm run test:kafka` provides. */
 const leftOut =
   filter.join() === '.long.test.ts' ? ['test/kafka/**', ...installs.filter((_, index) => index !== seed % installs.length)] : []
 
-/** Without times of an earlier run, small files come last. An installation is a small file that takes minutes, so it starts first. */
+/**
+ * Runs the tests that install a project first. Without timings from an earlier run, Vitest runs small files last, but
+ * these files are small and still take minutes.
+ */
 class InstallFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
     const rank = ({ moduleId }: TestSpecification): number => (installs.some((file) => moduleId.endsWith(file)) ? 0 : 1)
@@ -71,12 +73,12 @@ export default defineConfig({
     ],
     setupFiles: ['./test/support/no-defects.ts', './test/support/seeded-properties.ts'],
     reporters: [namesTests ? 'default' : new FailuresOnly(), './scripts/summary-reporter.mjs'],
-    // Modules are loaded once for all files of a worker: half of the time of short tests is loading.
+    // Load modules only once for all test files of a worker. Otherwise loading takes half of the time of the short tests.
     isolate: false,
-    // More than a small machine has cores: many tests wait for a server or a time limit.
+    // Use more workers than a small machine has cores, because many tests only wait for a server or a timeout.
     maxWorkers: 4,
     sequence: { sequencer: InstallFirst },
-    // The first test that needs RabbitMQ waits for its start.
+    // The timeouts are long because the first test that needs RabbitMQ waits for the server to start.
     testTimeout: 200_000,
     hookTimeout: 200_000,
     expect: { poll: { timeout: 60_000 } },

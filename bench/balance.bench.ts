@@ -1,4 +1,7 @@
-/** More requests than one process can serve, and the client that sends them: `npm run bench -- balance`. */
+/**
+ * Benchmarks a node that receives more requests than it can serve, and the HTTP client `headrace/client`. Run with
+ * `npm run bench -- balance`.
+ */
 import { clients } from './balance/client.ts'
 import { overloads } from './balance/overload.ts'
 import { bench } from './harness.ts'

@@ -1,6 +1,7 @@
 /**
- * The order rates of this build against those of another built checkout, to show that a change has cost nothing:
- * `BENCH_AGAINST=../before npm run bench -- builds --rounds 11`. It needs the same programs as the distance benchmark.
+ * Compares the order throughput of this build with that of another built checkout, to show that a change has not
+ * reduced performance. Run with `BENCH_AGAINST=../before npm run bench -- builds --rounds 11`. It needs the same
+ * programs as distance.bench.ts.
  */
 import { randomUUID } from 'node:crypto'
 import path from 'node:path'
@@ -11,7 +12,7 @@ import { bench, type Comparison, comparison, type ContenderFactory } from './har
 const against = process.env['BENCH_AGAINST']
 if (against === undefined) throw new Error('Set BENCH_AGAINST to another checkout of Headrace, and run npm run build in it first.')
 
-/** The files of a checkout's own benchmarks start that checkout's build. */
+/** Imports the benchmark helpers from the checkout at `root`, so that they start the build of that checkout. */
 async function benchOf(root: string) {
   const fileOf = (name: string): Promise<unknown> => import(pathToFileURL(path.resolve(root, 'bench', name)).href)
   return {

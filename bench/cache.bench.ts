@@ -1,6 +1,6 @@
 /**
- * The cache against three libraries and what they are built on.
- * `npm run bench -- cache`.
+ * Compares Headrace's cache with three cache libraries, and with the stores that they are built on (lru-cache and
+ * Redis). Run with `npm run bench -- cache`.
  */
 import type { ChildProcess } from 'node:child_process'
 import { createCache } from 'headrace/cache'
@@ -17,14 +17,14 @@ const ttlMs = 3_600_000
 const hotKeys = 10_000
 const seed = 20_251_101
 
-/** Keys as strings, in the order of a skewed stream, made before the clock runs. */
+/** Returns a sequence of cache keys with a Zipf distribution. The strings are built before the measurement starts. */
 function hotStream(length: number): string[] {
   return Array.from(zipf(seed, hotKeys, 0.99, length), (key) => `product:${key}`)
 }
 
 const value = (key: string) => ({ key, name: 'a product', price: 1_299, tags: ['red', 'large'] })
 
-/** Hits through the full API, one after the other. */
+/** Measures sequential cache hits through the asynchronous `get` API. */
 function hits(open: () => ReturnType<(typeof inProcess)[keyof typeof inProcess]>): ContenderFactory {
   return async ({ quick }) => {
     const cache = open()
@@ -43,7 +43,7 @@ function hits(open: () => ReturnType<(typeof inProcess)[keyof typeof inProcess]>
   }
 }
 
-/** Hits without a promise. */
+/** Measures synchronous cache hits, which create no promise. */
 function syncHits(open: () => Promise<(key: string) => unknown>): ContenderFactory {
   return async ({ quick }) => {
     const get = await open()
@@ -62,7 +62,10 @@ function syncHits(open: () => Promise<(key: string) => unknown>): ContenderFacto
 const traces = { 'Zipf 0.99': zipf, 'Zipf 0.99 with scans': zipfWithScans, 'a shifting set': shifting }
 const hitGoals: Record<keyof typeof traces, number> = { 'Zipf 0.99': 4, 'Zipf 0.99 with scans': 5, 'a shifting set': -0.5 }
 
-/** Hit rates of both on the same stream: room for 10,000 of 100,000 keys. */
+/**
+ * Compares the hit rates of Headrace's cache and lru-cache on the same sequence of keys. Each cache can hold 10,000 of
+ * the 100,000 keys.
+ */
 function hitRates(name: keyof typeof traces) {
   const keys = 100_000
   const capacity = 10_000
@@ -102,7 +105,7 @@ function hitRates(name: keyof typeof traces) {
   })
 }
 
-/** One Redis for the contenders of a comparison. */
+/** Returns a Redis server that all contenders of a comparison share. */
 function redis(): { enter(): Promise<Server>; leave(): Promise<void> } {
   let users = 0
   let running: Promise<Server> | null = null
@@ -121,7 +124,7 @@ function redis(): { enter(): Promise<Server>; leave(): Promise<void> } {
   }
 }
 
-/** Hits in Redis: `lanes` readers side by side, each one after the other. */
+/** Measures cache hits in Redis with `lanes` concurrent readers. Each reader sends one request at a time. */
 function sharedHits(lanes: number) {
   const server = redis()
   const reads = (quick: boolean): number => (quick ? 500 : 20_000)
@@ -172,7 +175,7 @@ function sharedHits(lanes: number) {
 const nodes = 4
 const getsPerNode = 250
 
-/** Four processes ask for one cold key at once: how often is it loaded? */
+/** Measures how often a value is loaded when four processes request the same uncached key at the same time. */
 function stampede() {
   const server = redis()
   const open = (name: OnRedis): ContenderFactory => {
@@ -208,7 +211,10 @@ function stampede() {
 
 const waitMsMax = 3_000
 
-/** Redis is stopped (SIGSTOP): how long does the first miss take? At most so long; then it counts as that. */
+/**
+ * Measures how long the first cache miss takes while Redis is paused with SIGSTOP. A miss that takes longer than
+ * `waitMsMax` is counted as `waitMsMax`.
+ */
 function stopped() {
   const open = (name: OnRedis): ContenderFactory => {
     return async () => {
@@ -240,7 +246,7 @@ function stopped() {
     unit: 'ms',
     contenders: { headrace: open('headrace'), bentocache: open('bentocache'), cacheable: open('cacheable') },
     figures: [
-      // storeTimeoutMs is 250, and timers have some slack.
+      // The goal is `storeTimeoutMs` (250 ms) plus a margin for late timers.
       { name: 'first miss with Redis stopped', of: 'headrace', goal: { atMost: 300 } },
       { name: `first miss with Redis stopped, bentocache (${waitMsMax} is: gave up waiting)`, of: 'bentocache' },
       { name: `first miss with Redis stopped, cacheable (${waitMsMax} is: gave up waiting)`, of: 'cacheable' },
@@ -248,7 +254,10 @@ function stopped() {
   })
 }
 
-/** What a batch of the write path waits for: floors raised in Redis, and applied by all nodes. */
+/**
+ * Measures the cache invalidation that a batch of commands waits for. The version floors (the lowest versions that
+ * cached values may have) are raised in Redis, and all nodes apply the new floors.
+ */
 function raises(readers: number, keys: number) {
   const server = redis()
   const open: ContenderFactory = async () => {

@@ -1,4 +1,7 @@
-/** What inputs that break a unique key cost the other commands of one hot key. `npm run bench -- constraints`. */
+/**
+ * Measures how much commands that violate a unique constraint slow down the other commands with the same key. Run with
+ * `npm run bench -- constraints`.
+ */
 import { randomUUID } from 'node:crypto'
 import { accept, command, type DatabaseHandle, defineApp } from 'headrace'
 import { postgres } from 'headrace/postgres'
@@ -8,7 +11,7 @@ import { startPostgres } from '../src/dev-servers/test-support/servers.ts'
 import { bench, comparison, type ContenderFactory, shared, timedInLanes } from './harness.ts'
 
 const callers = 64
-/** Files that are there before the first round. */
+/** The number of values that the unique column `file` contains before the first round. */
 const takenFiles = 1_000
 const schema = 'create table if not exists item (id text primary key not null, file text not null unique)'
 

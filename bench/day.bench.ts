@@ -1,4 +1,7 @@
-/** Homes that remember a day of writes, against empty ones. `npm run bench -- day`: about an hour, and 50 GB of disk. */
+/**
+ * Compares home databases that store a full day of writes with empty home databases. Run with `npm run bench -- day`.
+ * It takes about an hour, and needs 50 GB of disk space.
+ */
 import { fileURLToPath } from 'node:url'
 import { backupComparison } from './day/backup.ts'
 import { fileWith, idsOf } from './day/homes.ts'

@@ -1,12 +1,13 @@
 /**
- * Commands with `tables` against the other forms of a command and against a hand-written connection pool, over HTTP,
- * with PostgreSQL a millisecond away. `npm run bench -- distance`. It needs Linux, PostgreSQL, wrk and a C compiler.
+ * Compares commands that use `tables` with the other forms of a command, and with a hand-written server that uses a
+ * connection pool. Requests are sent over HTTP, and a round trip to PostgreSQL takes a millisecond. Run with
+ * `npm run bench -- distance`. It needs Linux, PostgreSQL, wrk and a C compiler.
  *
- * Environment variables narrow a run, for example to profile it:
+ * Environment variables restrict a run, for example to profile it:
  *
  *     BENCH_GROUP=tpcc            runs only this group
  *     BENCH_CONTENDER=tables-64   runs only this contender, and leaves out the ratios
- *     BENCH_SECONDS=20            sets the measured time of each turn
+ *     BENCH_SECONDS=20            sets how long each contender is measured in each round
  */
 import { spawnSync } from 'node:child_process'
 import { headraceOnPostgres, headraceOnSqlite, poolOnPostgres } from './distance/contenders.ts'

@@ -1,6 +1,6 @@
 /**
- * The embedded write path against what users write by hand on the same SQLite
- * file, and against a server that does nothing. `npm run bench -- embedded`.
+ * Compares Headrace's write path on SQLite with hand-written code on an equivalent SQLite file, and with an HTTP server
+ * that does no work. Run with `npm run bench -- embedded`.
  */
 import { randomUUID } from 'node:crypto'
 import path from 'node:path'
@@ -13,7 +13,7 @@ import { bench, comparison, type ContenderFactory, perSecond, recordLatencies, t
 
 const batchCommands = 512
 const inFlight = 4 * batchCommands
-/** Below this the fast path is not worth its code. */
+/** The minimum speedup over Node's HTTP server that justifies maintaining the edge's fast path. */
 const pays = { atLeast: 1.15 }
 
 const inProcess: ContenderFactory = async ({ directory, quick }) => {
@@ -72,7 +72,7 @@ function requests(server: typeof fastify, connections: number, route = '/command
   return async (workplace) => {
     const { url, pid } = await server.enter(workplace)
     const seconds = workplace.quick ? 1 : 4
-    // On slow cores, some of 256 connections wait over two seconds for the bare route.
+    // On slow cores with 256 connections, some requests to the empty Fastify route take more than two seconds.
     const responseSecondsMax = server === fastify ? 10 : 2
     return {
       run: () => load({ url, route, connections, seconds, pid, responseSecondsMax, ...(lines === undefined ? {} : { lines }) }),
@@ -101,7 +101,10 @@ function bulk(server: typeof fastify): ContenderFactory {
   }
 }
 
-/** A backlog of a million, all of it on disk, and a start on the outcomes that it leaves. */
+/**
+ * Measures how fast an app stores and then applies a large backlog of commands on disk. Then measures how long a node
+ * takes to start with the resulting outcomes.
+ */
 async function backlog(dataDir: string, commands: number): Promise<Sample> {
   type BacklogReport = Readonly<Record<'acceptPerSecond' | 'drainPerSecond' | 'memoryMiB', number>>
   const { child, message } = await forkChild<BacklogReport>('./backlog.ts', [dataDir, String(commands)])

@@ -22,7 +22,7 @@ beforeEach(async () => {
 })
 afterEach(() => rm(directory, { recursive: true, force: true }))
 
-/** A contender that measures what it is told to, round by round; the first number is that of the warm-up. */
+/** Returns a contender that reports the given numbers as its measurements, one per round. The first number is for the warm-up round. */
 function scriptedContender(numbers: readonly (number | Sample)[], log: string[] = [], name = ''): ContenderFactory {
   return () => ({
     run: async ({ index }) => {

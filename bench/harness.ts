@@ -1,17 +1,16 @@
 /**
- * The frame of every bench: contenders that run in turn, round by round, and
- * figures drawn from what they measured.
+ * The harness that runs every benchmark. A *contender* is one implementation under measurement. A *comparison* runs its
+ * contenders in rounds, and a *figure* is one result that is computed from their measurements.
  *
- * What must hold, so that two figures of one run may be compared:
+ * These rules make the figures of one run comparable:
  *
- * - Contenders are interleaved: every round runs each of them once, and the one
- *   that begins changes with the round, so that none always runs on a warm disk.
- * - One round before the first is run and thrown away.
- * - A figure is a median over rounds, with its smallest and largest value. A
- *   ratio is the ratio of the medians, beside it the spread of the ratios of
- *   the single rounds: when the two disagree, the run was not quiet.
+ * - Contenders are interleaved. Every round runs each contender once, and a different contender starts each round, so
+ *   that no contender always runs on a warm disk.
+ * - A warm-up round runs first, and its results are discarded.
+ * - A figure is the median over all rounds, reported with the minimum and the maximum. A ratio is the ratio of two
+ *   medians, reported with the spread of the per-round ratios. If the ratio and its spread disagree, the run was noisy.
  *
- * A file bench/NAME.bench.ts exports a bench as its default:
+ * Each file bench/NAME.bench.ts has a benchmark as its default export:
  *
  *     export default bench('embedded', {
  *       libraries: ['fastify'],
@@ -32,57 +31,60 @@ import { build } from 'hdr-histogram-js'
 import { type Goal, goalNumber, isMet, pairRatios, spread } from './statistics.ts'
 
 export interface Round {
-  /** From 0; -1 is the round that is not counted. */
+  /** The number of the round, starting at 0. The warm-up round has the number -1, and is not counted. */
   readonly index: number
-  /** True in a sanity run: do just enough to see that it works. */
+  /** True in a `--quick` run, in which a contender does only enough work to show that the benchmark runs. */
   readonly quick: boolean
-  /** Aborts when the run is interrupted. */
+  /** Aborts when the benchmark run is interrupted. */
   readonly signal: AbortSignal
 }
 
-/** What one round of one contender measured. `value` is what figures take by default; other names are for figures that ask for them. */
+/** The measurements of one contender in one round. A figure reports `value` by default, and can select another field with `take`. */
 export type Sample = Readonly<Record<string, number>> & { readonly value: number; readonly p50Ms?: number; readonly p99Ms?: number }
 
 export interface Contender {
-  /** One round of work. A number stands for `{ value }`. */
+  /** Runs and measures one round. Returning a number is short for returning `{ value }`. */
   run(round: Round): Promise<Sample | number>
   close?(): Promise<void> | void
 }
 
 export interface BenchContext {
-  /** An empty directory of this contender, on the disk of the repository (a temporary file system would make fsync free). Deleted after the run. */
+  /**
+   * An empty directory for this contender, which is deleted after the run. It is on the same disk as the repository,
+   * because fsync would cost nothing on an in-memory file system.
+   */
   readonly directory: string
   readonly quick: boolean
   readonly signal: AbortSignal
 }
 
-/** Opens a contender before the first round; what it opens is closed after the last. */
+/** Opens a contender before the first round. The harness closes the contender after the last round. */
 export type ContenderFactory = (context: BenchContext) => Promise<Contender> | Contender
 
 interface FigureBase {
   readonly name: string
-  /** Which number of the samples. Default: 'value'. */
+  /** The field of the samples that the figure reports. Default: 'value'. */
   readonly take?: string
   readonly goal?: Goal
 }
 
-/** A figure of one contender, or the ratio of one to another. */
+/** Defines a reported result: either a measurement of one contender, or the ratio between two contenders. */
 export type FigureOptions<Name extends string> =
   | (FigureBase & { readonly of: Name; readonly unit?: string })
   | (FigureBase & { readonly ratio: readonly [Name, Name] })
 
 export interface Comparison<Name extends string = string> {
-  /** The unit of `value`. */
+  /** The unit of the field `value` in the samples. */
   readonly unit: string
   readonly contenders: Readonly<Record<Name, ContenderFactory>>
   readonly figures: readonly FigureOptions<NoInfer<Name>>[]
-  /** Rounds of this comparison, where one takes long. Default: those of the run. */
+  /** The number of rounds for this comparison, for example if a round takes long. Default: the number of rounds of the whole run. */
   readonly rounds?: number
 }
 
 export interface Bench {
   readonly name: string
-  /** The packages of its contenders; a run says which versions it measured. */
+  /** The npm packages that the contenders use. The report lists their versions. */
   readonly libraries: readonly string[]
   readonly comparisons: readonly Comparison[]
 }
@@ -92,7 +94,7 @@ export interface Figure {
   readonly value: number
   readonly unit: string
   readonly goal: number | null
-  /** Whether the goal is a floor or a ceiling; null without a goal. */
+  /** Whether the goal is a minimum or a maximum. Null if the figure has no goal. */
   readonly goalIs: 'at least' | 'at most' | null
   readonly met: boolean | null
   readonly median: number
@@ -104,13 +106,13 @@ export interface Figure {
 }
 
 export interface RunOptions {
-  /** Counted rounds. Default: 5, and 1 in a quick run. */
+  /** The number of rounds, not counting the warm-up. Default: 5, or 1 in a quick run. */
   readonly rounds?: number
   readonly quick?: boolean
   readonly signal?: AbortSignal
-  /** Where contenders get their directories. Default: .cache/bench of the repository. */
+  /** The parent directory of the contenders' directories. Default: .cache/bench in the repository. */
   readonly directory?: string
-  /** Hears of each finished round. */
+  /** Called with a line of progress text each time a contender finishes a round. */
   readonly progress?: (line: string) => void
 }
 
@@ -121,7 +123,7 @@ export function bench(name: string, { libraries = [], comparisons }: Partial<Ben
   return { name, libraries, comparisons }
 }
 
-/** Checks that figures name contenders of the comparison, at compile time and at run time. */
+/** Defines a comparison. Checks, at compile time and at run time, that its figures refer only to its own contenders. */
 export function comparison<Name extends string>(definition: Comparison<Name>): Comparison {
   for (const figure of definition.figures) {
     for (const name of 'ratio' in figure ? figure.ratio : [figure.of]) {
@@ -131,7 +133,7 @@ export function comparison<Name extends string>(definition: Comparison<Name>): C
   return definition as unknown as Comparison
 }
 
-/** Runs every comparison, one after the other, and returns their figures in order. */
+/** Runs the comparisons of a benchmark sequentially, and returns their figures in order. */
 export async function runBench(target: Bench, options: RunOptions = {}): Promise<Figure[]> {
   const figures: Figure[] = []
   for (const each of target.comparisons) figures.push(...(await compare(target.name, each, options)))
@@ -161,7 +163,7 @@ async function compare(name: string, target: Comparison, options: RunOptions): P
     for (let index = -1; index < rounds; index++) {
       for (const each of rotateForRound(opened, index)) {
         signal.throwIfAborted()
-        // What one contender left on the heap is not to be collected in the time of the next.
+        // Collect the garbage of the previous contender first, so that the collection does not slow down the next contender.
         globalThis.gc?.()
         const measured = await each.contender.run({ index, quick, signal })
         const sample = typeof measured === 'number' ? { value: measured } : measured
@@ -181,7 +183,7 @@ async function compare(name: string, target: Comparison, options: RunOptions): P
   return target.figures.map((figure) => draw(figure, target.unit, samples))
 }
 
-/** The same contenders, beginning with another one each round. */
+/** Returns the contenders in rotated order, so that a different contender runs first in each round. */
 export function rotateForRound<T>(contenders: readonly T[], round: number): T[] {
   const first = (round + contenders.length) % contenders.length
   return [...contenders.slice(first), ...contenders.slice(0, first)]
@@ -216,23 +218,23 @@ function draw(figure: FigureOptions<string>, unit: string, samples: ReadonlyMap<
   }
 }
 
-/** Three digits that mean something, and no exponent. */
+/** Formats a number without an exponent, and with only as many decimals as three significant digits need. */
 export function format(value: number): string {
   if (!Number.isFinite(value)) return String(value)
   const digits = value === 0 ? 0 : Math.max(0, 2 - Math.floor(Math.log10(Math.abs(value))))
   return value.toLocaleString('en-US', { maximumFractionDigits: Math.min(digits, 6) })
 }
 
-/** Latencies of one round. */
+/** A histogram of the latencies in one benchmark round. */
 export interface Latencies {
   record(ms: number): void
-  /** To spread into a sample. */
+  /** Returns the median and the 99th percentile, with the same field names as in `Sample`. */
   percentiles(): { readonly p50Ms: number; readonly p99Ms: number }
 }
 
 const latencyUsMax = 600_000_000
 
-/** Records latencies to a microsecond, up to ten minutes. */
+/** Creates a histogram that records latencies of up to ten minutes, with a resolution of one microsecond. */
 export function recordLatencies(): Latencies {
   const histogram = build({ lowestDiscernibleValue: 1, highestTrackableValue: latencyUsMax, numberOfSignificantValueDigits: 3 })
   return {
@@ -241,7 +243,7 @@ export function recordLatencies(): Latencies {
   }
 }
 
-/** Numbers 0 to `count`, so many callers at once, each one after the other. */
+/** Calls the function `one` for each number from 0 to `count - 1`, with up to `lanes` calls in flight at a time. */
 export async function inLanes(count: number, lanes: number, one: (number: number) => Promise<unknown>): Promise<void> {
   let next = 0
   const lane = async (): Promise<void> => {
@@ -250,7 +252,7 @@ export async function inLanes(count: number, lanes: number, one: (number: number
   await Promise.all(Array.from({ length: Math.min(lanes, count) }, lane))
 }
 
-/** The same, measured: how many were done in a second, and how long each took. */
+/** Like `inLanes`, but also returns the number of calls per second and their latency percentiles. */
 export async function timedInLanes(count: number, lanes: number, one: (number: number) => Promise<unknown>): Promise<Sample> {
   const latencies = recordLatencies()
   const timed = async (number: number): Promise<void> => {
@@ -262,14 +264,14 @@ export async function timedInLanes(count: number, lanes: number, one: (number: n
   return { value, ...latencies.percentiles() }
 }
 
-/** Runs `work`, which did `count` things, and returns how many of them were done in a second. */
+/** Runs `work`, which must perform `count` operations, and returns the number of operations per second. */
 export async function perSecond(count: number, work: () => Promise<unknown>): Promise<number> {
   const started = performance.now()
   await work()
   return count / ((performance.now() - started) / 1_000)
 }
 
-/** A server that several contenders of a comparison load in turn. */
+/** Shares one server between the contenders of a comparison. The first `enter` starts the server, and the last `leave` closes it. */
 export function shared<Server extends { close(): Promise<void> }>(start: (context: BenchContext) => Promise<Server>) {
   let users = 0
   let running: Promise<Server> | null = null

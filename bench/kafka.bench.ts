@@ -1,4 +1,7 @@
-/** Commands from Kafka and events to it. `npm run bench -- kafka`; `queue` has these figures too. */
+/**
+ * Benchmarks reading commands from Kafka and publishing events to Kafka. Run with `npm run bench -- kafka`. The `queue`
+ * benchmark also includes these measurements.
+ */
 import { bench } from './harness.ts'
 import { kafkaComparisons } from './kafka/comparisons.ts'
 

@@ -1,8 +1,9 @@
 /**
- * Locks on Redis against libraries that poll, and on etcd against its bare calls. `npm run bench -- lock`.
+ * Compares Headrace's locks on Redis with lock libraries that poll, and its locks on etcd with direct etcd calls. Run
+ * with `npm run bench -- lock`.
  *
- * On Redis, all contenders of a comparison use one server and one process; each has
- * a connection of its own.
+ * On Redis, all contenders of a comparison use the same server and run in the same process. Each contender has its own
+ * connection.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -38,7 +39,7 @@ function openings(
   return Object.fromEntries(names.map((name) => [name, entry(contenders[name])])) as Record<Name, ContenderFactory>
 }
 
-/** Each caller takes and gives back keys of its own, one after the other. */
+/** Measures locks without contention. Each caller acquires and releases its own keys, one at a time. */
 function uncontended(callers: number) {
   return comparison({
     unit: 'acquire and release/s',
@@ -64,7 +65,7 @@ function uncontended(callers: number) {
   })
 }
 
-/** So many callers want one key, again and again, and hold it for a millisecond. */
+/** Measures locks under contention. All callers repeatedly acquire the same key, and hold it for a millisecond. */
 function contended(callers: number, handOffs: number) {
   return comparison({
     unit: 'hand-offs/s',
@@ -78,7 +79,8 @@ function contended(callers: number, handOffs: number) {
         for (let turn = 0; done < total; turn++) {
           const start = performance.now()
           const release = await locks.take(key)
-          // The first turn begins without a queue; those after the last hand-off only empty it.
+          // Skip each caller's first wait, which starts before the queue has formed. Also skip the waits after the last counted
+          // hand-off, while the queue only drains.
           if (turn > 0 && done < total) waits.push(performance.now() - start)
           done += 1
           await new Promise((resolve) => setTimeout(resolve, sectionMs))
@@ -121,7 +123,7 @@ function contended(callers: number, handOffs: number) {
   })
 }
 
-/** A process that holds the lock is killed with SIGKILL while another waits. */
+/** Measures how long a caller waits for a lock after the process that holds the lock is killed with SIGKILL. */
 const stall = comparison({
   unit: 'ms',
   contenders: {
@@ -139,7 +141,7 @@ const stall = comparison({
           )
           await once(holder.stdout, 'data')
           const waiting = locks.acquire(key)
-          // Queued, and past the first extension of the holder.
+          // Wait until the request is queued and the holder has extended its lease for the first time.
           await new Promise((resolve) => setTimeout(resolve, holderTtlMs / 2))
           holder.kill('SIGKILL')
           const start = performance.now()

@@ -1,4 +1,7 @@
-/** Three nodes that share a home in PostgreSQL: what a standby costs, and how long callers wait when something fails. `npm run bench -- nodes`. */
+/**
+ * Benchmarks three nodes that share a home database in PostgreSQL. Measures the overhead of sending requests to a
+ * standby node, and how long callers wait during failures. Run with `npm run bench -- nodes`.
+ */
 import { load } from './embedded/load.ts'
 import { bench, comparison, type ContenderFactory, type Sample, shared } from './harness.ts'
 import { Group, names } from './nodes/group.ts'
@@ -27,7 +30,7 @@ const onGroup =
     return { run: () => run(nodes, workplace.quick), close: () => group.leave() }
   }
 
-/** Load on the owner, and on a standby. */
+/** Sends the same load first to the owner node and then to a standby node, and returns both measurements. */
 async function loads(nodes: Group, route: string, connections: number, seconds: number) {
   const { owner, standby } = await nodes.roles()
   const [first, second] = [nodes.node(owner), nodes.node(standby)]
@@ -54,7 +57,10 @@ const reading: Run = async (nodes, quick) => {
   return { value: sent.value, ofOwner: sent.value / direct.value }
 }
 
-/** Orders come at 60% of what the owner can do, from clients that share the machine with all nodes. */
+/**
+ * Measures the longest wait while the owner hands over to another node. Orders arrive at up to 60% of the owner's
+ * capacity, from clients on the same machine as all nodes.
+ */
 const handingOver: Run = async (nodes) => {
   const perSecond = await nodes.steadyRate()
   const { owner } = await nodes.roles()
@@ -76,7 +82,7 @@ const onSite =
     return { run: ({ index }) => injectFault(entered, index), close: () => site.leave() }
   }
 
-/** A round in which an order fails, is lost or is doubled ends the run. */
+/** One contender for each injected fault. The benchmark fails if an order fails, is lost or is applied twice. */
 const faults: Record<string, ContenderFactory> = Object.fromEntries([
   ...(['owner', 'standby'] as const).flatMap((role) =>
     nodeFaults.map((fault) => [`${role} ${fault}`, onSite((site) => site.injectNodeFault(role, fault))]),

@@ -1,4 +1,4 @@
-/** The figures of `queue` about a million waiting messages, alone. `npm run bench -- queue-backlog`. */
+/** Runs only the part of the `queue` benchmark that measures a backlog of a million messages. Run with `npm run bench -- queue-backlog`. */
 import { bench } from './harness.ts'
 import { backlogs } from './queue/backlog.ts'
 

@@ -1,6 +1,8 @@
 /**
- * The queue beside BullMQ; from a message to a row, exactly once; and settings
- * that are found by measurement beside fixed ones. `npm run bench -- queue-more`.
+ * Additional queue benchmarks. Run with `npm run bench -- queue-more`. They measure:
+ * - Headrace's queue compared with BullMQ.
+ * - The throughput from publishing a message to writing its database row exactly once.
+ * - Self-tuned settings compared with fixed settings.
  */
 import path from 'node:path'
 import { bench, type Comparison, comparison } from './harness.ts'
@@ -13,7 +15,10 @@ import { postgresql, syncedRedis } from './queue/servers.ts'
 
 const bullJobs = 10_000
 
-/** BullMQ keeps its jobs in Redis, which syncs each write; ours are on their own engines, so these are ratios of ways, not of code. */
+/**
+ * Compares Headrace's queue with BullMQ. BullMQ stores its jobs in Redis, which syncs every write, while Headrace uses
+ * SQLite or PostgreSQL. The ratios therefore compare whole setups, not only the libraries' code.
+ */
 function compareWithBull(operation: 'publish' | 'consume'): Comparison {
   const [redis, database] = [syncedRedis(), postgresql()]
   const use = (operation === 'publish' ? publishing : consuming)(bullJobs)

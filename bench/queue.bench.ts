@@ -1,12 +1,15 @@
 /**
- * The queue against the bare client of RabbitMQ and job queues on PostgreSQL; how
- * late a message is on an idle queue; what consumers that join, keys that fail and
- * a backlog cost; and what `kafka` measures. `npm run bench -- queue`; `queue-more` has BullMQ, rows and settings.
+ * The main queue benchmark. Run with `npm run bench -- queue`. It measures:
+ * - Headrace's queue compared with the plain RabbitMQ client, and with job queues on PostgreSQL.
+ * - The latency of a message on an idle queue.
+ * - The cost of joining consumers, of failing keys and of a backlog.
+ * - Everything in the `kafka` benchmark.
  *
- * Every contender of a comparison uses one server and one process. What is
- * published is thrown away before the next contender has its turn. Consumers
- * that others write to PostgreSQL need not wait for the disk either, as ours do
- * not: what a crash takes back of an acknowledgement is delivered again.
+ * The `queue-more` benchmark covers BullMQ, writing a row for each message, and self-tuned settings.
+ *
+ * All contenders of a comparison use the same server and run in the same process. Published messages are deleted before
+ * the next contender runs. On PostgreSQL, the consumers of the other libraries commit without waiting for the disk, as
+ * Headrace's consumers do. If a crash loses an acknowledgement, the message is delivered again.
  */
 import { bench, type Comparison, comparison, type ContenderFactory } from './harness.ts'
 import { kafkaComparisons } from './kafka/comparisons.ts'
@@ -26,7 +29,7 @@ const uses = { publish: publishing, consume: consuming } satisfies Record<Operat
 
 const rabbitMessages = 20_000
 const bare = (window: number, prefetch: number, acknowledged: number): BareSettings => ({ window, prefetch, acknowledged })
-/** What is tried for the bare client; its best is what it is measured with. */
+/** The candidate settings for the plain RabbitMQ client. The client is measured with the fastest candidate. */
 const windows = [bare(256, 500, 1), bare(1_024, 500, 1), bare(2_048, 500, 1), bare(4_096, 500, 1)]
 const prefetches = [bare(1_024, 250, 1), bare(1_024, 500, 1), bare(1_024, 2_000, 1)]
 const bulkPrefetches = [bare(1_024, 500, 50), bare(1_024, 2_000, 200)]
@@ -69,7 +72,7 @@ function consumeOnBroker(): Comparison {
 
 const singleJobs = 2_000
 const manyJobs = 30_000
-/** Their batch modes, which take longer to consume. */
+/** The number of jobs for the batch modes of pg-boss and graphile-worker. Consuming takes longer than publishing, so it uses fewer jobs. */
 const batchedJobs: Record<Operation, number> = { publish: 30_000, consume: 10_000 }
 
 function onDatabase(operation: Operation): Comparison {

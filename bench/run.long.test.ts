@@ -1,4 +1,4 @@
-/** The command line of the benches, tried on a folder that has one small bench. */
+/** Tests the command line of the benchmark runner, in a temporary folder with two tiny benchmarks. */
 import { spawnSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

@@ -1,10 +1,13 @@
 /**
- * `npm run bench -- NAME [--json] [--quick] [--rounds N]`
+ * The command line of the benchmarks: `npm run bench -- NAME [--json] [--quick] [--rounds N]`.
  *
- * With --json, standard output is one JSON object on one line and nothing else,
- * whatever the bench and its libraries print; all the rest goes to standard
- * error. A run that ends exits with 0, whether goals are met or not: `met` says
- * so. 1: the bench failed. 2: it was called wrongly.
+ * With --json, standard output contains only one JSON object on one line. Everything that the benchmark and its
+ * libraries print goes to standard error.
+ *
+ * Exit codes:
+ * - 0: The run completed, even if goals were missed. The field `met` shows whether each goal was met.
+ * - 1: The benchmark failed.
+ * - 2: The arguments were invalid.
  */
 import { execFileSync } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
@@ -120,7 +123,7 @@ function table(figures: readonly Figure[]): string {
 async function main(): Promise<void> {
   const call = readCall(process.argv.slice(2))
   const interrupted = new AbortController()
-  // The first signal ends the run after its round and closes what is open; a second one ends the process.
+  // The first signal stops the run after the current measurement, and closes all contenders. A second signal terminates the process.
   process.once('SIGINT', () => interrupted.abort(new Error('interrupted')))
   process.once('SIGTERM', () => interrupted.abort(new Error('interrupted')))
   const write = process.stdout.write.bind(process.stdout)

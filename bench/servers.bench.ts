@@ -1,4 +1,7 @@
-/** An app whose home is a PostgreSQL database, against a transaction for each request by hand. `npm run bench -- servers`. */
+/**
+ * Compares an app whose home is a PostgreSQL database with a hand-written server that runs one transaction per request.
+ * Run with `npm run bench -- servers`.
+ */
 import { randomUUID } from 'node:crypto'
 import pg from 'pg'
 import { endChild, forkChild, nextMessage, startNode } from './embedded/child.ts'
@@ -58,7 +61,7 @@ function requests(server: typeof headrace, connections: number, route = '/comman
   }
 }
 
-/** The app in this process. `retentionMs`: how long it remembers an id. */
+/** Starts PostgreSQL, and runs the shop app in this process. `retentionMs` is how long the app stores the id and outcome of a command. */
 async function inProcess(retentionMs = 86_400_000) {
   const server = await newPostgres()
   const { app, buy } = defineShop({ url: server.url, outcomeRetentionMs: retentionMs })
@@ -78,7 +81,7 @@ const apart: ContenderFactory = async ({ quick }) => {
   return { run: () => timedInLanes(quick ? 2_000 : 60_000, inFlight, order), close }
 }
 
-/** The same in a process of its own, with these options of Node. */
+/** Returns a contender that runs the shop app and its callers in a child process, with the given `NODE_OPTIONS`. */
 function withOptions(options: string): ContenderFactory {
   return async ({ quick }) => {
     const server = await newPostgres()
@@ -118,7 +121,10 @@ const batches: ContenderFactory = async ({ quick }) => {
   }
 }
 
-/** Many more orders than are remembered: the rate at the end beside that at the start, and the size of what home keeps of them. */
+/**
+ * Sends orders for much longer than their outcomes are retained. Compares the throughput at the end with the throughput
+ * near the start, and measures the final size of the outcome tables.
+ */
 const forgetting: ContenderFactory = async ({ quick }) => {
   const { url, order, close } = await inProcess(10_000)
   const part = quick ? 1_000 : 100_000

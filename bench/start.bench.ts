@@ -1,6 +1,7 @@
 /**
- * How long a restart of a node takes, in this build and in release 0.3.0: `npm run bench -- start --rounds 15`.
- * Both run the SQLite app in the release's README. The first run builds the release in the temporary directory.
+ * Measures how long a node takes to restart, in this build and in release 0.3.0. Run with
+ * `npm run bench -- start --rounds 15`. Both versions run the SQLite app from the release's README. The first run
+ * builds the release in the temporary directory.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -51,7 +52,7 @@ async function firstCommand(port: number, id: string, signal: AbortSignal): Prom
   }
 }
 
-/** Takes less CPU time from the starting node than a `fetch` that fails. */
+/** Returns true if the port accepts connections. This check takes less CPU time away from the starting node than a failing `fetch`. */
 async function isOpen(port: number): Promise<boolean> {
   const socket = connect(port, host)
   const connected = await once(socket, 'connect').then(
@@ -67,7 +68,10 @@ async function readyLine(stdout: Readable): Promise<void> {
   throw new Error('The node ended before it was ready.')
 }
 
-/** The round that is not counted creates the databases, and compiles the app into jiti's cache. */
+/**
+ * Returns a contender that starts a node in each round. The warm-up round creates the databases, and compiles the app
+ * into jiti's cache.
+ */
 const restarts =
   (packageFolder: () => string): ContenderFactory =>
   ({ directory }) => {

@@ -1,4 +1,4 @@
-/** The statistics of a bench: medians and ratios over rounds. Nothing here knows what was measured. */
+/** Statistics for benchmarks: medians and ratios over rounds. These functions do not depend on what was measured. */
 
 export interface Spread {
   readonly median: number
@@ -6,7 +6,7 @@ export interface Spread {
   readonly max: number
 }
 
-/** The middle value, or the mean of the two middle ones. */
+/** Returns the middle value, or the mean of the two middle values if the count is even. */
 export function median(values: readonly number[]): number {
   if (values.length === 0) throw new RangeError('a median needs at least one value')
   const sorted = [...values].sort((a, b) => a - b)
@@ -19,20 +19,23 @@ export function spread(values: readonly number[]): Spread {
   return { median: median(values), min: Math.min(...values), max: Math.max(...values) }
 }
 
-/** The ratio of each round: what drifts from round to round (heat, neighbours, the disk) hits both and falls out. */
+/**
+ * Returns the ratio of value to baseline for each round. Conditions that drift between rounds (temperature, other
+ * processes, the disk) affect both numbers, and cancel out.
+ */
 export function pairRatios(values: readonly number[], baseline: readonly number[]): number[] {
   if (values.length !== baseline.length) throw new RangeError('ratios of pairs need as many values as baselines')
   return values.map((value, round) => value / (baseline[round] as number))
 }
 
-/** What a figure should reach. */
+/** The minimum or maximum that a benchmark result should meet. */
 export type Goal = { readonly atLeast: number } | { readonly atMost: number }
 
 export function goalNumber(goal: Goal): number {
   return 'atLeast' in goal ? goal.atLeast : goal.atMost
 }
 
-/** A value that is no number meets no goal. */
+/** Returns true if the value meets the goal. NaN never meets a goal. */
 export function isMet(value: number, goal: Goal): boolean {
   return 'atLeast' in goal ? value >= goal.atLeast : value <= goal.atMost
 }

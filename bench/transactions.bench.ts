@@ -1,10 +1,10 @@
 /**
- * The write path over databases on servers, and single transactions over them,
- * against the plain drivers and against two phases written by hand.
- * `npm run bench -- transactions`.
+ * Benchmarks the write path and single transactions on database servers. Compares them with the plain drivers and with
+ * a hand-written two-phase commit. Run with `npm run bench -- transactions`.
  *
- * All contenders of the single transactions use one PostgreSQL and one MariaDB, each in databases of its
- * own, with as many transactions at once on rows that nobody else touches.
+ * For the single transactions, all contenders share one PostgreSQL server and one MariaDB server, but each contender
+ * has its own databases. All contenders run the same number of concurrent transactions, and these transactions never
+ * touch the same rows.
  */
 import { randomUUID } from 'node:crypto'
 import { mysql } from 'headrace/mysql'
@@ -22,7 +22,10 @@ interface Applying {
   close(): Promise<unknown>
 }
 
-/** A contender: so many callers, each with its next transfer when the one before is through. */
+/**
+ * Returns a contender in which `callers` concurrent callers apply transfers. Each caller starts its next transfer when
+ * its previous transfer has finished.
+ */
 function entry(servers: Servers, name: string, transfers: number, open: (urls: Urls) => Promise<Applying> | Applying): ContenderFactory {
   return async ({ quick }) => {
     const applying = await open(await servers.enter(`${name}_${randomUUID().slice(0, 8)}`))
@@ -54,7 +57,7 @@ async function hammer(total: number, apply: (transfer: Transfer) => Promise<unkn
 
 type Name = keyof Urls
 
-/** The same transfer through the coordinator. */
+/** Applies the same transfer as the hand-written contenders, but through Headrace's transaction coordinator. */
 function coordinated(names: readonly Name[]): (urls: Urls) => Promise<Applying> {
   return async (urls) => {
     const handles = { stock: postgres('stock', { url: urls.stock }), wallet: mysql('wallet', { url: urls.wallet }) }

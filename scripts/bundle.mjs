@@ -11,19 +11,21 @@ import { build } from 'rolldown'
 process.chdir(process.argv[2] ?? '.')
 await bundleOwnerAndReader()
 await bundleEdge()
-// This file reports its own location, from which `process/package.ts` finds the entry points.
+// `here.cjs` exports its own location, which `process/package.ts` uses to find the entry points.
 fs.copyFileSync('dist/process/here.cjs', 'dist/bundle/process/here.cjs')
 
 /**
- * The app runs in these processes too, and must share their modules. So the bundle also has every entry point, at the
- * same relative path as in `dist`. The export condition `headrace-bundle` in package.json selects these entry points.
+ * Bundles the owner and reader processes. The app also runs in these processes, and must share their modules. So the
+ * bundle contains every entry point of the package, at the same relative path as in `dist`. The export condition
+ * `headrace-bundle` in package.json selects these entry points.
  */
 function bundleOwnerAndReader() {
   const { exports } = JSON.parse(fs.readFileSync('package.json', 'utf8'))
   const entries = Object.values(exports).flatMap((target) => target.default ?? [])
   const files = ['./dist/process/owner-main.js', './dist/process/reader-main.js', ...entries]
-  // Each chunk has these files and what they import, except for what an earlier chunk has. Without this list, there would
-  // be about 100 chunks. The client comes first, so that an app's worker thread can load the client without the rest.
+  // Each chunk contains the listed files and their imports, except for modules that are already in an earlier chunk. Without this
+  // list, there would be about 100 chunks. The client comes first, so that an app's worker thread can load the client without the
+  // rest.
   const chunks = {
     client: ['client/index.js'],
     node: [
@@ -43,7 +45,10 @@ function bundleOwnerAndReader() {
   return bundle(input, 'dist/bundle', { codeSplitting: { groups } })
 }
 
-/** The edge loads no app, so its bundle shares nothing with the other bundle. Of the commands, it has only `start`. */
+/**
+ * Bundles the edge process. The edge loads no app, so this bundle shares nothing with the bundle of the owner and the
+ * reader. The only subcommand in this bundle is `start`.
+ */
 function bundleEdge() {
   const input = { 'main': './dist/cli/program.js', 'edge-main': './dist/cli/start/edge-main.js' }
   return bundle(input, 'dist/bundle/cli', {}, (id) => /^\.\/(?!start\/)\w+\/command\.js$/.test(id))

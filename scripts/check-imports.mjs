@@ -1,11 +1,11 @@
 /**
- * Holds the direction of imports (.dependency-cruiser.cjs), and proves that it
- * looked: a tool that cannot read TypeScript reports no violation either.
+ * Enforces the import rules in .dependency-cruiser.cjs. A tool that cannot read TypeScript would also report no
+ * violations, so this script verifies that the check works:
  *
- * - Every .ts file on disk must be among the modules that were read, and every
- *   relative import that a plain search finds in it must be among its edges.
- * - Every rule is tried: a small tree with one planted violation a rule is
- *   read with the same rules, and each plant must be refused by its rule.
+ * - dependency-cruiser must have read every .ts file on disk, and must have found every relative import that a plain
+ *   text search finds.
+ * - Every rule is tested on a small file tree that contains one deliberate violation per rule. Each violation must be
+ *   reported by its rule.
  */
 import fs from 'node:fs'
 import { createRequire } from 'node:module'
@@ -20,7 +20,7 @@ const folders = ['src', 'examples', 'bench', 'test']
 
 const rules = createRequire(import.meta.url)('../.dependency-cruiser.cjs')
 
-/** Reads `baseDir` with the rules. Returns what was read and what is refused. */
+/** Runs dependency-cruiser on `baseDir`. Returns the modules that it read and the violations that it found. */
 async function read(baseDir, targets) {
   const options = await extractOptions(path.join(root, '.dependency-cruiser.cjs'))
   const result = await cruise(targets, { ...options, baseDir, validate: true }, undefined, {
@@ -42,7 +42,10 @@ function typescriptFiles(folder) {
 const importPattern =
   /^\s*(?:import|export)\b[^'"`;]*?\bfrom\s+'(\.{1,2}\/[^']+)'|^\s*import\s+'(\.{1,2}\/[^']+)'|\bimport\('(\.{1,2}\/[^']+)'\)/gm
 
-/** The files of the tree and their relative imports, as a plain search finds them. (Tests hold programs as text, whose imports are none of theirs.) */
+/**
+ * Lists all TypeScript files with their relative imports, found by a plain text search. Imports in test files are
+ * ignored, because tests contain the source code of other programs as strings.
+ */
 function searched() {
   return folders
     .flatMap((folder) => typescriptFiles(path.join(root, folder)))
@@ -56,7 +59,7 @@ function importsOf(file) {
   return [...source.matchAll(importPattern)].map((match) => match[1] ?? match[2] ?? match[3])
 }
 
-/** What the search found and the tool did not: files that are no modules, imports that are no edges. */
+/** Returns the files and imports that the text search found but dependency-cruiser missed. */
 function overlooked(found, modules) {
   const edgesOf = new Map(modules.map((module) => [module.source, new Set(module.dependencies.map((each) => each.module))]))
   return found.flatMap(({ name, imports }) => {
@@ -67,13 +70,13 @@ function overlooked(found, modules) {
 
 const withoutComments = (source) => source.replace(/\/\*[\s\S]*?\*\//g, '')
 
-/** Plants for the rules that the configuration makes from a table. */
+/** Returns a deliberate violation for each rule whose name matches `pattern`. The configuration generates these rules from a table. */
 function plantsOf(pattern, plant) {
   const made = rules.forbidden.map((rule) => [rule.name, pattern.exec(rule.name), rule]).filter(([, match]) => match !== null)
   return Object.fromEntries(made.map(([name, match, rule]) => [name, plant(match, rule)]))
 }
 
-/** One violation a rule: the file that must be refused, and what it imports. */
+/** One deliberate violation per rule: the path of the file that must be reported, and the file's content. */
 const plants = {
   ...plantsOf(/(.+)-imports-downwards$/, ([, folder]) => [
     `src/${folder}/planted.ts`,
@@ -100,7 +103,7 @@ const plants = {
   'imports-resolve': ['src/queue/nowhere.ts', "import { target } from './nowhere-else.ts'"],
 }
 
-/** Rules that let a plant pass, and rules that have no plant. */
+/** Returns the names of the rules that do not report their deliberate violation, or that have no entry in `plants`. */
 async function blindRules() {
   fs.mkdirSync(path.join(root, '.cache'), { recursive: true })
   const baseDir = fs.mkdtempSync(path.join(root, '.cache/planted-'))

@@ -1,9 +1,9 @@
 /**
- * `npm run check`: everything that is checked without running the code. One
- * line a step, with its time; the output of a step only when it fails.
+ * `npm run check`: runs all static checks. Prints one line per step, with the step's duration. The output of a step is
+ * printed only if the step fails.
  *
- * `npm run check -- types lint` runs the steps named. Two steps run at a time:
- * more would only share the cores of a small machine.
+ * `npm run check -- types lint` runs only the named steps. Two steps run at a time, because more steps would only
+ * compete for the cores of a small machine.
  */
 import { spawn } from 'node:child_process'
 import path from 'node:path'
@@ -13,7 +13,7 @@ const stepMsMax = 5 * 60_000
 
 const tool = (file, ...args) => [path.join('node_modules', file), ...args]
 
-/** Slow ones first: the short ones fill the gaps. */
+/** The slow steps come first, so that the short steps can fill the remaining time. */
 const steps = {
   promises: { about: 'promises that nobody awaits', commands: [tool('oxlint/bin/oxlint', '--type-aware')] },
   types: {

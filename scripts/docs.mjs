@@ -1,4 +1,4 @@
-/** `npm run docs`: writes the pages that the code itself documents (see reference.ts). */
+/** `npm run docs`: writes the documentation pages that are generated from the code (see reference.ts). */
 import fs from 'node:fs'
 import { createJiti } from 'jiti'
 

@@ -1,4 +1,7 @@
-/** `docs/engines/engines.md`: what each entry of the package exports, and the capabilities that its engines name. */
+/**
+ * Generates `docs/engines/engines.md`, which lists the functions that each engine's entry point exports, and the
+ * capabilities of each engine.
+ */
 import type { OldCapabilities } from '../src/deprecated/queue/capabilities.ts'
 import * as etcd from '../src/entries/etcd.ts'
 import * as kafka from '../src/entries/kafka.ts'
@@ -42,7 +45,7 @@ const engines: Readonly<Record<string, Engine>> = {
   memory: { title: 'In-process memory', exported: memory, client: null },
 }
 
-/** By what follows the name of the engine in the name of a function. */
+/** Maps the suffix of a function name to the role of the function. For example, `redisLocks` has the suffix `Locks`. */
 const roles: readonly (readonly [ending: string, role: string])[] = [
   ['', '[database](../start/databases.md)'],
   ['Decisions', '[transaction decisions](etcd.md#decisions-of-transactions)'],

@@ -1,9 +1,10 @@
 /**
- * `npm run test:kafka`: the tests in test/kafka, on a Node.js that the client of Kafka runs on. Where this
- * one is too old, npm fetches Node.js 22 into `~/.cache/headrace-tests`; if it cannot, the tests are skipped by name.
+ * `npm run test:kafka`: runs the tests in test/kafka on a version of Node.js that the Kafka client supports. If the
+ * current version is too old, npm downloads Node.js 22 into `~/.cache/headrace-tests`. If the download fails, the tests
+ * are reported as skipped.
  *
- *   npm run test:kafka                        all of them
- *   npm run test:kafka -- test/kafka/events   as `npm test` takes paths and names
+ *   npm run test:kafka                        all Kafka tests
+ *   npm run test:kafka -- test/kafka/events   accepts the same paths and names as `npm test`
  */
 import { spawnSync } from 'node:child_process'
 import path from 'node:path'

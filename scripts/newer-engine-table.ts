@@ -5,7 +5,10 @@ const firstOnPath = (bin: string) => ({ PATH: [bin, process.env['PATH']].join(pa
 
 const onRedis = ['src/connections/redis', 'src/cache/redis', 'src/cache/tiers', 'src/lock/redis', 'src/lock/differential']
 
-/** `tests` are parts of paths, as `npm test` takes them; `environment` makes them start the engine whose programs are in `bin`. */
+/**
+ * `tests` lists path filters in the form that `npm test` accepts. `environment` returns the variables that make the
+ * tests start the engine that is installed in `bin`.
+ */
 export const newerEngines = {
   mysql: {
     spec: 'mysql-server=8.4',

@@ -1,11 +1,10 @@
 /**
- * `npm run test:newer`: the suites of databases, queue, lock and cache on newer
- * engines than Debian has. micromamba installs each from conda-forge into a
- * temporary folder. An engine that cannot be installed is skipped, and the last lines say so.
- * With HEADRACE_CASES=all, it fails the run.
+ * `npm run test:newer`: runs the database, queue, lock and cache suites on newer engine versions than Debian provides.
+ * micromamba installs each engine from conda-forge into a temporary folder. An engine that cannot be installed is
+ * skipped, and is listed as skipped in the final summary. With HEADRACE_CASES=all, a skipped engine fails the run.
  *
- *   npm run test:newer                   all of them
- *   npm run test:newer -- mysql valkey   those named
+ *   npm run test:newer                   all engines
+ *   npm run test:newer -- mysql valkey   only the named engines
  */
 import { spawnSync } from 'node:child_process'
 import fs from 'node:fs'
@@ -39,7 +38,7 @@ function test(name: Name): string {
   const { spec, environment, tests } = engines[name]
   const folder = fs.mkdtempSync(path.join(os.tmpdir(), 'headrace-engine-'))
   try {
-    // PostgreSQL runs as another user.
+    // PostgreSQL runs as another user, who must be able to read the folder.
     fs.chmodSync(folder, 0o755)
     const prefix = path.join(folder, name)
     const failure = install(spec, prefix)
@@ -52,7 +51,7 @@ function test(name: Name): string {
   }
 }
 
-/** Returns null if the engine was installed, and otherwise the reason. */
+/** Installs an engine. Returns null on success, or the reason for the failure. */
 function install(spec: string, prefix: string): string | null {
   console.log(`Installing ${spec} …`)
   const { status, error } = spawnSync(

@@ -1,7 +1,4 @@
-/**
- * The pages of the documentation that are written by the code itself: what they
- * say stands once, in the tables that the code reads.
- */
+/** Generates documentation pages from the tables that the code itself uses, so that each fact is stated in only one place. */
 import { errorTable } from '../src/std/errors/error-table.ts'
 import { environmentName, flagName, limitTable } from '../src/app/options.ts'
 import { edgeTable, serverTable } from '../src/edge/options.ts'
@@ -9,12 +6,12 @@ import type { NumberOption } from '../src/std/options/bounds.ts'
 import { enginesPage } from './engines-page.ts'
 
 export interface Page {
-  /** Below the root of the repository. */
+  /** The path of the page, relative to the root of the repository. */
   readonly file: string
   readonly text: string
 }
 
-/** Every page, as it should stand on disk. */
+/** Returns every generated page, with the text that its file should contain. */
 export function pages(): Page[] {
   return [
     { file: 'docs/reference/errors.md', text: errorsPage() },
@@ -104,7 +101,7 @@ function table(header: readonly string[], rows: readonly (readonly string[])[]):
   return [line(header), line(header.map(() => '---')), ...rows.map(line)].join('\n')
 }
 
-/** A whole number in the unit that the name of its option ends with. */
+/** Formats an integer with the unit that appears in the option's name, such as `Bytes` or `Ms`. */
 function amount(name: string, value: number): string {
   if (value === Number.MAX_SAFE_INTEGER) return '2^53 − 1'
   if (name === 'port') return String(value)

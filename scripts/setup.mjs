@@ -1,9 +1,8 @@
 /**
- * Makes a clone ready to run: installs the packages when package-lock.json has
- * changed, and compiles and bundles what has changed. `npm start`, `npm test`, `npm run
- * check` and `npm run bench` begin with it, so it uses nothing but Node, and
- * leaves standard output to what comes after it. As `prepare`, it builds the
- * package for an installation from a git URL.
+ * Prepares a clone of the repository: installs the packages if package-lock.json has changed, then compiles and bundles
+ * the changed files. `npm start`, `npm test`, `npm run check` and `npm run bench` run this script first. So the script
+ * depends only on Node.js, and writes nothing to standard output. As the `prepare` script, it builds the package for an
+ * installation from a git URL.
  *
  *   node scripts/setup.mjs [--anew]    --anew removes the old build first
  */
@@ -24,34 +23,37 @@ if (major < 20 || (major === 20 && minor < 20)) {
 const root = fileURLToPath(new URL('..', import.meta.url))
 process.chdir(root)
 
-// A packed copy is built, and has no source. Some package managers run `prepare` there all the same.
+// A packed copy of the package is already built and has no source, but some package managers still run `prepare` in it.
 if (!fs.existsSync('src')) process.exit(0)
 if (path.basename(path.dirname(root)) === 'node_modules') buildElsewhere()
 else build()
 
 function build() {
-  // npm writes its record of what is installed last. Unlike npm ci, this touches only what differs.
+  // npm writes `node_modules/.package-lock.json` at the end of an installation. Unlike `npm ci`, `npm install` changes only the
+  // packages that differ.
   if (changedAt('package-lock.json') > changedAt('node_modules/.package-lock.json') || !fs.existsSync(compiler)) {
     console.error('Installing packages …')
-    // Whatever the npm around this script was told, or NODE_ENV says. No package needs its scripts, and ours is this one.
+    // These flags override NODE_ENV and the options of the npm process that started this script. No dependency needs its install
+    // scripts, and our own install script is this file.
     const here = ['--include=dev', '--global=false', '--dry-run=false', '--ignore-scripts']
     run('npm', 'install', ...here, '--no-save', '--no-audit', '--no-fund', '--loglevel=error')
   }
   if (process.argv.includes('--anew')) fs.rmSync('dist', { recursive: true, force: true })
   if (!fs.existsSync('dist')) console.error('Building …')
   run(process.execPath, compiler, '-p', 'tsconfig.build.json')
-  // The compiler leaves JavaScript where it is.
+  // The compiler does not copy JavaScript files to `dist`.
   for (const file of ['process/here.cjs', 'home/sqlite/backup/page-check.cjs'])
     if (changedAt(`src/${file}`) > changedAt(`dist/${file}`)) fs.copyFileSync(`src/${file}`, `dist/${file}`)
   if (changedAt('dist/.tsbuildinfo') > changedAt('dist/commonjs/package.json')) copyTypesForCommonJs()
-  // The bundler writes this file last.
+  // The bundler writes `here.cjs` last, so the time of that file is the time of the last complete bundle.
   if (Math.max(...['dist/.tsbuildinfo', 'package.json', bundler].map(changedAt)) > changedAt('dist/bundle/process/here.cjs'))
     run(process.execPath, bundler)
 }
 
 /**
- * Bun prepares a package where it is installed. Our tools must not stay there: they
- * take 400 MB, and their pg and fastify would hide those of the project.
+ * Builds in a temporary folder, and copies `dist` back. Bun runs `prepare` in the folder where the package is
+ * installed. Our development dependencies must not remain there: they take 400 MB, and their pg and fastify would
+ * shadow the versions that the user's project has installed.
  */
 function buildElsewhere() {
   const folder = fs.mkdtempSync(path.join(os.tmpdir(), 'headrace-build-'))
@@ -66,7 +68,7 @@ function buildElsewhere() {
   fs.cpSync('dist', path.join(root, 'dist'), { recursive: true })
 }
 
-/** In milliseconds; 0 when there is no such file. */
+/** Returns the file's modification time in milliseconds, or 0 if the file does not exist. */
 function changedAt(file) {
   return fs.statSync(file, { throwIfNoEntry: false })?.mtimeMs ?? 0
 }
@@ -78,10 +80,9 @@ function run(program, ...args) {
 }
 
 /**
- * TypeScript takes a declaration for an ES module or not by the package.json
- * above it. With `module: node16` a CommonJS project may import only what is no
- * ES module, though Node lets it: so the same declarations stand in a second
- * folder, whose package.json says CommonJS.
+ * Copies the type declarations into a second folder, whose package.json declares CommonJS. TypeScript uses the nearest
+ * package.json to decide whether a declaration file is an ES module. With `module: node16`, TypeScript forbids a
+ * CommonJS project to import an ES module, although Node.js allows the import.
  */
 function copyTypesForCommonJs() {
   fs.rmSync('dist/commonjs', { recursive: true, force: true })

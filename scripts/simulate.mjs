@@ -1,6 +1,6 @@
 /**
- * `npm run simulate`: compiles test/simulation when it has changed, and runs it on
- * the build. Compiled once, it starts in a third of the time that a loader needs.
+ * `npm run simulate`: compiles test/simulation if it has changed, and runs the simulation against the build. The
+ * compiled simulation starts in a third of the time that a TypeScript loader needs.
  */
 import { spawnSync } from 'node:child_process'
 import fs from 'node:fs'
@@ -13,7 +13,7 @@ const compiled = path.join(root, '.cache/simulation')
 const changedAt = fs.readdirSync(source, { recursive: true, encoding: 'utf8' }).map((file) => fs.statSync(path.join(source, file)).mtimeMs)
 const isStale = () => Math.max(...changedAt) > (fs.statSync(path.join(compiled, 'run.js'), { throwIfNoEntry: false })?.mtimeMs ?? 0)
 
-// Tests start several simulations at once. Each compiles into its own folder, so that none runs half-written files.
+// Tests start several simulations concurrently. Each process compiles into a separate folder, so that no process runs half-written files.
 if (isStale()) {
   const draft = `${compiled}-${process.pid}`
   const compiler = path.join(root, 'node_modules/typescript-7/bin/tsc')
@@ -24,14 +24,15 @@ if (isStale()) {
       fs.renameSync(draft, compiled)
     }
   } catch (error) {
-    // Another process may have finished at the same moment.
+    // Another process may have finished compiling at the same moment.
     if (isStale()) throw error
   } finally {
     fs.rmSync(draft, { recursive: true, force: true })
   }
   if (status !== 0) process.exit(2)
 }
-// The search for planted faults only starts simulations. It shares code with other tests, so it runs from its source.
+// The `planted` mode only launches simulations, to check that they detect deliberately injected bugs. This mode shares code with
+// other tests, so it runs from its TypeScript source.
 if (process.argv[2] === 'planted') {
   const { createJiti } = await import('jiti')
   await createJiti(import.meta.url).import(path.join(source, 'run-planted.ts'))

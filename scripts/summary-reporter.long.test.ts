@@ -1,4 +1,4 @@
-/** The closing line of a test run, tried on runs of a small suite. */
+/** Tests the summary that is printed at the end of a test run, by running small test suites. */
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
@@ -16,14 +16,14 @@ beforeEach(() => {
 afterEach(() => rmSync(folder, { recursive: true, force: true }))
 
 interface Closing {
-  /** The last one. */
+  /** The last line of the output. */
   readonly line: string | undefined
   readonly failed: boolean
-  /** All others. */
+  /** All lines of the output before the last line. */
   readonly above: readonly string[]
 }
 
-/** Runs a suite of these files, and returns how it ended. */
+/** Runs the given files as a test suite. Returns the output, and whether the run failed. */
 function closing(files: Readonly<Record<string, string>>, ...more: readonly string[]): Closing {
   for (const [name, body] of Object.entries(files)) {
     writeFileSync(path.join(folder, `${name}.test.js`), `import { beforeAll, describe, test } from 'vitest'\n${body}`)

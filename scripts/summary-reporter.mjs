@@ -1,13 +1,14 @@
 /**
- * Ends a run with one plain line, `N passed, N failed, N skipped`, for programs that read the output. A file that
- * could not be loaded, and an error that belongs to no test, count as failed, so a broken run never looks clean.
+ * Ends a test run with one plain line, `N passed, N failed, N skipped`, for programs that read the output. A file that
+ * could not be loaded, and an error that belongs to no test, count as failed, so a broken run never appears successful.
  *
- * Above that line, each reason for a skip gets one line. The reason is the text after `skipped: ` in the name of the
- * test or of its group. Tests whose name has `not applicable: ` instead, such as those of a feature that an engine
- * lacks, share one line. After a failure, the reporter prints the command that repeats it.
+ * Above that line, the reporter prints one line for each reason why tests were skipped. The reason is the text after
+ * `skipped: ` in the name of the test or of its group. Tests whose name has `not applicable: ` instead, such as tests
+ * of a feature that an engine lacks, share one line. After a failure, the reporter prints the command that repeats the
+ * failure.
  */
 export default class SummaryReporter {
-  /** The tests that the run was asked for; undefined: all. */
+  /** The pattern that selects tests by name, or undefined if all tests run. */
   #pattern
 
   onInit(vitest) {
@@ -26,7 +27,7 @@ export default class SummaryReporter {
         else if (state === 'failed') failures++
         else {
           counts.skipped++
-          // The tests of a group whose set-up failed are skipped too, and need no reason.
+          // If the setup of a group fails, its tests are also skipped. These tests need no skip reason.
           if (!this.#isSelected(test) || module.state() === 'failed') continue
           const why = whySkipped(test)
           skipped.set(why, (skipped.get(why) ?? 0) + 1)
@@ -43,13 +44,13 @@ export default class SummaryReporter {
     process.stdout.write(`${counts.passed} passed, ${counts.failed} failed, ${counts.skipped} skipped\n`)
   }
 
-  /** A run by name skips all the others, too. */
+  /** Returns false if the name filter excludes the test. Vitest reports excluded tests as skipped too. */
   #isSelected(test) {
     return this.#pattern === undefined || this.#pattern.test(lineage(test).join(' '))
   }
 }
 
-/** The names of its groups, from the outermost, and its own. */
+/** Returns the names of the test's groups, outermost first, followed by the name of the test. */
 function lineage(test) {
   const names = []
   for (let each = test; each.type !== 'module'; each = each.parent) names.unshift(each.name)

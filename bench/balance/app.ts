@@ -1,7 +1,7 @@
 /**
- * An app that writes much less than an edge can answer, so that a load run on the
- * same machine can offer it several times as much: each batch waits for its
- * database, as for one far away. With BENCH_TENANTS clients say who they are.
+ * An app that commits far fewer commands per second than an edge can serve. A load generator on the same machine can
+ * therefore send several times the app's capacity. Each batch pauses, as if it waited for a distant database. If
+ * BENCH_TENANTS is set, clients name their tenant in the `x-tenant` header.
  */
 import { setTimeout as pause } from 'node:timers/promises'
 import { accept, command, defineApp } from 'headrace'
@@ -17,7 +17,7 @@ const write = command('row.write', {
   save: () => pause(batchMs),
 })
 
-/** After the first one a day, every one is refused. */
+/** A command with a rate limit of one per day, so every request after the first is refused. */
 const rare = command('row.rare', {
   input: z.looseObject({}),
   key: () => 'rare',

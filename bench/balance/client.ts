@@ -1,4 +1,7 @@
-/** Calls through `headrace/client` beside the `fetch` that users would write, from one process, with as many callers at once. */
+/**
+ * Compares `headrace/client` with the plain `fetch` calls that users would write. Both run in one process, with the
+ * same number of concurrent callers.
+ */
 import { createClient } from 'headrace/client'
 import { endChild, startNode } from '../embedded/child.ts'
 import { buyerOf, type defineShop } from '../embedded/shop.ts'

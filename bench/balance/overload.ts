@@ -1,4 +1,7 @@
-/** An app that is offered five times what it can write, by ten tenants of whom one is greedy; and what a refusal costs. */
+/**
+ * Benchmarks an app that receives five times as many commands as it can commit. The commands come from ten tenants, and
+ * one of these tenants sends most of them. Also measures the CPU cost of refusing a request.
+ */
 import { Pool } from 'undici'
 import { endChild, forkChild, startNode } from '../embedded/child.ts'
 import { load } from '../embedded/load.ts'
@@ -6,15 +9,18 @@ import { comparison, inLanes, type ContenderFactory, perSecond, recordLatencies,
 import { type Sent, stream, write } from './stream.ts'
 
 const app = new URL('./app.ts', import.meta.url)
-/** Callers at once that keep the app busy, and make none wait for more than one batch. */
+/** The number of concurrent callers that keeps the app busy, while no caller waits for more than one batch. */
 const busy = 64
 const connections = 512
 const times = 5
 const tenants = 10
-/** The time in which a run is looked at again after an overload, in milliseconds. */
+/** The length of the time windows in which recovery from an overload is checked, in milliseconds. */
 const windowMs = 250
 
-/** All but the first ask for a fair share of what can be written; the first asks for all the rest. */
+/**
+ * Returns the tenant for a request number. Every tenant except tenant 0 sends its fair share of the app's capacity.
+ * Tenant 0 is greedy, and sends all remaining requests.
+ */
 const greedy = (number: number): string => `tenant-${number % (tenants * times) < tenants - 1 ? (number % (tenants * times)) + 1 : 0}`
 const alike = (number: number): string => `tenant-${number % tenants}`
 
@@ -54,7 +60,10 @@ const overload: ContenderFactory = async ({ directory, quick }) => {
   }
 }
 
-/** What the tenant beside the greedy one got that was served worst: of all that it asked for, or of a tenth of what was accepted, whichever is less. */
+/**
+ * Returns the fraction of its fair share that the worst-served tenant received, ignoring the greedy tenant. A tenant's
+ * fair share is the number of commands that it sent, or a tenth of all accepted commands, whichever is less.
+ */
 function ofFairShare(sent: readonly Sent[]): number {
   const fair = sent.filter(({ accepted }) => accepted).length / tenants
   const got = Array.from({ length: tenants - 1 }, (_, index) => {
@@ -64,7 +73,10 @@ function ofFairShare(sent: readonly Sent[]): number {
   return Math.min(...got)
 }
 
-/** When 99 of 100 commands were accepted and answered in time again: the end of the first window of which this is true. */
+/**
+ * Returns how long the app took to recover from an overload. This is the end of the first time window in which 99% of
+ * the commands were accepted and got a response within `msMax`.
+ */
 function recoveryMs(sent: readonly Sent[], msMax: number): number {
   for (let end = windowMs; ; end += windowMs) {
     const inWindow = sent.filter(({ dueMs }) => dueMs >= end - windowMs && dueMs < end)

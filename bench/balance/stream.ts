@@ -1,13 +1,19 @@
-/** Requests that come at a steady rate, whatever became of those before: so more can come than is answered. */
+/**
+ * Sends requests at a constant rate without waiting for earlier responses (an open-loop load). The rate can therefore
+ * exceed the server's capacity.
+ */
 import { setTimeout as pause } from 'node:timers/promises'
 import { randomUUID } from 'node:crypto'
 import type { Pool } from 'undici'
 
 export interface Sent {
   readonly tenant: string
-  /** When it was due, in milliseconds from the start of the stream. */
+  /** The time at which the request was scheduled to be sent, in milliseconds since the start of the stream. */
   readonly dueMs: number
-  /** From then to the answer: a client that sends late does not hide a wait. */
+  /**
+   * The milliseconds from the scheduled send time to the response. Measuring from the scheduled time ensures that a
+   * client that sends late does not hide the delay.
+   */
   readonly ms: number
   readonly accepted: boolean
 }
@@ -38,7 +44,7 @@ export async function stream(server: Pool, { perSecond, seconds, tenantOf }: Str
   return Promise.all(sent)
 }
 
-/** Resolves with whether it was accepted. */
+/** Sends one command, and resolves with true if the server accepted it. */
 export async function write(server: Pool, row: number, tenant: string): Promise<boolean> {
   const { statusCode, body } = await server.request({
     method: 'POST',

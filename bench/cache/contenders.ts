@@ -1,4 +1,4 @@
-/** Caches behind one face: ours, and three libraries as their documentation advises. */
+/** Wraps Headrace's cache and three cache libraries in a common interface. Each library is configured as its documentation recommends. */
 import { createRequire } from 'node:module'
 import { createCache as createCacheManager } from 'cache-manager'
 import { Cacheable, createKeyv, Keyv } from 'cacheable'
@@ -9,7 +9,8 @@ import { createCache } from 'headrace/cache'
 import { redisCache, redisCacheBus } from 'headrace/redis'
 import { Redis } from 'ioredis'
 
-// Its client is CommonJS, which the loader of the benches cannot import on Node 20.
+// `@keyv/redis` is loaded with `require`. Its Redis client is a CommonJS module, which the benchmarks' TypeScript loader cannot
+// import on Node 20.
 const { default: KeyvRedis } = createRequire(import.meta.url)('@keyv/redis') as typeof import('@keyv/redis')
 
 export interface BenchCache {
@@ -20,7 +21,7 @@ export interface BenchCache {
 const ttlMs = 3_600_000
 export const entriesMax = 100_000
 
-/** In process alone: none copies its values, since nobody changes them. */
+/** The caches configured to use only process memory. No cache copies its values, because the benchmark never modifies them. */
 export const inProcess = {
   headrace() {
     const cache = createCache({ ttlMs, entriesMax })
@@ -44,7 +45,7 @@ export const inProcess = {
   },
 } satisfies Record<string, () => BenchCache>
 
-/** In process and on Redis. */
+/** The caches configured with two levels: process memory and Redis. */
 export const onRedis = {
   headrace(url: string) {
     const cache = createCache({ ttlMs, store: redisCache({ url }), bus: redisCacheBus({ url }) })
@@ -53,7 +54,8 @@ export const onRedis = {
   bentocache(url: string) {
     const connection = new Redis(url)
     connection.on('error', () => {})
-    // Its types are of the client before this one; what it calls of it is the same.
+    // The types of bentocache expect the previous major version of ioredis. The methods that bentocache calls are the same in
+    // both versions.
     const untypedConnection = connection as never
     const cache = new BentoCache({
       default: 'both',

@@ -1,4 +1,7 @@
-/** One node of the stampede: a process with a cache on Redis. It asks for a key when told, and says how often it loaded. */
+/**
+ * A child process for the cache stampede benchmark, with a cache on Redis. For each message from the parent, it
+ * requests a key many times concurrently, and reports how often it loaded the value.
+ */
 import { type OnRedis, onRedis } from './contenders.ts'
 
 const [name, url] = process.argv.slice(2) as [OnRedis, string]
@@ -19,6 +22,6 @@ process.on('message', ({ key, gets }: { key: string; gets: number }) => {
 })
 process.on('SIGTERM', () => process.exit())
 
-// Its connections are up once it has asked for something.
+// Request one key before reporting readiness, so that the cache's connections are established.
 await cache.get(`start:${process.pid}`, async () => 1)
 process.send?.({ loads: 0, ms: 0 })

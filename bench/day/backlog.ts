@@ -1,7 +1,7 @@
 /**
- * What it costs others that much waits in home: a million commands behind blocked keys, a dead
- * letter that blocks each of these keys, and a million events whose topic is full. Each round
- * starts the app anew.
+ * Measures how much large backlogs in the home database slow down other commands. The backlogs are a million commands
+ * parked behind blocked keys, one dead letter that blocks each of these keys, and a million events whose topic is full.
+ * Each round restarts the app.
  */
 import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
@@ -23,7 +23,10 @@ const behindEach = 10
 const callers = 512
 const commandsPerRound = 60_000
 const callsPerRound = 50
-/** After a start the relay looks once through all events, for those of other topics. */
+/**
+ * The pause between starting the app and measuring. After a start, the relay scans all stored events once to find the
+ * events of topics that are not full.
+ */
 const settleMs = 2_500
 
 const databaseOf = (url: string | null) => (url === null ? sqlite('notes', { schema }) : postgres('notes', { url, schema }))
@@ -53,7 +56,7 @@ async function migrated(server: Shared): Promise<string> {
   return url
 }
 
-/** What autovacuum does within a minute, and would do in the time of the other contender. */
+/** Vacuums the database. Otherwise autovacuum would do this work within a minute, while the other contender is being measured. */
 async function vacuum(url: string): Promise<void> {
   const client = new pg.Client(url)
   await client.connect()

@@ -1,4 +1,4 @@
-/** `headrace backup` of a large home, beside a node that takes 1,000 orders a second. Linux only. */
+/** Benchmarks `headrace backup` of a large home database while the node processes 1,000 orders per second. Runs only on Linux. */
 import { execFile } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { rm, stat } from 'node:fs/promises'
@@ -22,26 +22,35 @@ import {
 import { spread } from '../statistics.ts'
 
 export interface BackupOptions {
-  /** A data directory of `embedded/app.ts` after `shop.fill`, on which no node runs, and the file of that app. It gets more orders. */
+  /**
+   * Returns a data directory of `embedded/app.ts` and the path of that app file. `shop.fill` must have been applied,
+   * and no node may be running on the directory. The benchmark adds more orders to the directory.
+   */
   home(workplace: BenchContext): Promise<{ readonly dataDir: string; readonly appFile: string }>
 }
 
 const ordersPerSecond = 1_000
 const connections = 256
-/** Load before each measurement, and after a copy: what the copy leaves for the node to do counts. In milliseconds. */
+/**
+ * How long the load runs before and after each measured operation, in milliseconds. The time after a copy is measured
+ * too, because a copy can leave work for the node.
+ */
 const marginMs = 1_000
 const aloneMs = 30_000
-/** A disk may be busy for a while with a copy that was deleted. */
+/** The pause after deleting a copy of the database, because the deletion can keep the disk busy for a while. */
 const settleMs = 10_000
-/** For the p99 of a usual span, which a disk that stands still now and then does not move. */
+/**
+ * The length of the intervals for which a separate p99 latency is computed. Occasional disk stalls do not affect the
+ * median of these p99 values.
+ */
 const spanMs = 5_000
 
 const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
-/** Has a process of Node.js say, as its last line, how much memory it has had at most, in KiB. */
+/** A module for `--import` that makes a Node.js process print its peak memory usage in KiB, as the last line on standard error. */
 const memoryReporter = `data:text/javascript,process.on('exit', () => console.error(process.resourceUsage().maxRSS))`
 const run = promisify(execFile)
 
-/** Copies the file `home` to `to`, which is not there. Returns what it has measured beside the time. */
+/** Copies the database file `home` to the path `to`, which must not exist yet. Returns any measurements other than the duration. */
 type Copy = (home: string, to: string, signal: AbortSignal) => Promise<Readonly<Record<string, number>>>
 
 const byBackup: Copy = async (home, to, signal) => {
@@ -75,7 +84,7 @@ export function backupComparison({ home }: BackupOptions): Comparison {
       const to = path.join(workplace.directory, 'copy')
       return {
         async run({ index, quick, signal }) {
-          // A copy takes long, and has nothing to warm up.
+          // Skip the warm-up round, because a copy takes long and gains nothing from a warm-up.
           if (index < 0) return 0
           const sample = await underLoad(url, async () => {
             const [{ size }, started] = [await stat(file), performance.now()]
@@ -83,7 +92,7 @@ export function backupComparison({ home }: BackupOptions): Comparison {
             return { ...measured, value: size / 1_000 / (performance.now() - started) }
           })
           await rm(to, { recursive: true })
-          // The disk frees the room in no time of the next contender.
+          // Sync the file system, so that the disk does not free the deleted file's space while the next contender is being measured.
           await run('sync', ['--file-system', workplace.directory])
           if (!quick) await sleep(settleMs)
           return sample
@@ -108,7 +117,10 @@ export function backupComparison({ home }: BackupOptions): Comparison {
   })
 }
 
-/** What `work` has measured, and how long orders took meanwhile. They are sent by the clock, whether earlier ones are answered or not. */
+/**
+ * Runs `work` while sending orders, and returns its measurements together with the latencies of the orders. Orders are
+ * sent at a constant rate, without waiting for earlier responses.
+ */
 async function underLoad(url: string, work: () => Promise<Sample>): Promise<Sample> {
   const pool = new Pool(url, { connections })
   const latencies = recordLatencies()

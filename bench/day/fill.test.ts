@@ -21,7 +21,10 @@ async function newShop(engine: 'sqlite' | 'postgres'): Promise<Place> {
   return place
 }
 
-/** Orders under these ids: what callers are answered, and then what home has of them, but for the time. */
+/**
+ * Submits orders with these ids. Returns the results that the callers receive, and the outcomes that home then stores,
+ * without their timestamps.
+ */
 async function ordered(place: Place, ids: readonly string[]) {
   const { app, buy } = defineShop(place)
   await app.start()
@@ -44,14 +47,14 @@ describe.for(['sqlite', 'postgres'] as const)('a home in %s', (engine) => {
       const fresh = baseIds.map((id) => `${runs}-${id}`)
       const expected = await ordered(written, fresh)
       const home = await homeAt(filled)
-      // Orders that come again have used up positions.
+      // Read the first position from the stored outcomes, because the resent orders of earlier runs have also consumed positions.
       const after = Math.min(...[...expected.stored.values()].map(({ position }) => position)) - 1
       await closing(
         fill(home, after, fresh.length, perBatch, (number) => fresh[number] as string),
         () => home.close(),
       )
       expect(expected.stored.size).toBe(fresh.length)
-      // Sent to the filled home, they are repetitions: applied again, they would have other positions.
+      // The filled home must recognise these orders as duplicates. If it applied them again, they would get different positions.
       expect(await ordered(filled, fresh)).toEqual(expected)
     })
     await fc.assert(property, { seed: 32, numRuns: repeatCount({ some: 2, all: 4 }), endOnFailure: true })

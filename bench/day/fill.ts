@@ -1,4 +1,7 @@
-/** Gives a home of the shop the outcomes of orders, without the orders: made by the code of the owner, and written by that of home. */
+/**
+ * Fills the shop's home database with the outcomes of orders, without running the orders. The outcomes are built by the
+ * owner's real code, and written by home's real code.
+ */
 import { postgres } from '../../src/databases/postgres/database.ts'
 import { sqlite } from '../../src/databases/sqlite/database.ts'
 import type { Home, StoredOutcome } from '../../src/home/contract.ts'
@@ -8,7 +11,7 @@ import { outcomeOf, scopedId } from '../../src/owner/outcome.ts'
 import { digestOfJson } from '../../src/std/json/json-digest.ts'
 import { buyerOf, buyers, postgresSchema, schemas } from '../embedded/shop.ts'
 
-/** A data directory of the shop; with a url, its home is in that database. */
+/** The location of the shop's data: a data directory and, if `url` is set, the PostgreSQL database that is used as home. */
 export interface Place {
   readonly dataDir: string
   readonly url?: string | undefined
@@ -17,7 +20,7 @@ export interface Place {
 export const orderOf = (number: number) => ({ sku: 'hot', buyer: buyerOf(number), quantity: 1 })
 const digests = Array.from({ length: buyers }, (_, number) => digestOfJson(orderOf(number)))
 
-/** What `work` gives; `close` runs also when it fails. */
+/** Returns the result of `work`, and calls `close` afterwards, even if `work` fails. */
 export async function closing<T>(work: Promise<T>, close: () => Promise<unknown>): Promise<T> {
   try {
     return await work
@@ -33,7 +36,10 @@ export function homeAt({ dataDir, url }: Place): Promise<Home> {
   return openHome({ app: 'bench', dataDir, databases: [shop], home: 'shop', queue: null, ...times })
 }
 
-/** Orders 0 to `count`, under the ids that `idOf` gives, in batches of `perBatch`. `after` is the last position of home; returns the new one. */
+/**
+ * Stores the outcomes of `count` orders in batches of `perBatch`, with the ids that `idOf` returns. `after` is the last
+ * command position that home has used. Returns the new last position.
+ */
 export async function fill(home: Home, after: number, count: number, perBatch: number, idOf: (number: number) => string): Promise<number> {
   let committing: Promise<unknown> = Promise.resolve()
   for (let first = 0; first < count; first += perBatch) {

@@ -1,4 +1,7 @@
-/** The index of ids alone, as a command uses it: the id is hashed, looked up and added, and the oldest expires. */
+/**
+ * Benchmarks the in-memory index of command ids in isolation. As for a real command, each new id is hashed, looked up
+ * and added, and the oldest id expires.
+ */
 import { randomFillSync, randomUUID } from 'node:crypto'
 import { createFingerprinter, FingerprintIndex } from '../../dist/home/fingerprint-index.js'
 import { type Comparison, comparison, type ContenderFactory } from '../harness.ts'
@@ -21,7 +24,7 @@ function ofSize(size: number): ContenderFactory {
     }
     while (load.finish());
     const fingerprintOf = createFingerprinter(randomUUID())
-    // In all, long enough for every part to be rebuilt.
+    // All rounds together add enough ids for every shard of the index to be rebuilt.
     const count = Math.max(workplace.quick ? 10_000 : 1_000_000, ids / 60)
     return {
       async run() {

@@ -1,4 +1,7 @@
-/** Homes of the shop that remember so many ids. To fill one takes minutes, so each is made once, and serves several comparisons. */
+/**
+ * Creates home databases for the shop app that store a given number of command ids. Filling a database takes minutes,
+ * so each database is created once and reused by several comparisons.
+ */
 import { randomUUID } from 'node:crypto'
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,7 +13,7 @@ import type { BenchContext } from '../harness.ts'
 import { fillShop, newPostgres } from '../servers/database.ts'
 import { closing, fill, homeAt, type Place } from './fill.ts'
 
-/** A sanity run has this share of the ids. */
+/** The fraction of the ids that a `--quick` run uses. */
 const quickShare = 1 / 500
 
 export const idsOf = (ids: number, { quick }: Pick<BenchContext, 'quick'>): number => (quick ? ids * quickShare : ids)
@@ -47,14 +50,17 @@ export const fileWith = memoized(async (ids): Promise<Place> => {
   const { app, fill: stock } = defineShop(place)
   await app.start()
   await closing(app.submit(stock, {}), () => app.stop())
-  // As many as a page of ids has when batches are small.
+  // Use batches of 4,096 ids, because a stored page of ids has this size when real batches are small.
   await filled(place, ids, 4_096)
   return place
 })
 
 let server: Promise<Server> | null = null
 
-/** All on one server, so that they share its log and its cache. */
+/**
+ * Returns a PostgreSQL home database that stores the given number of ids. All these databases are on one server, so
+ * that they share its write-ahead log and its cache.
+ */
 export const serverWith = memoized(async (ids): Promise<Place & { readonly url: string }> => {
   server ??= newPostgres()
   const { url: first } = await server
@@ -62,7 +68,7 @@ export const serverWith = memoized(async (ids): Promise<Place & { readonly url: 
   await queryValue(first, `create database ids_${ids}`)
   await fillShop(place.url)
   await filled(place, ids, 8_192)
-  // What autovacuum has done in a day, and would do in the time of another contender.
+  // Do the work that autovacuum would have done over a day. Otherwise autovacuum would run while another contender is being measured.
   await queryValue(place.url, 'vacuum (freeze, analyze)')
   return place
 })
@@ -73,7 +79,7 @@ export async function stopServer(): Promise<void> {
   await (await started)?.stop()
 }
 
-/** The first value of the answer. */
+/** Runs a SQL statement, and returns the first column of its first row. */
 export async function queryValue(url: string, text: string): Promise<unknown> {
   const client = new pg.Client(url)
   await client.connect()

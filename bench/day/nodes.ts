@@ -1,4 +1,8 @@
-/** `headrace start` on homes that remember much, against an empty one: orders by `wrk`, starts after a kill, the log, clean-up. Linux only. */
+/**
+ * Compares `headrace start` on home databases that store millions of ids with an empty home database. Measures the
+ * order throughput with `wrk`, the startup time after a kill, the growth of the write-ahead log, and the deletion of
+ * expired ids. Runs only on Linux.
+ */
 import { execFileSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
@@ -11,11 +15,14 @@ import { type Comparison, comparison, type FigureOptions, type ContenderFactory,
 import { closing, fill, homeAt, orderOf, type Place } from './fill.ts'
 import { queryValue, fileWith, idsOf, serverWith, stopServer } from './homes.ts'
 
-/** With outcomes as large as those that home was filled with: PostgreSQL would put each smaller one into the gap of an old page. */
+/**
+ * Sends orders with long ids, so that their outcomes are as large as the outcomes that home was filled with. PostgreSQL
+ * would store smaller outcomes in the free space of old pages.
+ */
 const ordersFor = ({ url, child }: Node, seconds: number): Promise<Sample> =>
   load({ url, route: '/commands/order.buy', connections: 64, seconds, pid: child.pid as number, longIds: true })
 
-/** A number of /proc about the owner of a node. */
+/** Reads a number from /proc for the owner process of a node. */
 function ofOwner({ child }: Node, file: 'status' | 'io', name: string): number {
   const [owner] = childrenOf(child.pid as number)
   return Number(new RegExp(`^${name}:\\s+(\\d+)`, 'm').exec(readFileSync(`/proc/${owner}/${file}`, 'utf8'))?.[1])
@@ -41,7 +48,7 @@ async function order({ url }: Node): Promise<void> {
   if (response.status !== 200) throw new Error(`an order was answered with ${response.status}: ${await response.text()}`)
 }
 
-/** A node that runs on, and takes orders for a second in each round. */
+/** Returns a contender whose node stays up between rounds, and processes orders for one second in each round. */
 function running(homeWith: (ids: number) => Promise<Place>, size: number): ContenderFactory {
   return async (workplace) => {
     const { dataDir, url } = await homeWith(idsOf(size, workplace))
@@ -73,7 +80,7 @@ function startsInFile(size: number): ContenderFactory {
     }
     return {
       async run() {
-        // The kernel forgets what it has cached of the file.
+        // Drop the database file from the kernel's page cache, to measure a cold start.
         execFileSync('dd', [`if=${file}`, 'iflag=nocache', 'count=0', 'status=none'])
         return { coldMs: await startMs(), value: await startMs(), diskBytes: statSync(file).size / ids }
       },
@@ -81,7 +88,7 @@ function startsInFile(size: number): ContenderFactory {
   }
 }
 
-/** What the server logs for an outcome with a random id, right after a checkpoint. */
+/** Returns how many bytes PostgreSQL writes to its write-ahead log per outcome with a random id, directly after a checkpoint. */
 async function logOfOutcome(place: { readonly dataDir: string; readonly url: string }, count: number): Promise<number> {
   const home = await homeAt(place)
   await queryValue(place.url, 'checkpoint')
@@ -93,10 +100,13 @@ async function logOfOutcome(place: { readonly dataDir: string; readonly url: str
   return Number(await queryValue(place.url, `select pg_current_wal_insert_lsn() - '${before}'`)) / count
 }
 
-/** An owner sorts in what it has read for less than this, in milliseconds. */
+/**
+ * The time without a query after which the owner is assumed to have loaded all ids, in milliseconds. Between two
+ * queries, the owner needs less time than this to index the ids that it has read.
+ */
 const readPauseMs = 3_000
 
-/** Returns when, by `performance.now()`, a session read ids for the last time. */
+/** Waits until no database session is loading ids any more. Returns the time of the last such query, as a value of `performance.now()`. */
 async function untilRead(url: string): Promise<number> {
   const reads = `select max(case state when 'active' then clock_timestamp() else state_change end)::text from pg_stat_activity
     where datname = current_database() and query ~ 'int8send|join .*headrace_id_page' and pid <> pg_backend_pid()`
@@ -183,7 +193,7 @@ export function onSqlite(): Comparison[] {
   ]
 }
 
-/** The second comparison stops the server. */
+/** Returns the two comparisons on PostgreSQL. The second comparison stops the shared PostgreSQL server. */
 export function onPostgres(): Comparison[] {
   const sizes = [0, 1e6, 30e6]
   const figures = sizes.map(nameOf).flatMap((of) => [
@@ -203,7 +213,10 @@ export function onPostgres(): Comparison[] {
   ]
 }
 
-/** All ids of the largest file have expired at once. It loses them, so this comes last. */
+/**
+ * Measures the throughput while all ids in the largest SQLite home expire at once. This comparison deletes those ids,
+ * so it must be the last to use that file.
+ */
 export function cleanUp(): Comparison {
   const withRetention =
     (ms: number): ContenderFactory =>

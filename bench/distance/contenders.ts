@@ -1,8 +1,8 @@
 /**
- * The servers under load. Each server has its own database.
+ * Starts the servers that the distance benchmark measures. Each server has its own database.
  *
- * After every turn, the database must contain exactly the commands that were acknowledged, and its sums must agree.
- * Otherwise the benchmark fails.
+ * After every measurement, the database must contain exactly the commands that were acknowledged, and its totals must
+ * be consistent. Otherwise the benchmark fails.
  */
 import { writeFileSync } from 'node:fs'
 import path from 'node:path'
@@ -22,7 +22,10 @@ interface Running {
   close(): Promise<void>
 }
 
-/** Returns a contender that sends requests to a route. All contenders from one such function share a server. */
+/**
+ * A function that creates a contender, which sends requests to the given route. All contenders that the same function
+ * creates share one server.
+ */
 export type Contenders = (route: string, connections: number, seconds: number) => ContenderFactory
 
 function contendersOf(workload: Workload, start: (workplace: BenchContext) => Promise<Running>): Contenders {

@@ -1,4 +1,4 @@
-/** The inputs of the commands. Headrace and the pool validate them with the same schemas. */
+/** The input schemas of the benchmark's commands. Headrace and the hand-written server in pool.ts validate inputs with the same schemas. */
 import { z } from 'zod'
 
 export const orderInput = z.object({ sku: z.string(), buyer: z.string(), quantity: z.int().min(1) })

@@ -47,7 +47,7 @@ async function newOrder(execute: Execute, { warehouse, district, customer, lines
     [warehouse, district, customer],
   )
   if (rates === undefined) return reject('customer-unknown')
-  // Locking the stock in the order of the items prevents deadlocks.
+  // Locking the stock rows in the order of their item ids prevents deadlocks.
   const taken = await execute(
     `take-stock-${district}`,
     `with line as (

@@ -1,4 +1,4 @@
-/** A private PostgreSQL server with default durability, behind a relay that adds a millisecond to each round trip. */
+/** Starts a private PostgreSQL server with default durability, behind a TCP relay that adds a millisecond to each round trip. */
 import { execFile } from 'node:child_process'
 import path from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -8,13 +8,16 @@ import { type Server, startPostgres } from '../../src/dev-servers/test-support/s
 import { startServer } from '../../src/dev-servers/server-process.ts'
 import { type ContenderFactory, shared, timedInLanes } from '../harness.ts'
 
-/** The relay's two wake-ups take another 0.1 to 0.3 ms per round trip, so the relay adds about a millisecond in all. */
+/**
+ * The delay that the TCP relay adds in each direction. Waking up the relay twice takes another 0.1 to 0.3 ms, so a
+ * round trip is delayed by about a millisecond in total.
+ */
 const oneWayDelayUs = 400
 
 export interface Database {
-  /** The URL for the contenders. */
+  /** The database URL that goes through the delaying relay. The measured servers use this URL. */
   readonly relayedUrl: string
-  /** The URL for setting up and verifying the data. */
+  /** The database URL that bypasses the delaying relay. It is used to set up and verify the data. */
   readonly directUrl: string
 }
 
@@ -46,13 +49,13 @@ export async function withClient<Result>(url: string, work: (client: pg.Client) 
   }
 }
 
-/** The median time of `select 1`. */
+/** Returns the median duration of `select 1`, in milliseconds. */
 async function roundTripMs(url: string): Promise<number> {
   const { p50Ms } = await withClient(url, (client) => timedInLanes(300, 1, () => client.query('select 1')))
   return p50Ms as number
 }
 
-/** All contenders of a comparison share the server, and each of their programs has its own database. */
+/** The PostgreSQL server and its delaying relay, which all contenders of a comparison share. Each measured program has its own database. */
 export const distantPostgres = shared(async () => {
   const server = await startPostgres({ args: ['-c', 'shared_buffers=512MB', '-c', 'max_wal_size=4GB'] })
   const relay = await startRelay(server).catch(async (error: unknown) => {
@@ -67,7 +70,8 @@ export const distantPostgres = shared(async () => {
       await withClient(server.url, (client) => client.query(`create database ${name}`))
       await withClient(directUrl, async (client) => {
         await client.query(setupSql)
-        // An empty table is not analysed. Otherwise PostgreSQL would cache plans that scan the whole table while it grows.
+        // Analyse only tables that have rows. With statistics for an empty table, PostgreSQL would cache plans that scan the
+        // whole table while it grows.
         const filled = await client.query('select relname from pg_stat_user_tables where pg_relation_size(relid) > 0')
         for (const { relname } of filled.rows) await client.query(`vacuum analyze ${relname}`)
         // The checkpoint keeps the writes of the setup out of the measured rounds.

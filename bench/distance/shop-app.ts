@@ -1,4 +1,7 @@
-/** The same order in each of the three forms of a command. The database is PostgreSQL at BENCH_URL, or else SQLite. */
+/**
+ * Implements the same order in the three forms of a command: `tables`, load/decide/save, and `run` with `databases`.
+ * The database is PostgreSQL if BENCH_URL is set, and SQLite otherwise.
+ */
 import { accept, command, defineApp, reject, table } from 'headrace'
 import { postgres } from 'headrace/postgres'
 import { sqlite } from 'headrace/sqlite'

@@ -1,4 +1,7 @@
-/** TPC-C's NewOrder and Payment as commands with `tables`, on PostgreSQL at BENCH_URL. Decimal columns are strings. */
+/**
+ * Implements TPC-C's NewOrder and Payment transactions as commands with `tables`, on the PostgreSQL database at
+ * BENCH_URL. Decimal columns are represented as strings.
+ */
 import { accept, command, defineApp, reject, table } from 'headrace'
 import { postgres } from 'headrace/postgres'
 import { newOrderInput, paymentInput } from './inputs.ts'
@@ -86,7 +89,7 @@ const payment = command('tpcc.payment', {
         ? tables.customers.find({ w_id, d_id, last_name: named })
         : tables.customers.get({ w_id, d_id, c_id: named }).then((customer) => (customer === null ? [] : [customer])),
     ])
-    // Of several customers with the same last name, TPC-C takes the middle one by first name.
+    // If several customers have the same last name, TPC-C sorts them by first name and selects the middle customer.
     const customer = matches.toSorted((a, b) => (a.first_name < b.first_name ? -1 : 1))[(matches.length - 1) >> 1]
     if (warehouse === null || district === null || customer === undefined) return reject('customer-unknown')
     const { c_id } = customer

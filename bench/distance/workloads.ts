@@ -1,13 +1,16 @@
-/** The data of the two workloads: their tables, their initial rows, and the sums that must agree with the acknowledged commands. */
+/** Defines the shop and TPC-C workloads: their tables, their initial rows, and the totals that must match the acknowledged commands. */
 
 export interface Workload {
   /** The Headrace app that serves the workload. */
   readonly app: URL
   /** The settings for requests.lua. */
   readonly settings: Readonly<Record<string, string | number>>
-  /** Creates and fills the tables. */
+  /** The SQL that creates and fills the tables. */
   readonly setupSql: string
-  /** Returns one row. Its column `commands` counts the applied commands, and all other columns must be zero. */
+  /**
+   * A query that checks the data and returns one row. The column `commands` counts the applied commands, and all other
+   * columns must be zero.
+   */
   readonly verificationSql: string
 }
 
@@ -16,7 +19,7 @@ const buyers = 100_000
 const initialAmount = 1_000_000_000
 const price = 5
 
-/** SQLite has no generate_series. */
+/** Returns a recursive SQL `with` clause for the numbers from 1 to `count`, because SQLite has no generate_series. */
 const numbersUpTo = (count: number): string =>
   `with recursive numbers (n) as (select 1 union all select n + 1 from numbers where n < ${count})`
 

@@ -1,4 +1,4 @@
-/** Runs wrk with requests.lua. Unlike a plain run of wrk, this leaves no request without a response. */
+/** Runs wrk with requests.lua. Unlike a plain run of wrk, this run waits for the response to every request that it has sent. */
 import { spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
@@ -21,7 +21,7 @@ export interface LoadOptions {
 export interface LoadResult {
   /** Responses per second in the measured period. */
   readonly perSecond: number
-  /** All commands that were acknowledged as committed, also before and after the measured period. */
+  /** The number of commands that were acknowledged as committed, including those before and after the measured period. */
   readonly committed: number
   readonly p50Ms: number
   readonly p99Ms: number
@@ -48,7 +48,7 @@ export async function runWrk({ url, route, connections, seconds, settings, signa
     if (!line.startsWith('{')) return
     const isFirst = Object.keys(reported).length === 0
     Object.assign(reported, JSON.parse(line))
-    // A script cannot end wrk's run, but an interrupt does.
+    // A Lua script cannot terminate wrk, so send SIGINT when the script has reported its result.
     if (isFirst) wrk.kill('SIGINT')
   })
   await once(wrk, 'close')

@@ -1,4 +1,7 @@
-/** The app of the bench as `headrace start` takes it; BENCH_FILES says over how many SQLite files, and BENCH_URL in which PostgreSQL database. */
+/**
+ * The benchmark's shop app, as a module for `headrace start`. BENCH_FILES sets the number of SQLite files (1 or 3).
+ * BENCH_URL selects a PostgreSQL database instead.
+ */
 import { defineShop } from './shop.ts'
 
 export default defineShop({ files: process.env['BENCH_FILES'] === '3' ? 3 : 1, url: process.env['BENCH_URL'] }).app

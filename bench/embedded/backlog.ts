@@ -1,6 +1,6 @@
 /**
- * A process that takes a backlog of commands, all of them on disk behind a key
- * that is blocked, and then drains it. Tells its rates and the most memory it had.
+ * A child process that builds up a backlog of commands on disk behind a blocked key, and then unblocks the key and
+ * drains the backlog. It reports both rates and its peak memory usage to the parent.
  */
 import { setTimeout as pause } from 'node:timers/promises'
 import { inLanes } from '../harness.ts'

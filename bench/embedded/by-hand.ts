@@ -1,7 +1,6 @@
 /**
- * What a user would write without Headrace, on the same driver and one file with
- * synchronous=FULL: a transaction for each order, or a loop over batches. An id
- * that comes again is refused by its primary key.
+ * The baseline that a user would write without Headrace: either one transaction per order, or a loop over batches. It
+ * uses the same SQLite driver, and one file with synchronous=FULL. A primary key rejects duplicate ids.
  */
 import path from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
@@ -48,7 +47,7 @@ export function openByHand(directory: string) {
   }
 
   return {
-    /** One batch, written the way a careful hand would write it. */
+    /** Applies a batch of orders in one transaction, as carefully written application code would. */
     apply(batch: readonly Order[]): string[] {
       const bodies: string[] = []
       atOnce(() => {

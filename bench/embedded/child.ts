@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 
-/** Starts a TypeScript file of this folder as a process, and waits for its first message. */
+/** Runs a TypeScript file as a child process, and waits for its first message. The path is relative to this folder. */
 export async function forkChild<Message>(
   file: string,
   args: readonly string[],
@@ -39,11 +39,11 @@ export async function endChild(child: ChildProcess): Promise<void> {
 export interface Node {
   readonly child: ChildProcess
   readonly url: string
-  /** From the start of the command line to its first answer, in milliseconds. */
+  /** The time from launching `headrace start` to the node's first HTTP response, in milliseconds. */
   readonly startMs: number
 }
 
-/** Runs `headrace start` on an app, by default that of this folder. */
+/** Runs `headrace start` on an app, and waits until the node is ready. The default app is app.ts in this folder. */
 export async function startNode(
   dataDir: string,
   environment: Readonly<Record<string, string>> = {},

@@ -1,4 +1,7 @@
-/** A server without Headrace, as a process of its own: a route that only answers, and routes with one transaction a request. */
+/**
+ * A baseline Fastify server without Headrace, which runs as a child process. One route responds without doing any work.
+ * The other routes run one transaction per request.
+ */
 import { fastify } from 'fastify'
 import { openByHand, type Order } from './by-hand.ts'
 

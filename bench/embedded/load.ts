@@ -1,4 +1,4 @@
-/** Load from `wrk`, which leaves the cores to the server; and what the processes of the server cost. */
+/** Generates HTTP load with `wrk`, which leaves most of the CPU to the server. Also measures the CPU time of the server's processes. */
 import { execFile } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
@@ -11,24 +11,33 @@ export interface LoadOptions {
   readonly route: string
   readonly connections: number
   readonly seconds: number
-  /** Of the process that answers. */
+  /** The id of the process that serves the HTTP requests. */
   readonly pid: number
-  /** Of the node that it sends requests on to, whose first child is `behindUs`. */
+  /**
+   * The process id of the node to which the server forwards requests. The CPU time of that node's first child process
+   * is reported as `behindUs`.
+   */
   readonly behind?: number
-  /** Each request has so many orders, as NDJSON. Default: one, as JSON. */
+  /** The number of orders in each request, sent as NDJSON. Default: one order, sent as JSON. */
   readonly lines?: number
-  /** All are to be refused. Default: all are to be answered with 2xx. */
+  /** If true, the server is expected to refuse the requests. By default, every response must have a 2xx status. */
   readonly refused?: boolean
-  /** Ids are no shorter than a UUID. Default: about 14 characters. */
+  /** If true, command ids are at least as long as a UUID. By default, they have about 14 characters. */
   readonly longIds?: boolean
-  /** An answer that takes longer fails the run. Default: 2. */
+  /** The response timeout in seconds. A slower response fails the run. Default: 2. */
   readonly responseSecondsMax?: number
 }
 
-/** Load before what is measured, in seconds: while the others had their turn, V8 has forgotten what it had compiled. */
+/**
+ * The duration of the warm-up load before each measurement, in seconds. V8 discards a server's compiled code while the
+ * other contenders run.
+ */
 const warmSeconds = 2
 
-/** Requests a second, their latencies, and the CPU that a request costs the process that answers and its first child, in microseconds. */
+/**
+ * Runs the load, and returns the requests per second and their latencies. Also returns the CPU time per request, in
+ * microseconds, of the HTTP server process and of its first child process.
+ */
 export async function load(options: LoadOptions): Promise<Sample> {
   if (options.seconds > 1) await measured({ ...options, seconds: warmSeconds })
   return measured(options)
@@ -50,7 +59,7 @@ async function measured(options: LoadOptions): Promise<Sample> {
   const [edge = 0, owner = 0, other = 0] = processes.map((each, index) => cpuMsOf(each) - (before[index] as number))
   const requests = Number(/(\d+) requests in/.exec(stdout)?.[1])
   const refusals = Number(/Non-2xx or 3xx responses: (\d+)/.exec(stdout)?.[1] ?? 0)
-  // The first may have been taken.
+  // If refusals are expected, the first request may still have been accepted.
   if (/Socket errors/.test(stdout) || (refused ? refusals < requests - 1 : refusals > 0))
     throw new Error(`${route} did not answer all as expected:\n${stdout}`)
   return {

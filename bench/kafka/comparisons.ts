@@ -1,9 +1,10 @@
 /**
- * Orders through Kafka against orders over HTTP and a consumer by hand; events against the client alone.
+ * Compares orders that Headrace reads from Kafka with orders over HTTP, and with a hand-written consumer. Also compares
+ * Headrace's event publishing with the plain Kafka client.
  *
- * One broker shares the cores with the contenders. Whatever uses the client runs in a process of its own,
- * on Node.js 22 where this one is older. The orders of a round are published in one transaction, so that
- * all of them wait when the clock starts, and their producer takes no core.
+ * One broker shares the CPU cores with the contenders. All code that uses the Kafka client runs in child processes, on
+ * Node.js 22 if the current Node.js is older. The orders of a round are published in one transaction. They are
+ * therefore all available when the measurement starts, and their producer uses no CPU during the measurement.
  */
 import { randomUUID } from 'node:crypto'
 import { kafkaArtifacts, startKafka } from '../../src/dev-servers/kafka.ts'
@@ -14,7 +15,7 @@ import { load } from '../embedded/load.ts'
 import { type Comparison, comparison, type ContenderFactory, shared } from '../harness.ts'
 import type { Task } from './tasks.ts'
 
-/** None, and a line that says why, where Kafka cannot run. */
+/** Returns the Kafka comparisons. If Kafka cannot run on this machine, prints the reason and returns an empty list. */
 export function kafkaComparisons(): Comparison[] {
   const missing = javaMissing(kafkaArtifacts)
   const node = missing === null ? nodeForKafka() : null

@@ -1,4 +1,7 @@
-/** A process of the Kafka bench, with a topic of its own. It answers each task with its rate a second. */
+/**
+ * A child process of the Kafka benchmark, with its own topic. It runs each task that the parent sends, and replies with
+ * the measured rate per second.
+ */
 import { randomUUID } from 'node:crypto'
 import { on } from 'node:events'
 import { join } from 'node:path'
@@ -17,13 +20,13 @@ import { inLanes, perSecond } from '../harness.ts'
 export interface Task {
   readonly name: keyof typeof tasks
   readonly count: number
-  /** Of the node, where one takes part. */
+  /** The URL of the Headrace node, for tasks that use a node. */
   readonly url: string
 }
 
 const [kafka = '', directory = '', topic = ''] = process.argv.slice(2)
 const bootstrapBrokers = [new URL(kafka).host]
-/** As the relay has them. */
+/** The number of events that are published in one Kafka transaction. Headrace's relay uses the same number. */
 const pageEvents = 1_000
 
 function once<T>(make: () => T): () => T {
@@ -33,7 +36,7 @@ function once<T>(make: () => T): () => T {
 
 const writer = once(() => kafkaLog({ url: kafka, timeoutMs: 60_000 }))
 
-/** Returns the id of the last one. They have one key, and so one partition. */
+/** Publishes `count` orders, and returns the id of the last order. All orders have the same key, so they go to the same partition. */
 async function publishOrders(count: number): Promise<string> {
   const run = randomUUID().slice(0, 8)
   const orders = Array.from({ length: count }, (_, index) => ({
@@ -52,7 +55,7 @@ async function throughHeadrace({ count, url }: Task): Promise<number> {
   const applied = async (id: string): Promise<void> => {
     while (!(await (await fetch(`${url}/outcomes/order.buy/${id}`)).text()).includes('"committed"')) await pause(20)
   }
-  // As the load over HTTP does: V8 has forgotten what it had compiled.
+  // Warm up first, as the HTTP load does, because V8 has discarded its compiled code while other contenders ran.
   await applied(await publishOrders(count / 4))
   const last = await publishOrders(count)
   return perSecond(count, () => applied(last))
@@ -64,7 +67,10 @@ const consumed = once(async () => {
   return { messages: stream[Symbol.asyncIterator](), floor: openByHand(directory) }
 })
 
-/** The id in the table of outcomes makes a message harmless that comes again, so offsets are committed only now and then. */
+/**
+ * Measures a hand-written consumer that runs one transaction per message. The outcome table stores each id, so a
+ * redelivered message is harmless. Offsets are therefore committed only periodically.
+ */
 async function byHand({ count }: Task): Promise<number> {
   await publishOrders(count + 1)
   const { messages, floor } = await consumed()
@@ -81,7 +87,10 @@ const eventOf = (index: number) => ({
   message: { order: `order-${index}`, sku: 'hot', buyer: buyerOf(index), quantity: 1 },
 })
 
-/** Events gather in home while their log is away. The next start publishes them, and forgets them. */
+/**
+ * Measures Headrace's event relay. Events accumulate in home while Kafka is unreachable. After a restart, the app
+ * publishes the events and deletes them from home.
+ */
 async function relay({ count }: Task): Promise<number> {
   const emit = command('emit', {
     input: z.int(),
@@ -105,7 +114,7 @@ async function relay({ count }: Task): Promise<number> {
   return rate
 }
 
-// By default it sleeps a second whenever the last transaction has not ended yet.
+// Use a short retry delay. By default, the Kafka producer sleeps for a second whenever its previous transaction has not finished yet.
 const producer = once(
   () =>
     new Producer({
@@ -132,7 +141,7 @@ function rowsOf(count: number): Row[] {
   })
 }
 
-/** One transaction, with a note of how far it has come. */
+/** Publishes the rows in one Kafka transaction, together with a record of the publisher's progress. */
 async function publishPage(rows: readonly Row[], note: number): Promise<void> {
   const messages = rows.map(({ key, id, value }) => ({ topic, key, value, headers: { id } }))
   const transaction = await producer().beginTransaction()
@@ -140,7 +149,7 @@ async function publishPage(rows: readonly Row[], note: number): Promise<void> {
   await transaction.commit()
 }
 
-/** Its events come from memory, and it has nothing to forget. */
+/** Measures the plain Kafka client. Its events come from memory, so it has no stored events to delete. */
 function bareClient({ count }: Task): Promise<number> {
   const rows = rowsOf(count)
   return perSecond(count, async () => {
@@ -148,7 +157,10 @@ function bareClient({ count }: Task): Promise<number> {
   })
 }
 
-/** The same from a table, whose rows are deleted when they are published. */
+/**
+ * Measures the plain Kafka client with a hand-written outbox. Events are read from a SQLite table, and deleted after
+ * they are published.
+ */
 async function outbox({ count }: Task): Promise<number> {
   const database = new DatabaseSync(join(directory, `${randomUUID()}.sqlite`))
   database.exec('pragma journal_mode = wal; pragma synchronous = full; create table outbox (n integer primary key, key, id, value); begin')

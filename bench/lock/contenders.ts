@@ -1,4 +1,7 @@
-/** Locks on one Redis server, behind one face: ours, and two libraries as their documentation shows them. */
+/**
+ * Wraps Headrace's locks and two lock libraries in a common interface, on one Redis server. Each library is used as its
+ * documentation shows.
+ */
 import { Redis } from 'ioredis'
 import { Mutex } from 'redis-semaphore'
 import { createLock, IoredisAdapter } from 'redlock-universal'
@@ -7,7 +10,7 @@ import { createLocks } from 'headrace/lock'
 import { type Server, startRedis } from '../../src/dev-servers/test-support/servers.ts'
 
 export interface BenchLocks {
-  /** Takes a key, waiting as long as it takes; resolves with the way to give it back. */
+  /** Waits until the lock on the key is acquired. Resolves with a function that releases the lock. */
   take(key: string): Promise<() => Promise<unknown>>
   close(): Promise<void>
 }
@@ -44,7 +47,8 @@ export const contenders = {
     const adapter = new IoredisAdapter(client)
     return {
       async take(key) {
-        // Its fastest form, polling at the pace of the other library: ten times as often as by default.
+        // Use the fastest mode of redlock-universal. It polls at the same interval as redis-semaphore, which is ten times as
+        // often as its default.
         const lock = createLock({ adapter, key, ttl: ttlMs, retryAttempts: waitMs / 10, retryDelay: 10, performance: 'lean' })
         const handle = await lock.acquire()
         return () => lock.release(handle)
@@ -54,7 +58,7 @@ export const contenders = {
   },
 } satisfies Record<string, OpenLocks>
 
-/** One server for all contenders of a comparison. */
+/** Returns a Redis server that all contenders of a comparison share. */
 export function sharedRedis() {
   let users = 0
   let running: Promise<Server> | null = null
@@ -67,11 +71,12 @@ export function sharedRedis() {
       admin ??= new Redis(server.url)
       return server.url
     },
-    /** Calls that clients made since the server started; not those that scripts make inside. */
+    /** Returns the number of commands that clients have sent since Redis started. Commands that run inside Lua scripts are not counted. */
     async calls(): Promise<number> {
       const info = (await admin?.info('commandstats')) ?? ''
       const counted = [...info.matchAll(/^cmdstat_(set|get|eval|evalsha):calls=(\d+)/gm)]
-      // SET and GET inside of scripts are counted too, but no contender's script sends SET; theirs read with GET.
+      // Redis also counts the SET and GET commands inside scripts. No contender's script uses SET, but the libraries' scripts use
+      // GET, so GET is excluded.
       return counted.filter(([, name]) => name !== 'get').reduce((sum, [, , calls]) => sum + Number(calls), 0)
     },
     async leave(): Promise<void> {

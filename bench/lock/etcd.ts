@@ -1,4 +1,7 @@
-/** A lock on etcd, taken and given back, beside the two transactions that any lock there needs, sent on a bare HTTP/2 connection. */
+/**
+ * Measures acquiring and releasing a Headrace lock on etcd. The baseline sends the two transactions that any etcd lock
+ * needs, over a plain HTTP/2 connection.
+ */
 import { connect } from 'node:http2'
 import { etcdLocks } from 'headrace/etcd'
 import { createLocks } from 'headrace/lock'
@@ -6,7 +9,7 @@ import { etcdctl, type Server, startEtcd } from '../../src/dev-servers/test-supp
 import { comparison, type ContenderFactory, perSecond, recordLatencies } from '../harness.ts'
 import type { BenchLocks } from './contenders.ts'
 
-/** A field of protobuf with a length, of fewer than 16384 bytes. */
+/** Encodes a length-delimited protobuf field. Its content must be shorter than 16384 bytes. */
 function field(number: number, ...parts: readonly (string | Buffer)[]): Buffer {
   const bytes = Buffer.concat(parts.map((part) => Buffer.from(part)))
   const length = bytes.length < 128 ? [bytes.length] : [(bytes.length % 128) + 128, bytes.length >> 7]
@@ -20,7 +23,10 @@ function varint(number: number, value: bigint): Buffer {
   return Buffer.from([...bytes, Number(rest)])
 }
 
-/** Creates the key under a lease if it is absent; deletes it if it is still ours. */
+/**
+ * Returns a minimal lock on etcd. Acquiring creates the key under a lease if the key does not exist. Releasing deletes
+ * the key if it still has this holder's value.
+ */
 async function bare(server: Server): Promise<BenchLocks> {
   const lease = BigInt(`0x${(await etcdctl(server, 'lease', 'grant', '3600')).split(' ')[1]}`)
   const session = connect(`http://127.0.0.1:${server.port}`)
@@ -34,7 +40,7 @@ async function bare(server: Server): Promise<BenchLocks> {
         .on('data', (piece: Buffer) => pieces.push(piece))
         .on('error', reject)
         .on('end', () => {
-          // After the frame's head and the header of the answer stands its field 2, `succeeded`.
+          // Field 2 of the response, `succeeded`, follows the gRPC frame prefix and the response header.
           const response = Buffer.concat(pieces)
           if (response[7 + (response[6] ?? 0)] === 2 * 8) resolve()
           else reject(new Error('a bare transaction has failed'))
@@ -63,7 +69,10 @@ async function headrace({ url }: Server): Promise<BenchLocks> {
   }
 }
 
-/** Each caller takes and gives back keys of its own. Each contender has one member, which syncs to the disk of the repository. */
+/**
+ * Compares the etcd locks without contention: each caller acquires and releases its own keys. Each contender has a
+ * single etcd member, which syncs its log to the disk that holds the repository.
+ */
 export function onEtcd(callers: number) {
   const opening =
     (open: (server: Server) => Promise<BenchLocks>): ContenderFactory =>

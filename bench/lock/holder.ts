@@ -1,4 +1,4 @@
-/** Takes a lock, says so, and holds it until it is killed: `holder.ts URL KEY TTL`. */
+/** A child process that acquires a lock, prints `held`, and holds the lock until the process is killed. Usage: `holder.ts URL KEY TTL`. */
 import { redisLocks } from 'headrace/redis'
 import { createLocks } from 'headrace/lock'
 

@@ -1,4 +1,4 @@
-/** A shop whose old endpoint and whose command lock the same rows in opposite orders. */
+/** A shop in which a legacy endpoint and a Headrace command lock the same rows in opposite order. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { accept, command, defineApp } from 'headrace'
 import { mysql } from 'headrace/mysql'
@@ -11,19 +11,22 @@ export interface Shape {
   readonly form: 'fast' | 'plain'
   readonly products: number
   readonly customers: number
-  /** Connections of the old endpoint, and how long it pauses between two statements. */
+  /** The number of database connections of the legacy endpoint. `pauseMs` is how long the endpoint pauses between its two updates. */
   readonly connections: number
   readonly pauseMs: number
-  /** Callers of the command. */
+  /** The number of concurrent callers that submit the Headrace command. */
   readonly callers: number
-  /** What the old endpoint locks: a product and then a customer, or two customers in any order. */
+  /**
+   * The rows that the legacy endpoint locks. 'checkout' locks a product and then a customer. 'transfer' locks two
+   * customers in random order.
+   */
   readonly old: 'checkout' | 'transfer'
 }
 
-/** What one side has done in a round. */
+/** The results of either the legacy endpoint or the Headrace command in one round. */
 export interface Side {
   commits: number
-  /** Transactions that the database ended for a deadlock, and commands that were refused or failed. */
+  /** The number of transactions that the database aborted because of a deadlock, or of commands that were refused or failed. */
   failures: number
   longestMs: number
 }
@@ -68,14 +71,17 @@ function buyIn(form: Shape['form'], shop: ReturnType<typeof postgres<'shop'>>) {
   })
 }
 
-/** Each of `lanes` does one thing after the other, until the time is up. `one` says whether it has committed. */
+/**
+ * Runs one loop for each element of `lanes`, concurrently, for `ms` milliseconds. Each loop repeatedly calls the
+ * function `one`, which returns true if its transaction committed.
+ */
 async function load<Lane>(lanes: readonly Lane[], ms: number, one: (lane: Lane) => Promise<boolean>): Promise<Side> {
   const side: Side = { commits: 0, failures: 0, longestMs: 0 }
   const until = performance.now() + ms
   const run = async (lane: Lane): Promise<void> => {
     for (let from = performance.now(); from < until; from = performance.now()) {
       const isCommitted = await one(lane)
-      // What ends later had the rows to itself.
+      // Commits after the deadline are not counted, because they no longer competed for the rows.
       if (!isCommitted) side.failures += 1
       else if (performance.now() <= until) side.commits += 1
       side.longestMs = Math.max(side.longestMs, performance.now() - from)
@@ -85,7 +91,7 @@ async function load<Lane>(lanes: readonly Lane[], ms: number, one: (lane: Lane) 
   return side
 }
 
-/** `url`: an empty database of PostgreSQL or MariaDB. */
+/** Creates the shop's tables and starts the app. `url` must point to an empty PostgreSQL or MariaDB database. */
 export async function openShop(url: string, dataDir: string, shape: Shape) {
   const shop = (isPostgres(url) ? postgres : mysql)('shop', { url, schema })
   const participant = await shop.connect()

@@ -1,4 +1,7 @@
-/** Loaded first by each process of a node: its links to other nodes go through proxies. BENCH_DETOURS has the port of each by the port that it leads to. */
+/**
+ * Every process of a node preloads this module, which redirects its connections to other nodes through proxies.
+ * BENCH_DETOURS maps each destination port to the port of its proxy.
+ */
 import { syncBuiltinESMExports } from 'node:module'
 import tls from 'node:tls'
 

@@ -1,4 +1,4 @@
-/** Three nodes and their PostgreSQL on a network that can fail, and the faults that strike them under load. */
+/** Runs three nodes and their PostgreSQL server on a simulated network, and injects faults while they are under load. */
 import { setTimeout as pause } from 'node:timers/promises'
 import pg from 'pg'
 import { type Server, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
@@ -8,7 +8,7 @@ import { Group, names } from './group.ts'
 import { fromCallers, Network, toHome, toNodes } from './network.ts'
 import { orderDuring } from './orders.ts'
 
-/** How long a fault of a node lasts, in milliseconds: longer than anybody may wait. */
+/** The duration of a node fault, in milliseconds. It is longer than the longest acceptable wait of a caller. */
 const lastsMs = 4_500
 
 export const nodeFaults = ['killed', 'frozen', 'cut off from all', 'cut off from the nodes', 'cut off from PostgreSQL', 'drained'] as const
@@ -60,7 +60,10 @@ export class Site {
     return sample
   }
 
-  /** It is away for longer with each round, so that it comes back at every point of the waits of the nodes. */
+  /**
+   * Injects a PostgreSQL outage. The outage is longer in each round, so that PostgreSQL returns at different points of
+   * the nodes' timeouts and retry delays.
+   */
   async injectHomeFault(fault: (typeof homeFaults)[number], round: number): Promise<Sample> {
     await this.#group.roles()
     const outageMs = 300 + 900 * (Math.max(0, round) % 5)
@@ -80,7 +83,7 @@ export class Site {
     return sample
   }
 
-  /** The old connections are never answered again, nor closed. */
+  /** Fails over to the PostgreSQL standby. The existing connections to the old server stay open, but never get another response. */
   async #switch(standby: Server, outageMs: number): Promise<void> {
     await this.#network.send({ action: 'hold', routes: toHome() })
     await this.#network.send({ action: 'forget', routes: toHome(), port: standby.port })
@@ -92,7 +95,10 @@ export class Site {
     await this.#network.send({ action: 'heal', routes: toHome() })
   }
 
-  /** Callers reach only the node `proxied` through a proxy: that costs as much as the node. */
+  /**
+   * Sends orders while the fault is injected, and returns the longest wait. Callers use a proxy only for the node
+   * `proxied`, because a proxy costs as much CPU time as a node.
+   */
   async #measure(injectFault: () => Promise<unknown>, proxied: string | null): Promise<Sample> {
     const urls = names.map((name) => (name === proxied ? (this.#network.urls.get(name) as string) : this.#group.node(name).url))
     const count = async (): Promise<number> => Number(await runQuery(this.#server, 'select count(*) as value from orders'))

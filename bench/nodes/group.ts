@@ -1,11 +1,11 @@
-/** Three nodes on one PostgreSQL. */
+/** Starts and controls three nodes that share one PostgreSQL database. */
 import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { endChild, type Node, startNode } from '../embedded/child.ts'
 import { childrenOf, load } from '../embedded/load.ts'
 
-/** As GET /admin/nodes tells of it. */
+/** A node as it appears in the response of GET /admin/nodes. */
 interface ListedNode {
   readonly name: string
   readonly state: string
@@ -13,7 +13,7 @@ interface ListedNode {
 }
 
 export const names = ['a', 'b', 'c'] as const
-/** What clients in one process of JavaScript can send beside three nodes on two cores. */
+/** The highest order rate that clients in one JavaScript process can send while they share two cores with three nodes. */
 const perSecondMax = 500
 
 type EnvironmentOf = (name: string) => Readonly<Record<string, string>>
@@ -50,7 +50,7 @@ export class Group {
     return []
   }
 
-  /** The names of the owner and of a standby, as soon as all nodes are there. */
+  /** Waits until all nodes are ready, and returns the names of the owner and of one standby. */
   async roles(): Promise<{ readonly owner: string; readonly standby: string }> {
     for (;;) {
       const ready = (await this.#list()).filter(({ state }) => state === 'ready')
@@ -65,7 +65,7 @@ export class Group {
     return this.#nodes.get(name) as Node
   }
 
-  /** To all processes of a node. Returns what lets them go on. */
+  /** Sends a signal to all processes of a node. Returns a function that resumes these processes with SIGCONT. */
   signal(name: string, signal: NodeJS.Signals): () => void {
     const pid = this.node(name).child.pid as number
     const all = [...childrenOf(pid), pid]
@@ -75,7 +75,7 @@ export class Group {
     }
   }
 
-  /** Lets another node be the owner. */
+  /** Drains the node and then resumes it. If the node was the owner, another node takes over. */
   async drain(name: string): Promise<void> {
     const { url } = this.node(name)
     for (const action of ['drain', 'resume']) {
@@ -84,12 +84,12 @@ export class Group {
     }
   }
 
-  /** 60% of the orders a second that the owner takes from 16 callers. */
+  /** Returns 60% of the orders per second that the owner can process for 16 callers, but at most `perSecondMax`. */
   async steadyRate(): Promise<number> {
     const { url, child } = this.node((await this.roles()).owner)
     const peak = () => load({ url, route: '/commands/order.buy', connections: 16, seconds: 2, pid: child.pid as number })
     const { value } = await peak().then(peak)
-    // What was on its way at the end.
+    // Wait for the orders that were still in flight when the load stopped.
     await pause(500)
     return Math.min(value * 0.6, perSecondMax)
   }

@@ -1,4 +1,7 @@
-/** The ways between callers, nodes and PostgreSQL. Each is a proxy that can fall silent, and is named by its ends, as in 'a>home'. */
+/**
+ * Simulates the network routes between callers, nodes and PostgreSQL. Each route is a TCP proxy that can stop
+ * forwarding data. A route is named after its two endpoints, as in 'a>home'.
+ */
 import type { ChildProcess } from 'node:child_process'
 import { freePort, type Server } from '../../src/dev-servers/test-support/servers.ts'
 import { endChild, forkChild, nextMessage } from '../embedded/child.ts'
@@ -11,9 +14,9 @@ export const toNodes = (node: string): string[] =>
 export const fromCallers = (node: string): string[] => [`callers>${node}`]
 
 export class Network {
-  /** What each node is started with. */
+  /** The environment variables for starting each node, by node name. */
   readonly environments = new Map<string, Record<string, string>>()
-  /** Where callers reach each node by way of a proxy. */
+  /** The URL at which callers reach each node through a proxy, by node name. */
   readonly urls = new Map<string, string>()
   readonly #child: ChildProcess
 
@@ -42,7 +45,7 @@ export class Network {
     return network
   }
 
-  /** One order at a time. */
+  /** Sends a request to the process that runs the proxies, and waits for the reply. Only one request may be in flight at a time. */
   send(request: ProxyRequest): Promise<number> {
     this.#child.send(request)
     return nextMessage(this.#child)

@@ -1,21 +1,27 @@
-/** Orders at a steady rate from `headrace/client`, which knows all nodes, and how long they wait. */
+/**
+ * Sends orders at a constant rate through `headrace/client`, which is configured with the URLs of all nodes. Measures
+ * how long the orders wait.
+ */
 import { setTimeout as pause } from 'node:timers/promises'
 import { createClient } from 'headrace/client'
 import { buyerOf } from '../embedded/shop.ts'
 
-/** Orders come for so long before the change, and after it, in milliseconds. */
+/** How long orders are sent before and after the injected fault or handover, in milliseconds. */
 const beforeMs = 1_500
 const afterMs = 1_500
 
 export interface Waits {
-  /** The longest, in milliseconds, from when its order was due. */
+  /** The longest wait of an order, in milliseconds from the time at which the order was scheduled to be sent. */
   readonly worstMs: number
   readonly orders: number
-  /** How many have failed, by the code of their error. */
+  /** The number of failed orders, by error code. */
   readonly failed: Readonly<Record<string, number>>
 }
 
-/** `change` may resolve with the moment at which the database was back: no wait counts before it. */
+/**
+ * Sends orders before, during and after `change`. If `change` resolves with the time at which the database became
+ * available again, waits are counted only from that time.
+ */
 export async function orderDuring(urls: readonly string[], perSecond: number, change: () => Promise<unknown>): Promise<Waits> {
   const client = createClient({ urls })
   const startedAt = performance.now()

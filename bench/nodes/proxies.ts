@@ -1,4 +1,7 @@
-/** The process that is the network of `network.ts`: its work must not hold up the callers whose waits are measured. */
+/**
+ * The child process that runs the TCP proxies for `network.ts`. The proxies run in a separate process so that their
+ * work does not delay the callers whose waits are measured.
+ */
 import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
 
 export type ProxyRequest =
@@ -8,7 +11,7 @@ export type ProxyRequest =
 
 const proxies = new Map<string, TcpProxy>()
 
-/** Resolves with the port of a new proxy. */
+/** Handles a request from the parent process. Resolves with the port of the new proxy for 'open', and with 0 otherwise. */
 async function handleRequest(request: ProxyRequest): Promise<number> {
   if (request.action === 'open') {
     const proxy = await TcpProxy.to(request.port)

@@ -1,8 +1,7 @@
 /**
- * What a user would write without Headrace, with the same clients on the same
- * servers: one transaction per order over 20 connections, and a loop over
- * batches. Over two databases both are two-phase commits, whose decision is a
- * row in PostgreSQL; without recovery, and without a look for repeated ids.
+ * The baselines that a user would write without Headrace, with the same clients and servers: one transaction per order
+ * over 20 connections, and a loop over batches. With two databases, both baselines use a two-phase commit, and store
+ * its decision as a row in PostgreSQL. They have no crash recovery, and do not look up duplicate ids.
  */
 import { createPool, type Pool as MysqlPool, type PoolConnection, type RowDataPacket } from 'mysql2/promise'
 import pg from 'pg'

@@ -1,7 +1,6 @@
 /**
- * The write path on databases on servers against what users write by hand.
- * All servers are private, on this machine, with their default durability:
- * every commit waits for the disk.
+ * Compares Headrace's write path on database servers with the code that users would write by hand. All servers are
+ * started for the benchmark on this machine. They use their default durability, so every commit waits for the disk.
  */
 import { randomUUID } from 'node:crypto'
 import { mysql } from 'headrace/mysql'

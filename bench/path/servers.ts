@@ -1,4 +1,7 @@
-/** Private servers for the bench, their tables filled: PostgreSQL for the shop, MariaDB for the bank, each with an empty database for each contender. */
+/**
+ * Starts private servers for the benchmark: PostgreSQL for the shop and MariaDB for the bank. Each contender gets new
+ * databases with filled tables.
+ */
 import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
 import { mysql } from 'headrace/mysql'
@@ -8,7 +11,7 @@ import { bankSchema, buyerOf, buyers, plenty, shopSchema } from './shop.ts'
 
 export interface Places {
   readonly shopUrl: string
-  /** The same as `shopUrl` when the wallets are beside the stock. */
+  /** The URL of the database with the wallets. It equals `shopUrl` if the wallets and the stock are in the same database. */
   readonly bankUrl: string
 }
 
@@ -16,7 +19,7 @@ let users = 0
 let running: Promise<{ readonly postgres: Server; readonly mariadb: Server }> | null = null
 let databases = 0
 
-/** Servers are shared by all contenders, and stopped with the last of them. */
+/** Starts the servers if they are not running yet. All contenders share the servers, which stop when the last contender calls `leave`. */
 export async function enter(): Promise<void> {
   users += 1
   running ??= (async () => {
@@ -37,7 +40,7 @@ export async function leave(): Promise<void> {
   await Promise.all([servers.postgres.stop(), servers.mariadb.stop()])
 }
 
-/** New databases with these SKUs and all wallets. `across`: the wallets are in MariaDB. */
+/** Creates new databases that contain these SKUs and all wallets. If `across` is true, the wallets are in MariaDB. */
 export async function place(skus: readonly string[], across: boolean): Promise<Places> {
   const servers = await (running as NonNullable<typeof running>)
   const name = `bench_${databases++}`

@@ -1,4 +1,7 @@
-/** The order of the bench on databases on servers: one stock row, one order row, one wallet row; the wallets in a database of their own, or beside the stock. */
+/**
+ * The shop app for the benchmarks on database servers. An order writes one stock row, one order row and one wallet row.
+ * The wallets are either in a separate database or in the same database as the stock.
+ */
 import { accept, type App, command, type DatabaseHandle, defineApp, reject } from 'headrace'
 import { z } from 'zod'
 
@@ -15,7 +18,7 @@ export interface Order {
 
 export const buyerOf = (index: number): string => `buyer-${(index * 7_919) % buyers}`
 
-/** `counter`: a primary key that counts up, in the dialect of the engine. */
+/** Returns the shop's schema. `counter` is the type of an auto-incrementing primary key in the engine's SQL dialect. */
 export const shopSchema = (counter: string): string =>
   `create table if not exists stock (sku varchar(64) primary key, remaining bigint not null);
    create table if not exists orders (number ${counter}, id varchar(64) not null, sku varchar(64) not null, buyer varchar(64) not null, quantity bigint not null)`

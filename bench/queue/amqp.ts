@@ -1,8 +1,8 @@
 /**
- * RabbitMQ through the bare client, as fast as it goes: the same quorum queues
- * and the same messages (persistent, mandatory, with id, key and time), or the
- * least message that has an id; confirms counted in a window, the window and the
- * prefetch found by trying.
+ * A baseline that uses the plain RabbitMQ client as efficiently as possible, with the same quorum queues as Headrace.
+ * It sends either the same messages as Headrace (persistent, mandatory, with id, key and time), or minimal messages
+ * with only an id. A window limits the number of unconfirmed messages. The best window and prefetch sizes are found by
+ * measuring several candidates.
  */
 import { type ChannelModel, type ConfirmChannel, connect } from 'amqplib'
 import { partitionOf } from 'headrace/queue'
@@ -13,15 +13,15 @@ const exchange = 'bare'
 const queueName = (partition: number): string => `bare:${partition}`
 
 export interface BareSettings {
-  /** Messages that are not yet confirmed. */
+  /** The maximum number of published messages that the broker has not yet confirmed. */
   readonly window: number
-  /** Messages of a queue that are not yet acknowledged. */
+  /** The maximum number of delivered but unacknowledged messages per queue. */
   readonly prefetch: number
-  /** Messages that one acknowledgement is for. */
+  /** The number of messages that one acknowledgement covers. */
   readonly acknowledged: number
 }
 
-/** The bare client under settings that may be changed between rounds. */
+/** Opens the plain RabbitMQ client. `settings` is called for each measurement, so the settings can change between rounds. */
 export async function bareAmqp(url: string, settings: () => BareSettings, message: 'same' | 'least'): Promise<BenchQueue> {
   const [publishing, consuming] = await Promise.all([connect(url), connect(url)])
   const channel = await publishing.createConfirmChannel()
@@ -33,7 +33,7 @@ export async function bareAmqp(url: string, settings: () => BareSettings, messag
   }
   return {
     publish: (count) => publishAll(channel, count, settings().window, message),
-    // Enough to have it done soon.
+    // Filling the queue is not measured, so use a fixed window that is large enough to finish quickly.
     fill: (count) => publishAll(channel, count, 1_024, message),
     consume: (count) => consumeAll(consuming, count, settings()),
     async empty() {
@@ -46,7 +46,7 @@ export async function bareAmqp(url: string, settings: () => BareSettings, messag
   }
 }
 
-/** What Headrace sends beside the body. */
+/** Returns the same message properties and headers that Headrace sends. */
 function sameProperties(messageId: string, key: string) {
   const now = Date.now()
   return {
@@ -111,7 +111,7 @@ async function consumeAll(connection: ChannelModel, count: number, { prefetch, a
     }),
   )
   await meter.done
-  // What the broker answers proves that it has the acknowledgements before it.
+  // The broker's reply to closing a channel proves that it has received all earlier acknowledgements on that channel.
   await Promise.all(
     consumers.map(({ channel, acknowledge }) => {
       acknowledge()

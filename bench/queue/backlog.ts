@@ -1,4 +1,7 @@
-/** What a million waiting messages cost on PostgreSQL: for another topic, and for their own consumers. Each contender has its own database. */
+/**
+ * Measures how a backlog of a million messages on PostgreSQL affects another topic, and how fast consumers drain that
+ * backlog. Each contender has its own database.
+ */
 import type { Queue } from 'headrace/queue'
 import pg from 'pg'
 import { type Comparison, comparison, inLanes, type ContenderFactory, perSecond } from '../harness.ts'
@@ -11,7 +14,7 @@ const million = 1_000_000
 const few = 50_000
 const sized = (count: number, quick: boolean): number => (quick ? count / 50 : count)
 
-/** Without keys, so all of them are in one partition. */
+/** Publishes `count` messages without keys, so they all go to one partition. */
 const publish = (queue: Queue, name: string, count: number): Promise<void> =>
   inLanes(count, publishersAtOnce, (number) => queue.producer.publish(name, orderOf(number)))
 
@@ -19,12 +22,12 @@ async function open(server: Shared) {
   const url = await newDatabase(await server.enter())
   const queue = await onPostgres(url)
   const admin = new pg.Client(url)
-  // An interrupted run stops the server first.
+  // Ignore connection errors, because an interrupted run stops the server before this client is closed.
   admin.on('error', () => {})
   await admin.connect()
   return {
     queue,
-    /** What autovacuum does within a minute, and would do in the time of the other contender. */
+    /** Vacuums the message table. Otherwise autovacuum would do this work within a minute, while the other contender is being measured. */
     vacuum: () => admin.query('vacuum analyze headrace_queue_message'),
     async close() {
       await Promise.all([queue.close(), admin.end()])

@@ -1,13 +1,16 @@
-/** What the bench asks of a queue, and the message that all of them carry. */
+/** The interface that every queue in the benchmark implements, and the message that all these queues carry. */
 
 export interface BenchQueue {
-  /** Resolves when so many messages are durable. */
+  /** Publishes `count` messages, and resolves when all of them are durable. */
   publish(count: number): Promise<unknown>
-  /** Handles as many messages, which are there, each in a call of its own; from the first to the last acknowledgement. Messages a second. */
+  /**
+   * Consumes `count` messages that are already in the queue, with one handler call per message. Returns the messages
+   * per second, measured from the first message to the last acknowledgement.
+   */
   consume(count: number): Promise<number>
-  /** Puts messages there, the fastest way. Default: `publish`. */
+  /** Adds `count` messages to the queue as fast as possible, to prepare for `consume`. Default: `publish`. */
   fill?(count: number): Promise<unknown>
-  /** Throws away what is there. */
+  /** Deletes all messages in the queue. */
   empty(): Promise<unknown>
   close(): Promise<unknown>
 }
@@ -27,7 +30,10 @@ export function orderOf(number: number, keyCount = keys): Order {
   return { number, sku: keyNames[number % keyCount] as string, buyer: `buyer-${number % 997}`, quantity: 1, note: 'leave it at the door' }
 }
 
-/** The rate of handling, and the end of it: counts from the first message. */
+/**
+ * Measures the rate at which messages are handled, starting at the first message. `done` resolves when all expected
+ * messages have been handled.
+ */
 export class Meter {
   readonly done: Promise<void>
   readonly #count: number
@@ -52,7 +58,7 @@ export class Meter {
     if (this.#handled >= this.#count && this.#handled - messages < this.#count) this.#finish()
   }
 
-  /** Messages a second, up to now. */
+  /** Returns the messages per second, from the first message until this call. */
   rate(): number {
     if (this.#handled < this.#count) throw new Error(`only ${this.#handled} of ${this.#count} messages were handled`)
     return this.#count / ((performance.now() - this.#startedAt) / 1_000)

@@ -1,4 +1,7 @@
-/** What is found by measurement against fixed values: each curve is one comparison, and its figures are its table. */
+/**
+ * Compares the queue's self-tuned settings with a range of fixed values. Each setting is one comparison, which reports
+ * the throughput for every value.
+ */
 import { type Comparison, comparison, type FigureOptions, type ContenderFactory } from '../harness.ts'
 import { measured, onPostgres, onRabbitmq } from './headrace.ts'
 import { consuming, onServer, publishing } from './rounds.ts'

@@ -1,4 +1,7 @@
-/** From publish to one row in PostgreSQL for each message: exactly once by the inbox, beside BullMQ, which gives it at least once. */
+/**
+ * Measures the throughput from publishing a message to writing its row in PostgreSQL. Compares Headrace, whose inbox
+ * writes each row exactly once, with BullMQ, which delivers each message at least once.
+ */
 import pg from 'pg'
 import { postgres } from 'headrace/postgres'
 import { createInbox, inboxSchema, type Queue } from 'headrace/queue'
@@ -11,7 +14,7 @@ import { newDatabase, postgresql, rabbitmq, type Shared, syncedRedis } from './s
 
 const messages = 15_000
 const bullMessages = 5_000
-/** Messages of one transaction, at most. */
+/** The maximum number of messages that are handled in one transaction. */
 const batch = 500
 const connections = 20
 
@@ -106,7 +109,7 @@ function withBull(database: Shared, redis: Shared): ContenderFactory {
   }
 }
 
-/** A figure of rows that are not there would be worth nothing. */
+/** Throws unless the round has written the expected number of rows. The measured rate would be meaningless if rows were missing. */
 async function rowsAre(url: string, round: number, count: number): Promise<void> {
   const client = new pg.Client({ connectionString: url })
   await client.connect()

@@ -1,15 +1,14 @@
 /**
- * Ten thousand keys, of which one in a hundred fails: what the others lose.
+ * Measures how much throughput the healthy keys lose when one in a hundred of ten thousand keys fails.
  *
- * Half of the failing keys fail each message twice, then take it; the other half
- * fail each message to its end, so that it becomes a dead letter, with the
- * retries and pauses that are the defaults. Both contenders of a comparison
- * consume the same messages; in one of them no key fails. The value is the rate
- * of the healthy keys alone: from the start of the consumer until the last
- * healthy message is handled. Publishing is not in that time.
+ * For half of the failing keys, each message fails twice and then succeeds. For the other half, each message fails on
+ * every attempt and becomes a dead letter. Retries and delays have their default values. Both contenders of a
+ * comparison consume the same messages, but no key fails in the baseline contender. The result is the rate of only the
+ * healthy keys, from the start of the consumer until the last healthy message is handled. This time does not include
+ * publishing.
  *
- * The order of every key is checked message by message, and that nothing comes
- * twice; `src/queue/consumer/failing-keys.long.test.ts` checks the rest.
+ * The benchmark checks that the messages of each key arrive in order, and that no message is handled twice.
+ * `src/queue/consumer/failing-keys.long.test.ts` checks the other guarantees.
  */
 import { rm } from 'node:fs/promises'
 import path from 'node:path'
@@ -41,7 +40,7 @@ async function publish(queue: Queue, topic: string, messages: number): Promise<v
     )
 }
 
-/** Consumes all, and answers the healthy messages in a second. */
+/** Consumes the topic until all messages of healthy keys are handled, and returns the number of these messages per second. */
 async function healthyRate(queue: Queue, topic: string, messages: number, failing: boolean): Promise<number> {
   const next = new Array<number>(keys).fill(0)
   let left = healthyOf(messages)
@@ -73,7 +72,7 @@ async function healthyRate(queue: Queue, topic: string, messages: number, failin
 
 const limits = { inFlightMax: publishedAtOnce * 2, onFull: 'wait', onError: () => {} } as const
 
-/** A contender with a queue of its own; a server is shared. */
+/** Returns a contender that opens its own queue. If the engine needs a server, the contenders share that server. */
 function contender(open: (url: string, directory: string) => Queue, messages: number, failing: boolean, server?: Shared): ContenderFactory {
   return async ({ directory, quick }) => {
     const url = (await server?.enter()) ?? ''

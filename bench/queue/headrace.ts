@@ -1,4 +1,4 @@
-/** Headrace's queue, on each of its engines, with the options that users get by default. */
+/** Opens Headrace's queue on each of its engines for the benchmarks, with the default options. */
 import { postgresQueue } from 'headrace/postgres'
 import { createQueue, type Queue, type QueueEngine, type QueueOptions, type RunOptions } from 'headrace/queue'
 import { type RabbitmqQueueOptions, rabbitmqQueue } from 'headrace/rabbitmq'
@@ -7,7 +7,7 @@ import { inLanes } from '../harness.ts'
 import { type BenchQueue, Meter, type Order, orderOf } from './contender.ts'
 
 export const topic = 'orders'
-/** Publishers that wait for their messages at the same time. */
+/** The number of `publish` calls that are in flight at the same time. */
 export const publishersAtOnce = 4_000
 
 export function onSqlite(file: string, options: Partial<QueueOptions> = {}): Promise<Queue> {

@@ -1,4 +1,7 @@
-/** What an idle queue adds: from the call of publish to the handler, one message at a time, with pauses. */
+/**
+ * Measures the latency of an idle queue, from the `publish` call to the handler. Messages are sent one at a time, with
+ * a pause between them.
+ */
 import path from 'node:path'
 import { comparison, type ContenderFactory, recordLatencies } from '../harness.ts'
 import type { Queue } from 'headrace/queue'
@@ -7,10 +10,10 @@ import { onPostgres, onRabbitmq, onSqlite, topic } from './headrace.ts'
 import { postgresql, rabbitmq, type Shared } from './servers.ts'
 
 const messages = 150
-/** Longer than any of them needs, so that each message finds the queue idle. */
+/** The pause between messages. It is longer than any engine needs to process a message, so the queue is idle when each message arrives. */
 const pauseMs = 8
 
-/** Starts a consumer, and gives the way to measure a round. */
+/** Starts a consumer, and returns it together with a function that measures the latencies of one round. */
 export async function idleConsumer(queue: Queue) {
   let handled = (): void => {}
   const consumption = await queue.consumer.run(topic, () => handled())

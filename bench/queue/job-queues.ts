@@ -1,6 +1,6 @@
 /**
- * Job queues that people use on PostgreSQL and Redis, as their documentation
- * shows them for speed: one job a call, and their batch modes.
+ * Adapters for popular job queues on PostgreSQL and Redis, configured for speed as their documentation recommends. Each
+ * queue is measured with one job per call, and in its batch mode.
  */
 import { Queue as BullQueue, Worker } from 'bullmq'
 import { Logger, makeWorkerUtils, run } from 'graphile-worker'
@@ -12,9 +12,9 @@ import { type BenchQueue, Meter, type Order, orderOf } from './contender.ts'
 import { withoutSync } from './servers.ts'
 
 const name = 'orders'
-/** Calls at once, one job each, over as many connections. */
+/** The number of concurrent single-job calls, which is also the number of database connections. */
 const callsAtOnce = 20
-/** Jobs of one call in the batch modes, and such calls at once. */
+/** The number of jobs per call in the batch modes. `batchesAtOnce` is the number of such calls that run concurrently. */
 const batchJobs = 1_000
 const batchesAtOnce = 2
 
@@ -32,7 +32,8 @@ export async function pgBoss(url: string, batched: boolean): Promise<BenchQueue>
   return {
     publish: (count) => (batched ? insert(count) : inLanes(count, callsAtOnce, (number) => producer.send(name, orderOf(number)))),
     fill: insert,
-    // Its workers look for jobs at most twice a second; fetch and complete are what they do.
+    // The workers of pg-boss poll for jobs at most twice per second. This loop avoids that limit by calling `fetch` and
+    // `complete` directly, as the workers do.
     async consume(count) {
       const meter = new Meter(count)
       const batchSize = batched ? batchJobs : 1
@@ -54,7 +55,7 @@ export async function pgBoss(url: string, batched: boolean): Promise<BenchQueue>
     async empty() {
       const client = new pg.Client({ connectionString: url })
       await client.connect()
-      // Completed jobs too, which it keeps for half a day.
+      // Truncate the table to also delete the completed jobs, which pg-boss retains for half a day.
       await client.query('truncate pgboss.job')
       await client.end()
     },
@@ -90,7 +91,7 @@ export async function graphileWorker(url: string, batched: boolean): Promise<Ben
         },
       })
       await meter.done
-      // Jobs that are done go out of the table: until then the last of them are not acknowledged.
+      // graphile-worker acknowledges a job by deleting its row, so wait until the job table is empty.
       for (;;) {
         const { rows } = await consuming.query<{ left: boolean }>('select exists (select from graphile_worker._private_jobs) as left')
         if (rows[0]?.left === false) break
@@ -107,7 +108,7 @@ export async function graphileWorker(url: string, batched: boolean): Promise<Ben
   }
 }
 
-/** With `insert`, each job is one row of the table `done` of the database there. */
+/** Opens a BullMQ queue. If `insert` is given, the worker calls it for each job to write one row to the table `done`. */
 export function bullmq(url: string, batched: boolean, insert?: (order: Order) => Promise<unknown>): BenchQueue {
   const connection = new Redis(url, { maxRetriesPerRequest: null })
   const queue = new BullQueue<Order>(name, { connection, defaultJobOptions: { removeOnComplete: true, removeOnFail: true } })
@@ -140,6 +141,6 @@ export function bullmq(url: string, batched: boolean, insert?: (order: Order) =>
   }
 }
 
-/** Many at once go through one connection side by side, and share syncs of the disk. */
+/** The number of concurrent BullMQ publishers. Their calls are pipelined on one Redis connection, and share disk syncs. */
 const publishersOfBull = 1_000
 const workersOfBull = 200

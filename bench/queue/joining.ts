@@ -1,7 +1,7 @@
 /**
- * Eight consumers that start one after the other, beside eight that start
- * together: when each of them has its share of the partitions, and how much all
- * of them do then. Handlers wait, so that the processor is not what is measured.
+ * Compares eight consumers that start one after the other with eight consumers that start together. Measures the time
+ * until each consumer has its share of the partitions, and their total throughput afterwards. The handlers only sleep,
+ * so that the result does not depend on CPU speed.
  */
 import path from 'node:path'
 import type { Queue } from 'headrace/queue'
@@ -12,12 +12,12 @@ import { postgresql, rabbitmq, type Shared } from './servers.ts'
 
 const consumers = 8
 const handlerMs = 20
-/** Between two starts, in milliseconds. */
+/** The delay between the starts of two consumers, in milliseconds. */
 const staggerMs = 400
-/** How long the consumers settle when each has its share, and how long their rate is measured then, in milliseconds. */
+/** The pause after the partitions are evenly distributed, in milliseconds. The throughput is then measured for `measuredMs`. */
 const settleMs = 300
 const measuredMs = 1_500
-/** More than all of them can do meanwhile: each has 8 handlers. */
+/** The number of messages to publish. It is more than all consumers, with 8 concurrent handlers each, can process during a round. */
 const backlog = 30_000
 
 const wait = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))

@@ -1,4 +1,7 @@
-/** Rounds of the bench of the queue: publish so many, or consume so many, and throw away what is left. */
+/**
+ * The rounds of the queue benchmark. Each round publishes or consumes a given number of messages, and then deletes the
+ * remaining messages.
+ */
 import { type ContenderFactory, perSecond } from '../harness.ts'
 import { bareAmqp, type BareSettings } from './amqp.ts'
 import type { BenchQueue } from './contender.ts'
@@ -6,16 +9,16 @@ import type { Shared } from './servers.ts'
 
 interface Turn {
   readonly quick: boolean
-  /** The round that is not counted. */
+  /** True in the warm-up round, which is not counted. */
   readonly warm: boolean
 }
 
-/** One measurement, in messages a second. */
+/** Runs one measurement on a queue, and returns the messages per second. */
 export type Measurement = (queue: BenchQueue, turn: Turn) => Promise<number>
 
 const quickMessages = 1_000
 
-/** Opens a contender on a server, and leaves the server with it. */
+/** Returns a contender that opens a queue on a shared server. Closing the contender also releases the server. */
 export function onServer(server: Shared, open: (url: string) => Promise<BenchQueue> | BenchQueue, measure: Measurement): ContenderFactory {
   return async () => {
     const queue = await open(await server.enter())
@@ -49,7 +52,10 @@ export function consuming(count: number): Measurement {
   }
 }
 
-/** The bare client, whose best settings are found in the round that is not counted. */
+/**
+ * Returns a contender for the plain RabbitMQ client. The warm-up round measures all candidate settings, and later
+ * rounds use the fastest settings.
+ */
 export function bestBare(
   server: Shared,
   candidates: readonly BareSettings[],
@@ -62,7 +68,7 @@ export function bestBare(
     (url) => bareAmqp(url, () => settings, message),
     async (queue, turn) => {
       if (!turn.warm || turn.quick) return measure(queue, turn)
-      // Once before, so that the first of them does not run cold.
+      // Run once beforehand, so that the first candidate is not measured on a cold system.
       await measure(queue, turn)
       const results: { readonly rate: number; readonly settings: BareSettings }[] = []
       for (const candidate of candidates) {

@@ -1,9 +1,12 @@
-/** Private servers for the bench of the queue: started with the first contender that enters, stopped with the last that leaves. */
+/**
+ * Private servers for the queue benchmark. A server starts when the first contender calls `enter`, and stops when the
+ * last contender calls `leave`.
+ */
 import pg from 'pg'
 import { startPostgres, startRabbitmq, startRedis } from '../../src/dev-servers/test-support/servers.ts'
 
 export interface Shared {
-  /** The url of the server. */
+  /** Starts the server if it is not running yet, and returns its URL. */
   enter(): Promise<string>
   leave(): Promise<void>
 }
@@ -28,14 +31,14 @@ function shared(start: () => Promise<{ readonly url: string; stop(): Promise<voi
 }
 
 export const rabbitmq = (): Shared => shared(() => startRabbitmq())
-/** Durable as far as Redis can be: each write is synced. */
+/** A Redis server with the highest durability setting, which syncs every write to disk. */
 export const syncedRedis = (): Shared => shared(() => startRedis({ appendfsync: 'always' }))
 export const postgresql = (): Shared =>
   shared(() => startPostgres({ args: ['-c', 'max_connections=400', '-c', 'shared_buffers=128MB', '-c', 'max_wal_size=4GB'] }))
 
 let databases = 0
 
-/** A new database on the server, so that one contender's rows are not in the way of another's. */
+/** Creates a new database on the server and returns its URL, so that the rows of one contender do not affect another contender. */
 export async function newDatabase(url: string): Promise<string> {
   const name = `bench_${databases++}`
   const admin = new pg.Client({ connectionString: url })
@@ -46,8 +49,8 @@ export async function newDatabase(url: string): Promise<string> {
 }
 
 /**
- * The same database for consumers, whose writes then do not wait for the disk:
- * Headrace's acknowledgements do not either, since all that a crash can take
- * back of them is delivered again. A contender is given the same.
+ * Returns the URL of the same database with `synchronous_commit` off, for the consumers of other libraries. This makes
+ * the comparison fair, because Headrace's acknowledgements do not wait for the disk either. If a crash loses an
+ * acknowledgement, the message is delivered again.
  */
 export const withoutSync = (url: string): string => `${url}?options=-c%20synchronous_commit%3Doff`

@@ -1,6 +1,6 @@
 /**
- * Batches of orders for one SKU on PostgreSQL, as a careful hand would write them: sets of rows, ids and
- * outcomes among them, in four round trips.
+ * A carefully hand-written baseline that applies batches of orders for one SKU on PostgreSQL. Each batch takes four
+ * round trips. Its statements read and write many rows at once, including the ids and outcomes.
  */
 import pg from 'pg'
 import { price } from '../embedded/shop.ts'

@@ -1,11 +1,10 @@
 /**
- * What a user would write without Headrace on PostgreSQL: a Fastify server with a
- * transaction for each request, over 20 connections; orders with the bare driver,
- * transfers with Drizzle. An id that comes again is refused by its primary key.
- * Rows are locked in one order.
+ * The baseline that a user would write on PostgreSQL without Headrace: a Fastify server with one transaction per
+ * request, over 20 connections. Orders use the plain driver, and transfers use Drizzle. A primary key rejects duplicate
+ * ids. Rows are always locked in the same order.
  *
- * An order is prepared and takes four round trips, as that of the shop does: its reads go
- * together, and its writes. With the argument `plain`, each statement is parsed and awaited by itself.
+ * An order uses prepared statements and takes four round trips, as it does in the Headrace shop app. Its reads are sent
+ * together, and so are its writes. With the argument `plain`, each statement is parsed and awaited separately.
  */
 import { eq, inArray, sql } from 'drizzle-orm'
 import { drizzle } from 'drizzle-orm/node-postgres'

@@ -3,7 +3,7 @@ import pg from 'pg'
 import { type Server, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
 import { accounts, buyerOf, buyers, plenty, postgresSchema } from '../embedded/shop.ts'
 
-/** A PostgreSQL of its own, filled with plenty. */
+/** Starts a private PostgreSQL server with the shop's tables, and with enough stock and money for any benchmark. */
 export async function newPostgres(): Promise<Server> {
   const server = await startPostgres({ args: ['-c', 'shared_buffers=256MB', '-c', 'max_wal_size=4GB'] })
   try {
@@ -15,7 +15,7 @@ export async function newPostgres(): Promise<Server> {
   }
 }
 
-/** Makes the tables of the shop in an empty database, with plenty in them. */
+/** Creates the shop's tables in an empty database, and fills them with enough stock and money for any benchmark. */
 export async function fillShop(url: string): Promise<void> {
   const participant = await postgres('shop', { url, schema: postgresSchema }).connect()
   await participant.migrate()

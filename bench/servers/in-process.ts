@@ -1,4 +1,7 @@
-/** A process with an app on PostgreSQL and all who order from it. It orders as often as it is told, and says how fast. */
+/**
+ * A child process that runs the shop app on PostgreSQL together with its callers. It submits as many orders as the
+ * parent requests, and reports the throughput.
+ */
 import { randomUUID } from 'node:crypto'
 import { buyerOf, defineShop } from '../embedded/shop.ts'
 import { timedInLanes } from '../harness.ts'

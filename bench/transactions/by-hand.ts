@@ -1,15 +1,15 @@
 /**
- * What a user would write without Headrace, on the same drivers: a transaction
- * on one database, and two phases over two.
+ * The baselines that a user would write without Headrace, with the same drivers: a transaction on one database, and a
+ * two-phase commit across two databases.
  *
- * The two phases leave everything out that a crash would need: markers,
- * recovery, and, unless `logged`, the decision. They are a floor.
+ * This two-phase commit omits everything that is needed to survive a crash: commit markers, recovery and, unless
+ * `logged` is true, the stored decision. Its cost is therefore a lower bound.
  */
 import { createPool, type Pool as MysqlPool, type PoolConnection } from 'mysql2/promise'
 import pg from 'pg'
 import type { Urls } from './servers.ts'
 
-/** One transfer: a row of each database is changed and one is added. */
+/** One transfer, which updates one row and inserts one row in each database. */
 export interface Transfer {
   readonly id: string
   readonly account: number
@@ -54,7 +54,10 @@ export function onMariadb(url: string, connections: number): ByHand {
   }
 }
 
-/** Prepares both side by side, then commits both side by side. `logged`: between the two, the decision is put on disk. */
+/**
+ * A hand-written two-phase commit that prepares both databases concurrently, and then commits both concurrently. If
+ * `logged` is true, the decision is written to disk between the two phases.
+ */
 export function twoPhases(urls: Urls, connections: number, logged: boolean): ByHand {
   const stock = new pg.Pool({ connectionString: urls.stock, max: connections })
   const wallet: MysqlPool = createPool({ uri: urls.wallet, connectionLimit: connections })

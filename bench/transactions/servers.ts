@@ -1,10 +1,8 @@
 /**
- * One PostgreSQL and one MariaDB for all contenders, each of which gets databases
- * of its own on them.
+ * Starts one PostgreSQL server and one MariaDB server that all contenders share. Each contender gets its own databases.
  *
- * Both wait for the disk at every commit. Their files are in the temporary
- * folder: where that is kept in memory, set TMPDIR to a folder on a disk, or the
- * figures mean nothing.
+ * Both servers wait for the disk at every commit. Their files are in the temporary folder. If that folder is in memory,
+ * set TMPDIR to a folder on a disk, or the results are meaningless.
  */
 import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
@@ -15,14 +13,14 @@ export interface Urls {
   readonly wallet: string
 }
 
-/** Rows of each table; every caller has rows of its own, so that no transaction waits for another. */
+/** The number of rows in each `account` table. Each caller uses different rows, so that no transaction waits for another. */
 export const accounts = 10_000
 
 export const schema = `create table if not exists account (id integer primary key, balance bigint not null);
 create table if not exists entry (id varchar(60) primary key, account integer not null, amount bigint not null);`
 
 export interface Servers {
-  /** New databases, with the tables and their rows. */
+  /** Creates a database with filled tables on each server, and returns the URLs of these databases. */
   enter(name: string): Promise<Urls>
   leave(): Promise<void>
 }

@@ -52,7 +52,7 @@ const messages = table<Message>(chat, 'messages').key('room', 'number')
 const room = z.string().min(1).max(64)
 const person = z.object({ id: z.string() })
 
-/** The first member creates the room. For a new member, all earlier messages count as read. */
+/** The first member to join creates the chat room. For a new member, all earlier messages count as read. */
 export const join = command('room.join', {
   summary: 'Join a room.',
   input: z.object({ room }),
@@ -104,13 +104,13 @@ export const read = command('room.read', {
   async run({ input: { room, number }, caller: { id: person }, tables: { rooms, members } }) {
     const [current, member] = await Promise.all([rooms.get(room), members.get({ room, person })])
     if (current === null || member === null) return accept()
-    // A phone may report late or twice, so `seen` only grows. It never passes the room's last message.
+    // A phone may send its read position late or twice, so `seen` only increases. It never exceeds the number of the room's last message.
     if (number > member.seen && number <= current.last) members.update({ room, person }, { seen: number })
     return accept()
   },
 })
 
-/** All callers share the cached result until the next message. Sorting and limits need SQL. */
+/** All callers share the cached result until the next message is posted. The query uses SQL because it needs sorting and a limit. */
 export const latest = query('room.messages', {
   summary: 'The latest messages of a room, the newest first.',
   input: z.object({ room }),
@@ -120,7 +120,7 @@ export const latest = query('room.messages', {
   load: ({ room }, { chat }) => chat.sql`select number, author, text from messages where room = ${room} order by number desc limit 50`,
 })
 
-/** The result is cached for each caller. A join needs SQL. */
+/** The result is cached separately for each caller. The query uses SQL because it needs a join. */
 export const unread = query('rooms.unread', {
   summary: 'Your rooms, and how many messages you have not read in each.',
   input: z.object({}),

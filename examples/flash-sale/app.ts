@@ -82,7 +82,7 @@ export const buy = command('order.buy', {
 export const putStock = command('stock.put', {
   summary: 'Set the price and the stock of a SKU.',
   input: z.object({ sku, price: cents, remaining: z.int().min(0).max(1_000_000_000) }),
-  // The key is the same as for orders, so a new price applies exactly to the orders that arrive later.
+  // This command has the same key as the orders for this SKU, so a new price applies exactly to the orders that arrive later.
   key: ({ sku }) => sku,
   tables: { stock },
   invalidates: ({ sku }) => [`stock:${sku}`],
@@ -119,7 +119,7 @@ export const walletShow = query('wallet.show', {
   input: z.object({ buyer }),
   key: ({ buyer }) => `wallet:${buyer}`,
   tables: { wallets },
-  // A table reads rows only by equality. Sorting and limits need SQL.
+  // The `tables` API finds rows only by equality. Sorting and limits need SQL.
   databases: { ordersDatabase },
   async load({ buyer }, { wallets, ordersDatabase }) {
     const wallet = await wallets.get(buyer)
@@ -129,7 +129,7 @@ export const walletShow = query('wallet.show', {
   },
 })
 
-// Home stores ids, outcomes and waiting commands. If no database is a SQLite file, Headrace chooses home itself.
+// The home database stores ids, outcomes and waiting commands. If no database is a SQLite file, Headrace chooses the home database itself.
 const home = [ordersDatabase, stockDatabase, walletDatabase].find(({ engine }) => engine === 'sqlite')
 
 export default defineApp({ name: 'flash-sale', home, commands: [buy, putStock, putWallet], queries: [stockLeft, walletShow] })

@@ -1,4 +1,7 @@
-/** The jobs of `npm run test:all`. Together they cover every test file, every planted fault and every newer engine. */
+/**
+ * Defines the jobs of `npm run test:all`. Together, the jobs cover every test file, every deliberately injected bug of
+ * the simulation, and every newer engine version.
+ */
 import { readdirSync } from 'node:fs'
 import path from 'node:path'
 import { newerEngines } from '../newer-engine-table.ts'

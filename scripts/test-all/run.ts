@@ -1,6 +1,6 @@
 /**
- * Runs jobs of tests. Each job is one process with its own log. A job that has passed is recorded at once,
- * so that a run that failed or was interrupted can be resumed.
+ * Runs test jobs. Each job is one process with its own log file. A job is recorded as soon as it has passed, so that a
+ * failed or interrupted run can be resumed.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -11,12 +11,12 @@ const logLinesMax = 60
 
 export interface Job {
   readonly name: string
-  /** Returns the arguments for Node.js. */
+  /** Returns the command-line arguments for the job's Node.js process. */
   readonly args: (seed: string) => readonly string[]
 }
 
 export interface RunOptions {
-  /** The folder for the logs and for the record of the run. */
+  /** The folder for the log files, and for the file that records which jobs have passed. */
   readonly folder: string
   readonly seed: number
   readonly resume: boolean
@@ -24,9 +24,9 @@ export interface RunOptions {
   readonly print: (line: string) => void
 }
 
-/** Runs the jobs, and returns whether all have passed. A resumed run keeps its first seed. */
+/** Runs the jobs, and returns true if all of them passed. A resumed run uses the seed of the original run. */
 export async function runJobs(jobs: readonly Job[], { folder, seed, resume, jobsAtOnce, print }: RunOptions): Promise<boolean> {
-  // The first line of the record is the seed. Each further line names a job that has passed.
+  // The first line of this file is the seed. Each further line names a job that has passed.
   const record = path.join(folder, 'passed.txt')
   if (!resume || !existsSync(record)) {
     rmSync(folder, { recursive: true, force: true })

@@ -82,7 +82,7 @@ describe('without a token', () => {
     expect([statSync(folder).mode & 0o777, statSync(first.file).mode & 0o777]).toEqual([0o700, 0o600])
     await first.server.close()
     expect(readdirSync(folder)).toEqual([])
-    // What stands in the way is replaced, and not written through.
+    // A symbolic link at the path of the key file is replaced. The key must not be written to the link's target.
     const other = join(temporaryFolder(), 'other')
     writeFileSync(other, 'mine')
     symlinkSync(other, first.file)

@@ -14,7 +14,7 @@ function refusal(action: () => unknown): HeadraceError {
 }
 
 const names = Object.keys(limitTable) as LimitName[]
-/** Limits that are checked against another one, which these move out of the way. */
+/** Some limits are validated against a second limit. These values for the second limit let the first limit use its whole range. */
 const partners: Partial<Record<LimitName, Partial<Limits>>> = {
   memoryCommandsMax: { batchCommandsMax: 1 },
   batchCommandsMax: { memoryCommandsMax: limitTable.memoryCommandsMax.max },

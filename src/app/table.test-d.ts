@@ -1,4 +1,4 @@
-/** What a user's editor knows about tables: rows, keys and changes. */
+/** Type tests for tables: the types of rows, keys and changes that a user's editor shows. */
 import type { Generated, Insertable, Selectable } from 'kysely'
 import { describe, expectTypeOf, it } from 'vitest'
 import { z } from 'zod'

@@ -1,4 +1,7 @@
-/** What a user's editor knows: inputs, results, rejection codes and databases, from the definition to the answer. */
+/**
+ * Type tests for commands and queries. The types of inputs, results, rejection codes and databases are inferred from
+ * the definition, and reach the value that the caller receives.
+ */
 import { describe, expectTypeOf, it } from 'vitest'
 import { z } from 'zod'
 import { sqlite } from '../entries/sqlite.ts'

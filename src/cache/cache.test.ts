@@ -21,7 +21,7 @@ afterEach(async () => {
   for (const cache of open.splice(0)) await cache.close()
 })
 
-/** A load that waits until the test lets it go. */
+/** Creates a load function whose calls stay pending until the test resolves or rejects them. */
 function gate<T>(): {
   readonly load: Load<T>
   readonly calls: () => number
@@ -520,7 +520,8 @@ describe('tags', () => {
     end(cached('old', { tags: ['red'] }))
     expect(await before).toBe('old')
     expect([...(await Promise.all(after)), cache.getSync('a')]).toEqual(['new', 'new', 'new'])
-    // The caller who has its answer may have closed what its load reads from.
+    // The first caller's load function must not be called again. That caller already has its result, and may have closed the
+    // resource that its load function reads from.
     expect([calls(), own.mock.calls.length]).toEqual([1, 1])
     expect(cache.stats()).toMatchObject({ loading: 0, waiting: 0 })
   })
@@ -622,7 +623,7 @@ describe('stale values', () => {
 })
 
 describe('a get that waits for two other loads', () => {
-  /** Two loads of the key that nobody else can join. */
+  /** Starts two loads of the key with different `minVersion` values, so that later callers in these tests cannot join either load. */
   async function twoLoads(cache: Cache, key: string) {
     const slow = gate<string>()
     for (const minVersion of [1, 2]) cache.get(key, slow.load, { minVersion }).catch(() => {})
@@ -775,7 +776,7 @@ describe('early refresh', () => {
   it('loads anew in the background before the end, the likelier the nearer', async () => {
     let dice = 0
     const cache = cacheOf({ ttlMs: 1_000, random: () => dice })
-    // A load of 10 ms by the clock.
+    // Creates a load function that takes 10 ms on the fake clock.
     const slow = (value: string) => (): string => {
       clock += 10
       return value

@@ -1,4 +1,7 @@
-/** The calls of a cache against close(), their signal, and a connection that is cut or silent, at every step, on every store. */
+/**
+ * Injects a fault at every step of a cache call, on every store. The faults are `close()`, an aborted signal, a dropped
+ * connection and an unresponsive connection.
+ */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { sampled } from '../../test/support/sample.ts'
 import { injectAtEveryStep, type Scenario, type Fault } from '../../test/support/every-step.ts'
@@ -31,11 +34,14 @@ const servers = { redis: startRedis, memcached: startMemcached }
 
 interface Call {
   run(cache: Cache, signal: AbortSignal): Promise<unknown>
-  /** Whether the value from before is gone everywhere when it resolves. */
+  /** True if the call invalidates the previous value. When such a call resolves, no cache may return that value any more. */
   readonly drops?: true
 }
 
-/** Each is the first call of its cache, which connects. The store has the key 'old', under the tag 't'. */
+/**
+ * The calls under test. Each one is the first call on its cache, so it also opens the connection. Before the call, the
+ * store contains the key `old` with the tag `t`.
+ */
 const calls: Record<string, Call> = {
   'loads a key': { run: (cache, signal) => cache.get('k', () => 1, { signal, tags: ['t'] }) },
   'loads many keys': { run: (cache, signal) => cache.getMany(['old', 'k'], (keys) => new Map(keys.map((key) => [key, 1])), { signal }) },
@@ -81,7 +87,7 @@ for (const [name, engine] of Object.entries(engines)) {
   const faults: Fault[] = engine.server === undefined ? ['close', 'abort'] : ['close', 'abort', 'cut', 'silence', 'silence-and-close']
   const cases = Object.entries(calls)
     .flatMap(([what, call]) => faults.map((fault) => ({ what, call, strike: fault })))
-    // Writes take no signal.
+    // `set` and `invalidateTag` accept no abort signal, so the abort fault does not apply to them.
     .filter(({ call, strike: fault }) => !(call.drops && fault === 'abort'))
 
   describe.skipIf(missing !== null)(`a cache in ${name}${missing === null ? '' : ` (${missing})`}`, () => {

@@ -4,16 +4,16 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { type Server, serverMissing, startRedis } from '../dev-servers/test-support/servers.ts'
 
 const missing = serverMissing('redis')
-/** How long a process that is paused, or dies, holds up the others. */
+/** The longest time for which a paused or dead process can delay the other processes, in milliseconds. */
 const trustMs = 2_000
 const leaseMs = 5_000
-/** What a busy machine may add. */
+/** The extra time that a test allows, because a busy machine can cause delays. */
 const slackMs = 10_000
 
 /**
- * A process of its own with a cache. The truth is a number in Redis
- * (`truth:<key>`); a load counts itself (`loads:<key>`), reads the truth, waits,
- * and returns what it has read: with its version, or plain.
+ * The source code of a child process that has a cache. The authoritative value of a key is a number in Redis
+ * (`truth:<key>`). A load increments the counter `loads:<key>`, reads the authoritative value, waits, and returns that
+ * value with or without a version.
  */
 const program = `
 const { createJiti } = await import('jiti')
@@ -62,7 +62,7 @@ interface Message {
   readonly event?: string
 }
 
-/** The other end of the pipe. */
+/** The test's handle on a child process, which sends calls and receives events over the IPC channel. */
 class Process {
   readonly #child: ChildProcess
   readonly #open = new Map<number, { resolve: (result: unknown) => void; reject: (error: Error) => void }>()

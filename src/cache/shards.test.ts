@@ -86,7 +86,10 @@ describe.skipIf(missing !== null)(`a cache over several servers${missing === nul
 
   const keys = Array.from({ length: 60 }, (_, place) => `key-${place}`)
 
-  /** Over all servers, with a short wait for the answers of the one that dies. */
+  /**
+   * Creates a cache that is sharded over all servers. The server `dead` gets a short timeout, because the test will
+   * make it unresponsive.
+   */
   const over = (dead: Server | null, options: CacheOptions = {}): Cache =>
     createCache({
       store: servers.map((server) => redisCache({ url: server.url, timeoutMs: server === dead ? 150 : 20_000 })),
@@ -111,13 +114,14 @@ describe.skipIf(missing !== null)(`a cache over several servers${missing === nul
       })
       expect(value).toMatch(new RegExp(`^${key} (one|two)$`))
     }
-    // About a third of the keys are loaded, the others are still hits.
+    // About a third of the keys belong to the failed server and are loaded. The remaining keys are still cache hits.
     expect(loads).toBeGreaterThan(8)
     expect(loads).toBeLessThan(35)
-    // Only the first ones, and one now and then, wait for the dead server.
+    // Only the first calls and an occasional probe wait for the failed server. The other calls skip that server.
     expect(cache.stats().storeSkipped).toBeGreaterThan(0)
 
-    // An invalidation of a key on a living server is not held up; one of the dead server is kept until it is back.
+    // The invalidation of a key on a healthy server is not delayed. The invalidation of a key on the failed server stays pending
+    // until that server recovers.
     const results = await Promise.allSettled(keys.map((key) => cache.invalidate(key, 2)))
     const refused = results.filter(({ status }) => status === 'rejected').length
     expect(refused).toBe(loads)

@@ -1,4 +1,4 @@
-/** A cache whose store answers late, or not at all. */
+/** Tests a cache whose shared store responds late or not at all. */
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { deferred } from '../std/async/deferred.ts'
 import { type Server, serverMissing, startRedis } from '../dev-servers/test-support/servers.ts'
@@ -21,7 +21,10 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
   })
   afterAll(() => server.stop())
 
-  /** Nodes of one cache. `change` puts calls of its own in the place of those of the store. */
+  /**
+   * Returns factories for the nodes, buses and stores of one shared cache. The `change` argument of `node` overrides
+   * methods of that node's store.
+   */
   function nodes() {
     const options = { url: server.url, prefix: `s${prefixes++}:`, timeoutMs: 20_000 }
     const node = (change: (store: CacheStore) => Partial<CacheStore> = () => ({}), more: CacheOptions = {}): Cache => {
@@ -40,7 +43,7 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     return { node, bus: () => redisCacheBus({ ...options, trustMs: 20_000 }), store: () => redisCache(options) }
   }
 
-  /** Begins a load that never ends, under a lease. */
+  /** Starts a load that never finishes, so that the cache holds the store's load lease for the key. */
   async function loading(cache: Cache, key: string): Promise<void> {
     const load = vi.fn(never)
     cache.get(key, load).catch(() => {})
@@ -63,7 +66,7 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     })
     let clock = 1
     const other = node(undefined, { leaseMs: 30_000, now: () => clock, earlyRefresh: 0 })
-    // A load that takes long is refreshed early.
+    // Simulate a slow load, because the value of a slow load is refreshed early.
     await other.get('early', () => (clock += 9_000))
     other.get('early', never, { minVersion: 1 }).catch(() => {})
     await expect.poll(() => other.stats().loads, soon).toBe(2)

@@ -34,7 +34,10 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
   })
 
   const store = () => redisCache({ url: server.url, prefix: `c${prefix}:`, timeoutMs: 20_000 })
-  /** Patient, so that a busy machine is not taken for a broken one; `quick` for tests that break something. */
+  /**
+   * Creates an invalidation bus with long timeouts, so that a busy machine is not mistaken for a failure. Tests that
+   * inject a fault pass `quick` to get a short `trustMs`.
+   */
   const bus = (quick = false) =>
     redisCacheBus({ url: server.url, prefix: `b${prefix}:`, trustMs: quick ? trustMs : 20_000, timeoutMs: 20_000 })
 
@@ -46,14 +49,14 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
     return cache
   }
 
-  /** A node without L1 and without a bus. */
+  /** Creates a cache that uses only the shared store, with no in-process cache (L1) and no invalidation bus. */
   function storeOnly(options: CacheOptions = {}): Cache {
     const cache = createCache({ store: store(), l1: false, storeTimeoutMs: 20_000, hardTimeoutMs: 20_000, ...options })
     open.push(cache)
     return cache
   }
 
-  /** A store that tells of one kind of call before it makes it. */
+  /** Returns a store that calls and awaits `onCall` before each call of the method `name`. */
   function watched(name: 'change' | 'fill' | 'mark', onCall: (first: never) => unknown): CacheStore {
     return new Proxy(store(), {
       get(target, property: keyof CacheStore) {
@@ -69,7 +72,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
     })
   }
 
-  /** A store that tells the mark of one tag only after many gets of another node. */
+  /** Returns a store that delays reading the invalidation mark of `slowTag` until the node `other` has completed 50 `get` calls. */
   const slowFor = (slowTag: string, other: Cache): CacheStore =>
     watched('mark', async (tag: string) => {
       for (let trip = 0; tag.endsWith(slowTag) && trip < 50; trip++) await other.get(`other ${trip}`, () => 1)
@@ -241,7 +244,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
         const go = deferred<void>()
         const writer = await node({ store: watched('change', () => go.promise), storeTimeoutMs: 10_000 })
         const invalidating = writer.invalidate(key, version)
-        // Long enough for a message of the bus.
+        // These round trips take long enough for a bus message to arrive, if the writer had already sent one.
         await reader.invalidate('other', 1)
         await writer.get('b', () => 1)
         const late = await node()
@@ -270,7 +273,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       const late = await node()
       for (const cache of [late, other, one, one.namespace('users')]) expect(await cache.get('a', () => 'new')).toBe('new')
       for (const cache of [late, other, one]) expect(await cache.get('slow', () => 'new')).toBe('new')
-      // Of one namespace alone.
+      // Clearing one namespace must not affect other namespaces.
       await one.namespace('users').clear()
       expect(await one.namespace('users').get('a', () => 'newer')).toBe('newer')
       expect(await late.get('a', () => 'newer')).toBe('new')
@@ -714,7 +717,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
           times.push(performance.now() - began)
           expect(cache.getSync('hot')).toBe('value')
         }
-        // The client itself would wait for 20 s.
+        // Without the cache's `storeTimeoutMs`, the Redis client would wait for 20 s.
         expect(Math.max(...times)).toBeLessThan(10_000)
         expect(cache.stats().storeSkipped).toBeGreaterThan(0)
       } finally {
@@ -853,7 +856,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
         (key: string) =>
         async ({ floor }: { floor: number }) => {
           await new Promise((resolve) => setTimeout(resolve, random.int(4)))
-          // Half of the loads read the replica and go to the primary only when it is behind.
+          // Most loads read the replica, unless the replica is behind the key's version floor. All other loads read the primary.
           const value = replica.get(key) ?? 0
           const version = value >= floor && random.chance(0.8) ? value : (primary.get(key) ?? 0)
           return cached(version, { version: version })

@@ -1,4 +1,4 @@
-/** The client against a real app, served over HTTP. */
+/** Tests the client against a real app that is served over HTTP. */
 import { describe, expect, test } from 'vitest'
 import { blockEcho, type Shop, type shop, startShop } from '../../test/http/fixture.ts'
 import { refusingAddress } from '../../test/support/refusing-address.ts'
@@ -59,7 +59,7 @@ describe('a command', () => {
       return fetch(url, init)
     }
     const follower: ShopClient = createClient({ urls: shop.url, timeoutMs: 8_000, fetch: fetchAndUnblock })
-    // The node gets half of the time, and is asked to answer in half of that.
+    // The node gets half of the call's timeout to respond. The client asks the node to wait at most half of that time for the outcome.
     const waits = client.echo.any({ a: 1 }, { id: 'kept' })
     expect(await errorOf(waits)).toMatchObject({ code: 'outcome-pending', id: 'kept' })
     expect(await follower.echo.any({ a: 1 }, { id: 'kept' })).toMatchObject({ id: 'kept', status: 'committed', result: { a: 1 } })
@@ -75,7 +75,7 @@ describe('a command', () => {
     expect(await errorOf(call)).toMatchObject({ code: 'wait-aborted', id: 'left', cause: { message: 'the page was closed' } })
     shop.gates.open('g')
     expect(await client.gate.pass({ gate: 'g' }, { id: 'left' })).toMatchObject({ status: 'committed' })
-    // One who never began to wait sends nothing.
+    // A call whose signal is already aborted sends nothing.
     expect((await errorOf(client.stock.fill({ sku: 'a', left: 3 }, { signal: stop.signal }))).code).toBe('wait-aborted')
     expect(await client.query.stock.left({ sku: 'a' })).toBeNull()
   })

@@ -1,4 +1,7 @@
-/** The client against a real server: at each step its caller leaves, its connection is cut, or the server falls silent. */
+/**
+ * Tests the client against a real server, with a fault injected at each step of a call. The caller aborts, the
+ * connection is cut, or the server stops responding.
+ */
 import { Agent, getGlobalDispatcher, setGlobalDispatcher } from 'undici'
 import { expect, test } from 'vitest'
 import { type Shop, type shop, startShop } from '../../test/http/fixture.ts'
@@ -14,7 +17,10 @@ const longTimeout = { timeoutMs: 20_000 }
 const mayHaveEffect = ['outcome-unknown', 'outcome-pending', 'wait-aborted']
 const stock = 10
 
-/** A client has no `close()`: its connections are those of the dispatcher. */
+/**
+ * A client has no `close()` method, because its connections belong to undici's global dispatcher. The scenario destroys
+ * the dispatcher instead.
+ */
 function sceneOf({ url }: Shop, kind: 'command' | 'query', isSilent: boolean): Scenario {
   const direct: ShopClient = createClient({ urls: url, ...longTimeout })
   const before = getGlobalDispatcher()
@@ -31,7 +37,7 @@ function sceneOf({ url }: Shop, kind: 'command' | 'query', isSilent: boolean): S
       setGlobalDispatcher(agent)
       const client: ShopClient = createClient({ urls: `http://127.0.0.1:${port}`, headers: async () => ({ 'x-page': 'a' }) })
       let isClosed = false
-      // The first run has no fault, and must not fail on a busy machine.
+      // The first run has no injected fault. It gets the long timeout, so that it does not fail on a busy machine.
       const bounds = isSilent && runs > 1 ? { timeoutMs } : longTimeout
       const call = (signal: AbortSignal) =>
         kind === 'query'

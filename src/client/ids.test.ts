@@ -25,7 +25,8 @@ test('ids go on rising while the clock stands, however many are made', () => {
 })
 
 test('ids of different programs sort by their time, which an id tells', async () => {
-  // A copy of its own: ids never go back, and another file of this process may have made some under a fake clock.
+  // Import a separate instance of the module. Ids never decrease, and another test file in this process may have created ids
+  // under a fake clock.
   const { newId } = (await import(`./ids.ts${'?own'}`)) as typeof import('./ids.ts')
   expect(isRising([31, 32, 1_024, 2 ** 40].map((ms) => createIdGenerator(() => ms)()))).toBe(true)
   const before = Date.now()

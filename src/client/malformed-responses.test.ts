@@ -1,4 +1,4 @@
-/** The client against servers that fail, hang, or answer what no node would. */
+/** Tests the client against servers that fail, hang, or send responses that a Headrace node would never send. */
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { createServer as createTlsServer } from 'node:https'
 import { type AddressInfo, createServer as createRawServer, type LookupFunction, type Server, type Socket } from 'node:net'
@@ -41,7 +41,7 @@ function serve(handler: Handler, port?: number): Promise<string> {
   )
 }
 
-/** A server that writes these bytes to whoever connects and sends something. */
+/** Starts a raw TCP server that calls `respond` when a connection first sends data. Resolves to the server's URL. */
 function serveRaw(respond: (socket: Socket) => void): Promise<string> {
   return listen(createRawServer((socket) => socket.once('data', () => respond(socket))))
 }
@@ -57,7 +57,7 @@ function refuse(status: number, problem: object, headers: Record<string, string>
 
 const unused = `http://${refusingAddress}`
 
-/** The fetch of Node.js, with connections that are made in this way. */
+/** Returns undici's `fetch`, which Node.js also uses, configured with the given connection options. */
 function through(connect: buildConnector.BuildOptions): Fetch {
   const dispatcher = new Agent({ connect })
   return (address, init) => undiciFetch(address, { ...init, dispatcher })
@@ -217,7 +217,7 @@ describe('a query that takes more than half of its time', () => {
     })
     const requests = new RetryLoop({ urls: [url], fetch, retryShare: 1 })
     const send = requests.send.bind(requests)
-    // The first try is late soon, and the call has time for a busy machine.
+    // The first attempt becomes overdue after only 200 ms. The timeout of the whole call is long enough for a busy machine.
     requests.send = (request, effort) => send({ ...request, replyMsMax: 200 }, effort)
     expect(await sendQuery(requests, { name: 'it', headers: {}, timeoutMs: 3_000 }, { exact: '', asText: null })).toBe(42)
   })
@@ -234,7 +234,7 @@ describe('a query that takes more than half of its time', () => {
 
 test('a call that was never sent does not take over the doubt of another one', async () => {
   const fetch: Fetch = async () => new Response('{"code":"outcome-unknown"}', { status: 503 })
-  // The clock stands still, so the node rests for both calls.
+  // The clock does not advance, so the client's backoff from the node lasts for both calls.
   const requests = new RetryLoop({ urls: [unused], fetch, retryShare: 1, clock: { now: () => 0, random: () => 0 } })
   const call = { name: 'do.it', headers: {}, timeoutMs: 0 }
   const request = { method: 'POST', path: '/', headers: {}, body: null, read: () => undefined, replyMsMax: 60_000 } as const
@@ -340,7 +340,7 @@ describe('an answer without an end', () => {
   })
 
   test('is given up when it is too long', async () => {
-    // Text needs no decoding, which would take most of the time.
+    // The chunks are strings instead of bytes, because decoding bytes would take most of the test's time.
     const block = 'x'.repeat(16 * 1024 ** 2)
     let blocks = 0
     let cancelled = false
@@ -361,7 +361,10 @@ describe('an answer without an end', () => {
   })
 })
 
-/** Of localhost, for a day in 2020; it signs itself. It protects nothing. */
+/**
+ * A self-signed certificate for localhost that was valid for one day in 2020. It is used only for tests, so its private
+ * key is not a secret.
+ */
 const expiredCertificate = `-----BEGIN CERTIFICATE-----
 MIIBYzCCAQigAwIBAgIBATAKBggqhkjOPQQDAjAUMRIwEAYDVQQDDAlsb2NhbGhv
 c3QwHhcNMjAwMTAxMDAwMDAwWhcNMjAwMTAyMDAwMDAwWjAUMRIwEAYDVQQDDAls

@@ -20,7 +20,7 @@ test('each value weighs what its time stood for, and all of them fade alike', ()
         average.observe(value, now)
       }
       now += quietMs
-      // The model keeps them all: value i stands for the time since value i - 1, the first for all time before.
+      // The reference model stores all values. Value i covers the time since value i - 1, and the first value covers all earlier time.
       const expected = observations.reduce((sum, { value }, i) => {
         const since = i === 0 ? Number.NEGATIVE_INFINITY : (times[i - 1] as number)
         return sum + value * (Math.exp(((times[i] as number) - now) / windowMs) - Math.exp((since - now) / windowMs))

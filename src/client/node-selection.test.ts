@@ -7,7 +7,10 @@ import { type Node, NodeSelector } from './node-selection.ts'
 
 const broken: Reply = { url: '', status: 0, text: '', retryAfterMs: null, error: new Error('broken') }
 
-/** Nodes that answer after a fixed time, and a clock that jumps from event to event. */
+/**
+ * Simulates nodes with fixed latencies, on a fake clock that jumps from one response to the next. Returns the number of
+ * requests that each node served.
+ */
 async function simulate(latencies: readonly number[], requestsAtOnce: number, untilMs: number, seed: number): Promise<number[]> {
   const clock = { time: 0, now: () => clock.time, random: createRandom(seed).next }
   const urls = latencies.map((_, index) => String(index))

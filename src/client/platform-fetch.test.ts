@@ -1,4 +1,7 @@
-/** The short way of the client beside `fetch`: a server gets the same, and the caller too. */
+/**
+ * Compares the client's fast path, which calls undici's dispatcher directly, with `fetch`. The server must receive the
+ * same request, and the caller must receive the same response.
+ */
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { createServer, type IncomingHttpHeaders, type RequestListener } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -39,7 +42,7 @@ const post = (url: string, headers: Record<string, string> = {}, fetch = platfor
     limitMs === Number.POSITIVE_INFINITY ? null : new Deadline(limitMs, undefined),
   )
 
-/** Only `fetch` sends this field. */
+/** True if the request was sent by `fetch`. Only `fetch` sends the `sec-fetch-mode` header. */
 const wasFetched = ({ headers }: ReceivedRequest): boolean => 'sec-fetch-mode' in headers
 
 test('a plain request passes fetch by, with the address and the fields that fetch would send', async () => {
@@ -113,7 +116,7 @@ test('of several global dispatchers it takes that of fetch, and gives it the nam
     const before: unknown = Reflect.get(globalThis, key)
     afterTest(() => Reflect.set(globalThis, key, before))
     const dispatch = ({ headers }: { headers: Record<string, string> }, handler: object): never => {
-      // An interceptor may copy the handler.
+      // An interceptor may copy the handler, so the handler's methods must be its own enumerable properties.
       if (!Object.keys(handler).some((name) => /^on(?:Response)?Data$/.test(name))) throw new Error('no handler')
       dispatched.push([version, headers['Authorization']])
       throw new Error('asked')

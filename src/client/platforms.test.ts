@@ -1,4 +1,4 @@
-/** The client on platforms that lack what browsers and Node.js have, such as React Native. */
+/** Tests the client on platforms, such as React Native, that lack some of the APIs of browsers and Node.js. */
 import { Readable } from 'node:stream'
 import { expect, test, vi } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
@@ -58,7 +58,7 @@ test('calls need no crypto, TextDecoder, URL or Headers, and ids differ even whe
       text: async () => JSON.stringify({ id: headers['idempotency-key'], status: 'committed', url }),
     }),
   })
-  // More than are drawn at a time.
+  // The id generator buffers random bits for 256 ids. Make more calls than that, so that some ids must be created without `crypto`.
   const outcomes = await Promise.all(Array.from({ length: 400 }, () => client.a({})))
   const { url } = await client.query.a({ b: 'c d' })
   vi.unstubAllGlobals()

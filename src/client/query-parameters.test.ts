@@ -1,4 +1,7 @@
-/** What `app.query` takes, the client sends: to a node of today, and as far as that can be to one of a release. */
+/**
+ * Tests that the client can send every input that `app.query` accepts. This holds fully for a node of the current
+ * version, and as far as possible for a node of an earlier release.
+ */
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { afterTest, temporaryFolder } from '../../test/support/apps.ts'

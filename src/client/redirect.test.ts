@@ -1,4 +1,4 @@
-/** A redirect that spoils a call is named, with the address that would be right; one that does no harm is followed. */
+/** Tests redirects. If a redirect breaks a call, the error reports the redirect and the correct URL. A harmless redirect is followed. */
 import { createServer, type RequestListener } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, test } from 'vitest'
@@ -12,7 +12,7 @@ async function serve(respond: RequestListener): Promise<string> {
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
-/** Answers as a node does, and sends requests under /old to its root. */
+/** Responds like a Headrace node, and redirects requests under `/old` to the same path without that prefix. */
 const node: RequestListener = ({ method, url = '', headers }, response) => {
   if (url.startsWith('/old/')) response.writeHead(308, { location: url.slice('/old'.length) }).end()
   else if (url.startsWith('/login')) response.end('<html>')

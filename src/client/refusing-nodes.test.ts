@@ -1,4 +1,4 @@
-/** The client with a node that refuses requests much faster than the other node serves them, on a fake clock. */
+/** Tests the client with two nodes, on a fake clock. One node refuses requests much faster than the other node serves them. */
 import { beforeEach, expect, test, vi } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
 import { createRandom } from '../std/random.ts'
@@ -22,7 +22,10 @@ interface Scene {
   readonly body: object
 }
 
-/** The fast node's share of all requests. It responds after 1 ms, and the other node serves a request in 50 ms. */
+/**
+ * Returns the fraction of all requests that went to the fast node. The fast node responds after 1 ms, and the slow node
+ * serves a request in 50 ms.
+ */
 async function shareOfFastNode({ kind, callers, status, body }: Scene): Promise<number> {
   const counts = { fast: 0, slow: 0 }
   const fetch: Fetch = async (url) => {

@@ -12,7 +12,7 @@ test('in any stretch of time no more retries are granted than the reserve, the s
     fc.property(steps, fc.double({ min: 0, max: 2, noNaN: true }), (sequence, share) => {
       const budget = new RetryBudget(share, 0)
       let now = 0
-      // The worst stretch that ends here: what was granted in it, less what it paid in.
+      // The retries that were granted minus the amount that was added to the budget, for the worst interval that ends at the current step.
       let debt = 0
       for (const step of sequence) {
         if (step === 'call') {

@@ -1,4 +1,4 @@
-/** What the editor knows of a client: the names, inputs, results and codes of the app, from its type alone. */
+/** Type tests for the client. The names, inputs, results and rejection codes of the app are inferred from the app's type alone. */
 import { describe, expectTypeOf, it } from 'vitest'
 import { z } from 'zod'
 import type { Outcome } from '../app/contract.ts'

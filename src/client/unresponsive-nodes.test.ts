@@ -1,4 +1,4 @@
-/** The client among nodes that say nothing, on a clock of its own. */
+/** Tests the client with nodes that do not respond, on a fake clock. */
 import { beforeEach, expect, test, vi } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
 import { createClient, type Fetch } from './index.ts'
@@ -15,7 +15,7 @@ interface Attempt {
   readonly respond: (status?: number, code?: string) => void
 }
 
-/** A client of the nodes 'a' and 'b', whose first request goes to 'a'. `serve` gets each try. */
+/** Creates a client, by default for the nodes 'a' and 'b'. The client's first request goes to 'a'. `serve` is called for each attempt. */
 function setUpClient(serve: (each: Attempt) => void = () => {}, urls = ['http://a', 'http://b']) {
   const random = vi.spyOn(Math, 'random').mockReturnValue(0)
   afterTest(() => random.mockRestore())

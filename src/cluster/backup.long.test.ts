@@ -1,4 +1,4 @@
-/** What docs/engines/postgres.md says of backups, with pg_dump and pg_restore. */
+/** Uses pg_dump and pg_restore to verify the statements about backups in docs/engines/postgres.md. */
 import { execFile } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { cpSync } from 'node:fs'
@@ -25,7 +25,7 @@ async function dump(url: string, ...options: string[]): Promise<string> {
   return file
 }
 
-/** Into a new database. */
+/** Restores the dump files into a new database, and returns the URL of that database. */
 async function restore(...files: string[]): Promise<string> {
   const url = await newDatabase('postgres')
   for (const file of files) await run(programPath('pg_restore'), ['--single-transaction', `--dbname=${url}`, file])
@@ -37,7 +37,7 @@ async function counted(url: string): Promise<number> {
   return rows[0].n
 }
 
-/** Starts a node, and returns what sends it the commands of these numbers. */
+/** Starts a node. Returns a function that submits the commands numbered `from` to `to - 1`, and expects each command to commit. */
 async function nodeOn(url: string): Promise<(from: number, to: number) => Promise<void>> {
   const { app, add } = await startApp(countingApp(url))
   return async (from, to) => {
@@ -68,7 +68,7 @@ describe.skipIf(missing !== null)(`a backup of PostgreSQL${skipSuffix(missing)}`
   test('in two dumps loses commands, or applies them twice', async () => {
     const url = await createDatabase()
     const send = await nodeOn(url)
-    // The key of `step` would refuse a second run.
+    // Leave out the rows of the `step` table. Its primary key would prevent a command from being applied twice.
     const parts = async () => ({
       app: await dump(url, '--exclude-schema=headrace', '--exclude-table-data=step'),
       headrace: await dump(url, '--schema=headrace'),

@@ -2,7 +2,7 @@ import { afterEach, describe, expect, it, vi } from 'vitest'
 import type { Queries } from '../owner/queries/queries.ts'
 import { CacheFreshness } from './cache-freshness.ts'
 
-/** A moment that no slow machine outlasts. */
+/** Returns a time one minute in the future, so that an ownership confirmation does not expire even on a slow machine. */
 const soon = () => ({ at: performance.now() + 60_000, date: Date.now() + 60_000 })
 
 describe('the cached answers of an owner', () => {

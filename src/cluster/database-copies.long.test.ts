@@ -1,4 +1,4 @@
-/** Nodes on copies of a database whose original has a node that runs. */
+/** Tests nodes that run on a copy of a home database while another node still runs on the original. */
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'

@@ -1,4 +1,4 @@
-/** Tables of cases for the rules of failover. Each rule is asked at node 'b'. Unless a case says otherwise, node 'a' is the owner. */
+/** Table-driven tests for the failover rules. Each rule is evaluated on node 'b'. Unless a case says otherwise, node 'a' is the owner. */
 import { describe, expect, it } from 'vitest'
 import type { NodeRow, Ownership } from '../home/cluster-contract.ts'
 import { FailureDetector } from './failure-detector.ts'
@@ -9,11 +9,14 @@ interface NodeState {
   readonly draining?: boolean
   readonly fit?: boolean
   readonly commands?: readonly string[]
-  /** The age of its last heartbeat, as 'b' has measured it. */
+  /** The age of the node's last heartbeat in milliseconds, as measured by node 'b'. */
   readonly silentMs?: number
 }
 
-/** A node that is null is not listed in home. By default, 'a' and 'b' are listed, and nodes have joined in alphabetical order. */
+/**
+ * The cluster state for one test case. A node that is set to null is not listed in home. By default, home lists the
+ * nodes 'a' and 'b', and nodes have joined in alphabetical order.
+ */
 interface Case extends Partial<Record<'a' | 'b' | 'c', NodeState | null>> {
   readonly ownership?: Partial<Ownership> | null
   readonly starting?: boolean

@@ -1,4 +1,4 @@
-/** A node among others, struck at every step of a command: by its stop, and by a lost connection to home. */
+/** Tests a cluster node with a fault injected at every step of a command. The node is either stopped or loses its connection to home. */
 import { describe, expect, test } from 'vitest'
 import { skipSuffix } from '../../test/crash/disk.ts'
 import { sampled } from '../../test/support/sample.ts'
@@ -9,7 +9,7 @@ import { connectClient, countingApp, createDatabase, startApp } from './test-sup
 
 const missing = serverMissing('postgres')
 
-/** Errors after which a command may have been applied. */
+/** The error codes after which a command may or may not have been applied. */
 const inDoubt: ReadonlySet<string> = new Set(['outcome-unknown', 'storage-failed'])
 
 async function sceneOf(role: 'owns home' | 'stands by'): Promise<Scenario> {

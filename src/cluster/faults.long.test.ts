@@ -1,4 +1,7 @@
-/** What nodes on one home must stand: others that stand still, that come too early, or that do not know that they were followed. */
+/**
+ * Tests the faults that nodes with a shared home must survive. Another node may stop responding, connect too early, or
+ * not know that it has been replaced as the owner.
+ */
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { join } from 'node:path'
@@ -24,10 +27,10 @@ import { connectToPeer } from './peers.ts'
 import { PeerChallenge } from './peer-challenge.ts'
 
 const missing = serverMissing('postgres')
-/** A queue in front, in a file of its own. */
+/** Returns app options that put a command queue in front of the app. Each queue has its own SQLite file. */
 const inFront = () => ({ queue: sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') }), queuePartitions: 1 })
 
-/** The url for a role of its own. */
+/** Creates a PostgreSQL role with access to the app's tables, and returns a URL that connects as that role. */
 async function as(role: string, url: string, client: Client): Promise<string> {
   await client.query(
     `create role ${role} login; grant usage on schema headrace to ${role}; grant all on all tables in schema public, headrace to ${role}; grant all on all sequences in schema public to ${role}`,
@@ -96,7 +99,10 @@ it.skipIf(missing !== null)(
 describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, { timeout: 30_000 }, () => {
   trackConcurrentTests()
 
-  /** An owner 'a' that the others reach through a proxy. `extra`: of a newer app. */
+  /**
+   * Starts an owner named 'a', which the other nodes reach through a proxy. If `extra` is true, the owner runs a newer
+   * version of the app, with one more command.
+   */
   async function behindProxy(options: AppOptions = {}, extra = false) {
     const url = await createDatabase()
     const client = await connectClient(url)
@@ -121,7 +127,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     const next = await startApp(countingApp(url, { nodeName: 'c' }))
     await poll(async () => (await nodes(next.app)).length).toBe(3)
     await next.app.link.operations.drain('a', true)
-    // It may have found meanwhile that it is cut off.
+    // Retry the command, because node 'b' may have detected that the old owner is unreachable, and then refuses commands for a while.
     await poll(() => app.submit(add, { id: 'one' }, { id: 'x' })).toMatchObject({ status: 'committed', result: { n: 2 } })
   })
 
@@ -134,7 +140,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     const before = await heartbeatCount()
     proxy.forget()
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ result: { n: 2 } })
-    // Five in a second, at most, and some while it connects.
+    // Measure the recovery time in heartbeats. A node writes at most five heartbeats per second, plus a few more while it reconnects.
     expect((await heartbeatCount()) - before).toBeLessThan(18)
   })
 
@@ -146,7 +152,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     await expect(app.submit(add, { id: 'one' }, { id: 'x' })).rejects.toMatchObject({ code: 'outcome-unknown' })
     await expect(app.submit(add, { id: 'one' })).rejects.toMatchObject({ code: 'not-ready' })
     expect((await app.status()).reason).toContain("cannot reach the node 'a'")
-    // What it gave up may arrive all the same.
+    // A command that the node has given up on may still reach the owner, so the node keeps reporting `sends`.
     await pause(500)
     expect(await aboutOf('b')).toMatchObject({ sends: true })
     proxy.heal()
@@ -220,7 +226,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
       async () =>
         (await client.query(`select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`)).rowCount,
     ).toBe(1)
-    // The owner redrives it, and does not hear so.
+    // The owner's redrive commits, but the owner never receives the database's response.
     home.hold('down')
     await client.query('commit')
     await poll(() => homeIn(client), { timeout: 10_000 }).toMatchObject({ node: 'b' })
@@ -252,7 +258,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     const port = await freePort()
     const { app } = countingApp(url, { linkPort: port })
     onFinished(() => app.stop())
-    // A start waits here for its row in the table of the nodes.
+    // This lock blocks the node's startup at the point where the node writes its row into `headrace_node`.
     await client.query('begin; lock table headrace.headrace_node in exclusive mode')
     const starting = app.start()
     const refusal = async (): Promise<string> => {
@@ -278,7 +284,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     queue.port = String(proxy.port)
     proxy.cut()
     const ineligibleNotice = nextEvent('headrace:notice', ({ message }) => message.includes('cannot become the owner'))
-    // It knows a command more.
+    // Node 'b' runs a newer version of the app, with one more command.
     const newer = await startApp(countingApp(url, { nodeName: 'b', ...shared() }, true))
     const result = newer.app.submit(newer.reset, {})
     await ineligibleNotice
@@ -296,7 +302,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     url.port = String(proxy.port)
     const { app, add } = await startApp(countingApp(url.href, { nodeName: 'a' }))
     proxy.cut()
-    // Until it is no longer sure to be the owner.
+    // Wait until the node can no longer be certain that it is still the owner.
     await pause(3_000)
     const lookup = codeOf(app.link.outcome({ command: add.name, tenant: 'default', id: 'new' }))
     await pause(500)
@@ -325,7 +331,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     await startApp(countingApp(url, { nodeName: 'a', ...inFront() }))
     const closed = inFront()
     await closed.queue.close()
-    // It never asks for home, and waits for another one that knows the command.
+    // Node 'b' has a closed queue, so it never requests ownership. It waits for another node that knows the new command.
     const { app, reset, add } = await startApp(countingApp(url, { nodeName: 'b', ...closed }, true))
     const sent: Promise<unknown>[] = []
     const send = (): void => {
@@ -335,7 +341,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     for (let n = 0; n < 4; n++) send()
     const sending = setInterval(send, 2)
     onFinished(() => clearInterval(sending))
-    // Commands with other keys go on.
+    // Commands with other keys are not blocked.
     expect(await app.submit(add, { id: 'one' }, { id: '-1' })).toMatchObject({ status: 'committed' })
     await startApp(countingApp(url, { nodeName: 'c', ...inFront() }, true))
     await sent[0]
@@ -364,7 +370,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     const old = await startApp(countingApp(url, { nodeName: 'b', ...inFront() }))
     const closed = inFront()
     await closed.queue.close()
-    // It cannot serve home, and waits for another one that knows the command.
+    // Node 'c' has a closed queue, so it cannot serve home. It waits for another node that knows the new command.
     const { app, reset, add } = await startApp(countingApp(url, { nodeName: 'c', ...closed }, true))
     await app.submit(add, { id: 'one' }, { id: '-1' })
     proxy.hold()
@@ -386,7 +392,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     const owned = (node: string): Promise<void> =>
       poll(() => homeIn(client), { timeout: 10_000, interval: 5 }).toMatchObject({ node, closed: false })
     await startApp(countingApp(url, { nodeName: 'b' }))
-    // It stands by first, and then is handed home.
+    // Node 'a' starts as a standby. Home is then handed over to 'a', because 'a' runs the newer version of the app.
     const { app, reset, add } = await startApp(countingApp(url, { nodeName: 'a' }, true))
     await owned('a')
     const sent: Promise<unknown>[] = []
@@ -427,7 +433,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     await startApp(countingApp(await as('unfit', url, client), { nodeName: 'a' }))
     const { app, add } = await startApp(countingApp(url, { nodeName: 'b' }))
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed' })
-    // The owner hears that it is none any more, and may not read what it needs to be it again.
+    // Raise the epoch, so that the owner is fenced. Also revoke a privilege that the owner needs to open home again.
     await client.query(`revoke select on headrace.headrace_event from unfit; update headrace.headrace_home set epoch = epoch + 1`)
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed', result: { n: 2 } })
     expect(await homeIn(client)).toMatchObject({ node: 'b' })
@@ -437,7 +443,8 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     const url = await createDatabase()
     const [client, slow] = [await connectClient(url), await connectClient(url)]
     await (await startApp(countingApp(url, { nodeName: 'a' }))).app.stop()
-    // What a crash has left is marked before it runs, which asks whether home is still that of this node.
+    // Insert a command as if a crash had left it in home. The owner marks such a command as a suspect before running it, and that
+    // write checks whether the node still owns home.
     const entry = { position: 1, id: 'left', key: 'one', command: 'counter.add', tenant: 'default', caller: '', input: '{"id":"one"}' }
     const counts = { digest: '', acceptedAt: 1, attempts: 0, kills: 0, suspect: false }
     await client.query(`insert into headrace.headrace_command values (1, 'left', '"one"', false, '', 1, $1)`, [
@@ -515,7 +522,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
       create function note() returns trigger language plpgsql as $$
       begin insert into taken select about from headrace.headrace_node where name = new.node; return null; end $$;
       create trigger note after update on headrace.headrace_home for each row when (new.owner <> old.owner) execute function note()`)
-    // The other one can never serve it, and tries again and again when it is alone.
+    // Node 'b' can never serve home. Once 'b' is the only node, it tries to take over repeatedly.
     await old.app.stop()
     const taken = async (): Promise<string[]> =>
       (await client.query<{ about: string }>('select about from taken')).rows.map(({ about }) => about)
@@ -538,7 +545,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     proxiedUrl.port = String((gate.address() as AddressInfo).port)
     const { app, add } = await startApp(countingApp(proxiedUrl.href, { nodeName: 'b', databaseWaitMs: 600_000 }))
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed' })
-    // It refuses new connections, and keeps those that there are.
+    // The proxy refuses new connections from here on, but keeps the existing connections open.
     gate.close()
     await client.query(`update headrace.headrace_home set successor = 'b'`)
     await poll(async () => (await homeIn(client)).closed).toBe(true)
@@ -572,7 +579,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     const { app, add } = await startApp(countingApp(url, { nodeName: 'b' }))
     await home.query('begin; select 1 from headrace.headrace_home for update')
     await poll(async () => (await home.query(waiting)).rows).toHaveLength(1)
-    // A sign of life is asked before this node owns home, and answered after that.
+    // Block a heartbeat, so that it is sent before this node owns home and is answered afterwards.
     await heartbeatClient.query('begin; select 1 from headrace.headrace_node for update')
     await poll(async () => (await heartbeatClient.query(waiting)).rows).toHaveLength(1)
     await home.query('commit')

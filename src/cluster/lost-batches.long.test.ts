@@ -1,4 +1,4 @@
-/** A failover to a real standby that is behind: which node names the batches that are lost. */
+/** Fails over to a real PostgreSQL standby server that lags behind, and tests which nodes report the lost batches. */
 import pg from 'pg'
 import { expect, it, onTestFinished } from 'vitest'
 import { listen } from '../std/diagnostics.ts'
@@ -38,20 +38,20 @@ it.skipIf(missing !== null)(
     }
     const lastBatch = 'select batch as n from headrace.headrace_home'
 
-    // A restart loses nothing.
+    // A restart of the database server loses no batches, so nothing must be reported.
     await a.order(3)
     await primary.restart({ hard: true })
     await expect.poll(() => a.order(1).then(() => 'answered', String), longer).toBe('answered')
 
     const standby = await startPostgres({ follows: primary })
     onTestFinished(() => standby.stop())
-    // A statement that waited for the promotion would hold up the replay before it.
+    // Do not let `pg_promote` wait. A statement that waited for the promotion would block the WAL replay that must finish first.
     await queryNumber(standby.url, 'select pg_promote(false)::int as n')
     await expect.poll(() => queryNumber(standby.url, 'select pg_is_in_recovery()::int as n'), longer).toBe(0)
     const replicatedBatch = await queryNumber(standby.url, lastBatch)
     await a.order(5)
     const last = await queryNumber(primary.url, lastBatch)
-    // Two signs later, b has seen the last batch.
+    // After two more heartbeats, node 'b' is certain to have seen the last batch.
     const heartbeatCount = (): Promise<number> => queryNumber(primary.url, `select beat as n from headrace.headrace_node where name = 'b'`)
     const before = await heartbeatCount()
     await expect.poll(heartbeatCount, longer).toBeGreaterThan(before + 1)

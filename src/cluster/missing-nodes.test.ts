@@ -8,7 +8,10 @@ function watcher() {
   const detector = new FailureDetector(() => now)
   const missed = new MissingNodes(() => now)
   const heartbeats = new Map<string, number>()
-  /** Lets so many seconds pass in which home lists the nodes that `live` and those that are `silent`. Returns who is missed then. */
+  /**
+   * Advances the clock by `seconds`. During that time, home lists the `live` nodes, which write heartbeats, and the
+   * `silent` nodes, which do not. Returns the nodes that are missing at the end. Each character is a node name.
+   */
   return (seconds: number, live: string, silent = ''): string => {
     for (const until = now + seconds * 1_000; now < until; now += 500) {
       for (const name of live) heartbeats.set(name, now)

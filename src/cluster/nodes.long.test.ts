@@ -1,4 +1,7 @@
-/** Apps in one process that share a home in PostgreSQL, as several plugins or programs would. */
+/**
+ * Tests several nodes that share a home in PostgreSQL. The nodes are app objects in one process, and behave as several
+ * plugins or programs would.
+ */
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { skipSuffix } from '../../test/crash/disk.ts'
@@ -31,7 +34,8 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     const results: unknown[] = []
     const writers = all.map(async ({ app, add }, index) => {
       for (let n = 0; going; n++) {
-        // What is sent to a node that has stopped is refused: its program knows that it stops.
+        // Stop writing to the first node before it is stopped. A stopped node refuses commands, and a real program knows when it
+        // stops its own node.
         if (index === 0 && n >= 50) break
         results.push(await app.submit(add, { id: 'one' }, { id: `${index}-${n}` }))
       }
@@ -74,7 +78,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     const url = await createDatabase()
     const client = await connectClient(url)
     const { app } = await startApp(countingApp(url, { nodeName: 'a' }))
-    // As if another one had taken home, and left at once.
+    // Simulate another node that took over home and then disappeared immediately.
     await client.query(`update headrace.headrace_home set node = 'gone'`)
     expect(await app.link.outcome({ command: 'counter.add', tenant: 'default', id: 'x' })).toEqual({ state: 'unknown' })
     expect((await client.query('select node from headrace.headrace_home')).rows).toEqual([{ node: 'a' }])
@@ -92,7 +96,8 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     for (const { app } of all) {
       const { hits, misses } = (await app.status()).cache as { readonly hits: number; readonly misses: number }
       expect(hits + misses).toBe(100)
-      // An owner that stood still for half a second forgets what it has changed itself: each such pause may cost one.
+      // The bound is loose, because each pause of half a second may cost one cache hit. After such a pause, the owner reads its
+      // own invalidations from home again.
       expect(hits).toBeGreaterThan(25)
     }
   })
@@ -105,7 +110,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     await first.app.submit(first.add, { id: 'one' })
     await first.app.stop()
     await second.app.submit(second.add, { id: 'two' })
-    // Two signs of life later it is sure to be the owner, and asks nobody.
+    // After two heartbeats, the node is certain that it is the owner, so it serves cached results without checking home.
     await new Promise((resolve) => setTimeout(resolve, 500))
     expect(await second.app.query(second.count, { id: 'one' })).toBe(2)
   })
@@ -124,7 +129,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
       [1, 1],
       [0, 0],
     ])
-    // A standby that was ten batches behind takes the place of the server.
+    // Simulate a failover to a standby database server that was ten batches behind.
     const client = await connectClient(url)
     await client.query(`update headrace.headrace_home set batch = batch - 10; delete from counter where id = 'one'`)
     await app.submit(add, { id: 'two' })
@@ -158,7 +163,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     const url = await createDatabase()
     const old = await startApp(countingApp(url))
     const client = await connectClient(url)
-    // The owner hears late of the next one.
+    // This trigger discards the new node's request for ownership, so that the handover is delayed until the trigger is dropped.
     await client.query(`
       create function stay() returns trigger language plpgsql as $$ begin new.successor := null; return new; end $$;
       create trigger stay before update on headrace.headrace_home for each row execute function stay()`)
@@ -189,7 +194,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     resets.may = true
     const newest = await startApp(countingApp(url, options, true))
     expect(await newest.app.submit(newest.reset, {}, { id: 'kept' })).toMatchObject({ status: 'committed' })
-    // For an hour: then nobody will come.
+    // The command is kept for one hour. After that, no newer node is expected, and the command becomes a dead letter.
     resets.may = false
     await newest.app.enqueue(newest.reset, {}, { id: 'late' })
     await newest.app.stop()
@@ -281,7 +286,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     const owner = async (): Promise<string | undefined> => (await nodes(app)).find((each) => each.owner)?.name
     const drain = (name: string, draining: boolean): Promise<string> => codeOf(app.link.operations.drain(name, draining))
     const longer = { timeout: 15_000 }
-    // Each node owns home twice, since the two others drain.
+    // In each round, drain the other two nodes, so that the remaining node becomes the owner. Each node owns home twice.
     for (const [place, next] of ['b', 'c', 'a', 'b', 'c'].entries()) {
       const others = ['a', 'b', 'c'].filter((name) => name !== next)
       for (const name of others) await expect.poll(() => drain(name, true), longer).toBe('nothing')
@@ -301,7 +306,8 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     expect(await queryAll()).toEqual([50, 50])
     await a.app.link.operations.drain('a', true)
     await expect.poll(async () => (await nodes(b.app)).find(({ name }) => name === 'b')?.owner).toBe(true)
-    // It need not ask home about its own batches, nor empty its cache when they were many.
+    // The former owner already knows the invalidations of its own batches. It does not need to read them from home, or to clear
+    // its cache because there were many batches.
     await expect.poll(async () => (await nodes(b.app)).find(({ name }) => name === 'a')?.lag).toBeLessThan(10)
     expect(await queryAll()).toEqual([50, 50])
     for (const { app } of [a, b]) expect((await app.status()).cache).toMatchObject({ hits: 1, misses: 1 })
@@ -322,7 +328,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     const url = await createDatabase()
     await startApp(countingApp(url, { nodeName: 'a' }))
     const client = await connectClient(url)
-    // As if 'a' had told an address that leads nowhere.
+    // Simulate that node 'a' has advertised an address at which nothing listens.
     await client.query(`
       create function astray() returns trigger language plpgsql as $$
       begin new.about := regexp_replace(new.about, '"port":\\d+', '"port":1'); return new; end $$;
@@ -334,7 +340,8 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
 
   it('are told the address of another machine, which leads to them', async () => {
     const url = await createDatabase()
-    // Nobody has this address, so it cannot be listened at; whoever forwards it is not here.
+    // No machine has this address, so the node cannot listen on it. The address stands for another machine that forwards
+    // connections to the node.
     await startApp(countingApp(url, { linkHost: '203.0.113.7' }))
     expect(() => countingApp(url, { linkHost: '0.0.0.0' })).toThrow('cannot connect to 0.0.0.0')
   })

@@ -1,7 +1,10 @@
 import { expect, it } from 'vitest'
 import { OwnerReachability } from './owner-reachability.ts'
 
-/** Each character of `polls` is one poll of home: a digit is the owner's latest heartbeat, and '+' is a response over the link. */
+/**
+ * In `polls`, each character is one poll of home. A digit is the owner's latest heartbeat in home, and '+' is a
+ * response from the owner over the link.
+ */
 it.each([
   { name: 'at every fourth heartbeat without a response', polls: '12345678', brokenAt: '48' },
   { name: 'at the sixth heartbeat without a connection', polls: '12345678', isConnected: false, brokenAt: '6' },

@@ -12,7 +12,7 @@ const rowOf = (name: string, info: Partial<NodeInfo>, beat = 1): NodeRow => ({
   about: { ...about, ...info },
 })
 
-/** Each reads the rows of all. */
+/** Lets every node in `all` observe the current rows of all nodes, plus the rows in `copied`. */
 function meet(all: readonly PeerChallenge[], copied: readonly NodeRow[] = []): void {
   const nodes = [...copied, ...all.map(({ nodeInfoFields: info }, index) => rowOf(`node-${index}`, info))]
   for (const each of all) each.observe({ nodes, secret })

@@ -13,7 +13,10 @@ import { connectToPeer, listenForPeers } from './peers.ts'
 const pass = { identity: 'b', psk: Buffer.alloc(32, 1) }
 const host = '127.0.0.1'
 
-/** A certificate for a name of the stranger's own, as if an authority that this machine trusts had signed it. */
+/**
+ * Creates a certificate for the unrelated host name `stranger.test`. The process is made to trust the certificate, as
+ * if a trusted authority had signed it.
+ */
 function trustedCertificate(): { readonly key: Buffer; readonly cert: Buffer } {
   const folder = temporaryFolder()
   const [certificate, key] = [join(folder, 'stranger.crt'), join(folder, 'stranger.key')]
@@ -31,7 +34,8 @@ const closed = (socket: Socket): Promise<void> => new Promise((resolve) => socke
 it.each(['1', '0'])(
   'a node speaks to nobody without the key, whatever certificate is shown instead (NODE_TLS_REJECT_UNAUTHORIZED=%s)',
   async (rejects) => {
-    // Node warns of the variable once per process, so an earlier test may have had the warning.
+    // Capture the warning about this variable, but do not assert it. Node.js emits the warning only once per process, possibly in
+    // an earlier test.
     captureWarnings(/NODE_TLS_REJECT_UNAUTHORIZED/)
     vi.stubEnv('NODE_TLS_REJECT_UNAUTHORIZED', rejects)
     onTestFinished(() => void vi.unstubAllEnvs())
@@ -75,7 +79,7 @@ describe('a node that listens for others', () => {
 
   it('ends the connection of a stranger who says nothing', { timeout: 30_000 }, async () => {
     const { port, isOpen } = await listening()
-    // Node times the handshake with the socket's own timer, which no fake clock moves.
+    // Node.js times the TLS handshake with the socket's own timer, which fake timers do not affect. Shorten that timer instead.
     const { setTimeout } = Socket.prototype
     const shortened = vi.spyOn(Socket.prototype, 'setTimeout').mockImplementation(function (this: Socket, ms, expired) {
       return setTimeout.call(this, ms === 5_000 ? 10 : ms, expired)

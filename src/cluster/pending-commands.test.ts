@@ -1,4 +1,4 @@
-/** A node that holds commands which the owner does not know yet, and others behind them. */
+/** Tests a node that holds back commands that the owner does not know yet, together with later commands of the same key. */
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
@@ -15,7 +15,11 @@ import { openApp, type RunningApp } from './open.ts'
 
 const missing = serverMissing('postgres')
 describe.skipIf(missing !== null)(`a node that holds commands${skipSuffix(missing)}`, () => {
-  /** An owner that does not know the command 'early', and a node that waits for one that does. `checks`: what is checked, and what is declared then. */
+  /**
+   * Starts an owner that does not know the command 'early', and a second node that waits for an owner that knows it.
+   * For each validated input, `checks` records the input's `n` and the message numbers that the validation tracker was
+   * given.
+   */
   async function holding(): Promise<{ owner: App; node: RunningApp; checks: unknown[]; send(name: string, n: number): CommandAddress }> {
     const counters = postgres('counters', { url: await createDatabase() })
     let declared: readonly number[] = []
@@ -33,7 +37,7 @@ describe.skipIf(missing !== null)(`a node that holds commands${skipSuffix(missin
     const [known, early] = [make('known'), make('early')]
     const owner = await startApp({ app: defineApp({ name: 'held', commands: [known], nodeName: 'a' }) })
     const queue = sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') })
-    // So it cannot serve home.
+    // Close the queue, so that the second node cannot become the owner.
     await queue.close()
     const node = await openApp({
       definition: defineApp({ name: 'held', commands: [known, early], nodeName: 'b', queue, queuePartitions: 1, stopTimeoutMs: 1 })

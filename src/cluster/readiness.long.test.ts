@@ -1,4 +1,7 @@
-/** A node is ready while a write would go through. Each trouble here ends without a command, as it must behind a balancer. */
+/**
+ * Tests that a node is ready only while a write would succeed. The node must detect the end of each problem without
+ * receiving a command, because a load balancer sends no commands to an unready node.
+ */
 import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
@@ -23,7 +26,7 @@ const noDisk = whyNoSmallDisk() ?? missing
 
 const reasonOf = async ({ app }: { readonly app: App }): Promise<string> => (await app.status()).reason ?? 'ready'
 
-/** Resolves when all of these nodes say so. */
+/** Waits until the readiness reason of every given node matches `words`. A ready node has the reason 'ready'. */
 async function expectReason(words: RegExp, ...all: { readonly app: App }[]): Promise<void> {
   await expect.poll(() => Promise.all(all.map(reasonOf))).toEqual(all.map(() => expect.stringMatching(words)))
 }
@@ -51,7 +54,7 @@ describe.skipIf(missing !== null)('owner and standby', () => {
   it.each(outages)('are not ready while home is %s, and tell their status all the same', async (_, fault) => {
     const { proxy, url } = await behindProxy(await createDatabase())
     const [a, b] = await two(url)
-    // With a command that waits, the counts of a status come from the server.
+    // Store a waiting command, so that the counts in a status have to be read from the database server.
     const waits = await startApp(countingApp(url, { nodeName: 'c' }, true))
     resets.may = false
     onTestFinished(() => {
@@ -109,7 +112,10 @@ describe.skipIf(missing !== null)('owner and standby', () => {
   })
 })
 
-/** An app with its home in a file, or else in the server, whose command needs new pages on the server. */
+/**
+ * Starts an app whose command inserts a large row, so that PostgreSQL must allocate new pages. Home is a SQLite file if
+ * `withFileDatabase` is true, and the PostgreSQL database otherwise.
+ */
 async function filling(url: string, nodeName: string, withFileDatabase: boolean) {
   const big = postgres('big', { url, schema: 'create table if not exists item (id text primary key, note text)' })
   const participant = await big.connect()
@@ -142,7 +148,7 @@ it.skipIf(noDisk !== null)(
     const free = fill(server.directory, 0)
     for (const { app, put } of [standby, single]) expect(await codeOf(app.submit(put, {}))).toBe('disk-full')
     await expectReason(/^The node 'a', which owns home, cannot write\. PostgreSQL 'big' has no disk space left/, standby)
-    // Longer than it takes the owners to try a write of their own.
+    // Wait long enough for the owners to attempt a probe write.
     await pause(2_000)
     for (const node of [owner, standby, single]) expect(await reasonOf(node)).toContain('has no disk space left')
     free()
@@ -178,7 +184,7 @@ describe.skipIf(missing !== null)('a node with a database beside home', () => {
     const commands = [near, put]
     const node = await startApp({ app: defineApp({ name: 'both', dataDir: temporaryFolder(), commands }) })
     const client = await connectClient(direct)
-    // Whoever locks a row writes its transaction there.
+    // A transaction that locks or updates a row leaves its id in the row's `xmax` column.
     const locker = async () => (await client.query('select xmax::text from headrace.headrace_epoch')).rows
     const before = await locker()
     await pause(1_200)
@@ -207,7 +213,7 @@ describe('a single node is not ready', () => {
     for (const table of ['message', 'status'])
       await client.query(`create trigger no_room before insert on headrace_queue_${table} execute function no_room()`)
     await codeOf(queued.app.submit(queued.run, { key: 'a', value: 1 }))
-    // Longer than it takes to count the messages again.
+    // Wait long enough for the node to poll the queue's message count again.
     await pause(1_500)
     expect([await reasonOf(queued), await problemsOf(queued)]).toEqual([expect.stringContaining('no disk space'), ['full']])
     await client.query('drop function no_room cascade')

@@ -17,7 +17,10 @@ function node() {
     },
   })
   readiness.start(new Lifetime())
-  /** What the node says in so many milliseconds, with a sign of life every 200. */
+  /**
+   * Advances the clock by `ms`, with a heartbeat every 200 ms while home responds. Returns the distinct readiness
+   * reasons that the node reported.
+   */
   const reasonsWithin = async (ms: number): Promise<(string | null)[]> => {
     const reasons = new Set<string | null>()
     for (let left = ms; left > 0; left -= 200) {

@@ -1,4 +1,4 @@
-/** An old node that is asked for commands and queries of a newer version of its app. */
+/** Tests a node with an old version of the app that receives commands and queries of a newer version. */
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { z } from 'zod'
 import { skipSuffix } from '../../test/crash/disk.ts'
@@ -12,7 +12,7 @@ import { connectClient, createDatabase, nodes, startApp } from './test-support/h
 
 const sender = { tenant: 'default', caller: '', input: '{}' }
 
-/** A node whose app has the command 'old', and those that are named. */
+/** Starts a node whose app has the command 'old', plus the given commands and queries. */
 async function node(url: string, nodeName: string, { commands = [] as string[], queries = [] as string[] } = {}): Promise<App> {
   const common = { input: z.object({}), databases: { counters: postgres('counters', { url }) } }
   const app = defineApp({
@@ -24,7 +24,7 @@ async function node(url: string, nodeName: string, { commands = [] as string[], 
   return (await startApp({ app })).app
 }
 
-/** The node that has applied a command, or the code of its refusal. */
+/** Sends a command. Resolves to the name of the node that applied the command, or to the error code if the command was refused. */
 function send({ link }: App, name: string, id: string): Promise<string> {
   return new Promise((resolve) => {
     const flags = { patient: false, prompt: false, again: false, suspect: false }
@@ -43,7 +43,7 @@ describe.skipIf(missing !== null)(`an old node${skipSuffix(missing)}`, () => {
     const url = await createDatabase()
     const old = [await node(url, 'a'), await node(url, 'b')]
     const client = await connectClient(url)
-    // The owner hears late of the next one.
+    // This trigger discards the new node's request for ownership, so that the handover is delayed until the trigger is dropped.
     await client.query(`
       create function stay() returns trigger language plpgsql as $$ begin new.successor := null; return new; end $$;
       create trigger stay before update on headrace.headrace_home for each row execute function stay()`)
@@ -77,7 +77,7 @@ describe.skipIf(missing !== null)(`an old node${skipSuffix(missing)}`, () => {
     for (const app of [old, newer]) {
       const lookups = [app.link.outcome(address), app.link.awaitOutcome(address, AbortSignal.timeout(15_000))]
       expect(await Promise.all([send(app, 'new', '3'), ...lookups.map(codeOf)])).toEqual(['not-ready', 'not-ready', 'not-ready'])
-      // A resend gets its stored outcome from an owner that does not have the command.
+      // A resent command gets its stored outcome, even from an owner whose app does not define the command.
       expect(await send(app, 'new', '1')).toBe('b')
     }
     await newer.link.operations.drain('b', false)
@@ -104,7 +104,7 @@ describe.skipIf(missing !== null)(`an old node${skipSuffix(missing)}`, () => {
     const client = await connectClient(url)
     const heartbeatCount = async (): Promise<number> => Number((await client.query('select beat from headrace.headrace_node')).rows[0].beat)
     const refreshCounts: number[] = []
-    // Signs are given meanwhile, too.
+    // Regular heartbeats also increase the count. So repeat the measurement, and expect a difference of exactly 1 at least once.
     for (let n = 0; n < 20; n++) {
       const before = await heartbeatCount()
       expect(await send(old, 'none', '1')).toBe('command-unknown')

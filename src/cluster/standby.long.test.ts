@@ -1,4 +1,7 @@
-/** A failover of PostgreSQL as it is seen from a node: its address leads to the standby first, which is promoted later. */
+/**
+ * Tests a PostgreSQL failover from a node's point of view. The database address first points to the standby server,
+ * which is promoted only later.
+ */
 import { expect, it, onTestFinished } from 'vitest'
 import { postgres } from '../databases/postgres/database.ts'
 import { serverMissing, startPostgres } from '../dev-servers/test-support/servers.ts'
@@ -22,7 +25,7 @@ it.skipIf(missing !== null)('a standby that has not replayed all yet answers no 
     for (let n = 0; n < times; n++) await app.submit(add, { id: 'one' })
   }
   const [there, here] = [await connectClient(primary.url), await connectClient(standby.url)]
-  // It is killed below.
+  // Ignore connection errors, because the test kills the primary server later.
   there.on('error', () => {})
   const reached = async (which: 'replay' | 'receive'): Promise<void> => {
     const { rows } = await there.query('select pg_current_wal_lsn() as place')

@@ -1,4 +1,4 @@
-/** Nodes that start or stop while home, or what serving it needs, is slow. */
+/** Tests nodes that start or stop while home is slow, or while a service that the owner needs is slow. */
 import { expect, it, onTestFinished } from 'vitest'
 import { skipSuffix } from '../../test/crash/disk.ts'
 import { codeOf } from '../../test/support/apps.ts'

@@ -5,7 +5,7 @@ import { withScopedClient, mysqlMethods, postgresMethods } from './scoped-client
 
 const closed = expect.objectContaining({ code: 'transaction-closed' })
 
-/** Answers what it has sent. */
+/** A fake database client that records its calls in `sent`. */
 class Client {
   readonly sent: unknown[] = []
   query = async (...args: unknown[]): Promise<unknown> => this.sent.push(args[0])
@@ -28,7 +28,7 @@ describe('a client that is lent', () => {
     await expect(escapedClient.query('late')).rejects.toEqual(closed)
     await expect(statement.execute()).rejects.toEqual(closed)
     expect(await new Promise((resolve) => void escapedClient.query('late', resolve))).toEqual(closed)
-    // Such as a cursor or a stream.
+    // A query can also be an object that reports errors as events, such as a cursor or a stream.
     const query = new pg.Query('late')
     const reported = new Promise((resolve) => query.on('error', resolve))
     expect(escapedClient.query(query)).toBe(query)

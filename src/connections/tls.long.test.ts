@@ -43,7 +43,7 @@ import { RedisConnection } from './redis/connection.ts'
 const missing = (['postgres', 'mariadb', 'redis', 'memcached', 'rabbitmq', 'openssl'] as const).map(serverMissing).find(Boolean) ?? null
 const timeoutMs = 20_000
 const servers: Server[] = []
-/** Of each server, where it speaks TLS. */
+/** The URL at which each server accepts TLS connections. */
 const urls = { postgres: '', mysql: '', redis: '', memcached: '', rabbitmq: '' }
 let folder = ''
 let admin: pg.Client
@@ -56,13 +56,19 @@ function certify(name: string, ...more: string[]): void {
   execFileSync('openssl', ['req', ...made, '-out', file(`${name}.crt`), '-keyout', file(`${name}.key`), ...more], { stdio: 'ignore' })
 }
 
-/** By the name of their file: from when to when certificates are valid, and what is said of them. */
+/**
+ * Certificates that are not valid today, by the suffix of their file name. Each entry has the start and end of the
+ * validity period, the expected error message, and the expected remedy.
+ */
 const times = {
   expired: ['20000101000000Z', '20010101000000Z', 'has an expired certificate', 'Renew the certificate or its CA certificate'],
   early: ['20900101000000Z', '20910101000000Z', 'has a certificate that is not yet valid', 'Correct the clock'],
 } as const
 
-/** The certificate `of`, signed with its own key for another time. Only `openssl ca` takes both dates in every version. */
+/**
+ * Creates a self-signed copy of the certificate `of` with another validity period, and returns its path. Only
+ * `openssl ca` accepts both dates in every OpenSSL version.
+ */
 function redate(of: string, name: keyof typeof times): string {
   const [from, to] = times[name]
   const out = file(`${of}-${name}.crt`)
@@ -122,7 +128,10 @@ async function startAll(): Promise<void> {
   await vi.waitUntil(async () => (await admin.query('show ssl')).rows[0].ssl === 'on', timeoutMs)
 }
 
-/** The same server at 127.0.0.2, for which its certificate is not. `firsts` are the first bytes of each connection. */
+/**
+ * Starts a relay to the same server at 127.0.0.2, an address that the server's certificate does not cover. `firsts`
+ * collects the first bytes that each connection sends.
+ */
 async function elsewhere(url: string): Promise<{ readonly url: string; readonly firsts: Buffer[]; cut(): void }> {
   const { host, port } = new URL(url)
   const firsts: Buffer[] = []
@@ -160,12 +169,18 @@ const isYes = (rows: unknown): boolean => Number((rows as { yes: unknown }[])[0]
 const query = async (handle: ParticipantHandle, text: string): Promise<boolean> =>
   using(await handle.connect(), async ({ reader }) => isYes(await reader.sql(Object.assign([text], { raw: [text] }))))
 
-/** For a port, or an account, that takes nothing but TLS. */
+/**
+ * Resolves with true if the call succeeds. On a port or account that accepts only TLS, success proves that the
+ * connection was encrypted.
+ */
 const succeeds = (call: Promise<unknown>): Promise<boolean> => call.then(() => true)
 const onlyTls = (url: string): string => url.replace('postgres@', 'only_tls@')
 const topic = { name: 'orders', partitions: 1, groups: ['main'], messagesMax: 10 }
 
-/** Whatever takes a url: each makes a call, and tells whether the server says that it was encrypted. */
+/**
+ * The components that accept a URL. Each function makes one call, and returns true if the server confirms that the
+ * connection was encrypted.
+ */
 const places = {
   'a MySQL database': ['mysql', (url) => query(mysql('wallet', { url, connectTimeoutMs: timeoutMs }), cipherOnMysql)],
   'a PostgreSQL database': ['postgres', (url) => query(postgres('stock', { url, connectTimeoutMs: timeoutMs }), cipherOnPostgres)],
@@ -206,7 +221,8 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
     certify('authority')
     certify('stranger')
     const signed = ['-CA', file('authority.crt'), '-CAkey', file('authority.key'), '-addext', 'basicConstraints=CA:false']
-    // Clients that are given no name for an address compare with 'localhost'.
+    // The certificate includes 'localhost', because a client that gets no server name for an IP address compares the certificate
+    // with that name.
     certify('server', ...signed, '-addext', 'subjectAltName=IP:127.0.0.1,DNS:localhost')
     certify('client', ...signed)
     await startAll()
@@ -293,7 +309,7 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
   it('logs in to PostgreSQL with channel binding', async () => {
     const url = `${urls.postgres.replace('postgres@', 'bound:bound@')}?channel_binding=require&${trusted()}`
     const client = new pg.Client(postgresSettings('it', url)())
-    // The server tells nobody how a session has logged in.
+    // The server does not report how a session authenticated, so read the mechanism from the client.
     const mechanism = once(client.connection, 'authenticationSASLContinue').then(() => Reflect.get(client, 'saslSession').mechanism)
     await client.connect()
     await client.end()

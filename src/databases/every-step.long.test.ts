@@ -1,4 +1,7 @@
-/** The calls of a participant against close(), a signal, a lost connection and a silent server, at each of their steps. */
+/**
+ * Injects a fault at every step of each call of a participant. The faults are `close()`, an abort signal, a lost
+ * connection, and a server that stops responding.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -14,7 +17,7 @@ import { sqliteTransactions } from './sqlite/transactions.ts'
 
 interface Fixture {
   readonly participant: Participant
-  /** Another participant of the same database, which reaches it directly. */
+  /** A second participant on the same database. It connects directly, so the injected faults do not affect it. */
   readonly witness: Participant
   readonly limitMs: number
 }
@@ -33,7 +36,11 @@ const hasRow = async ({ reader }: Participant, id: string): Promise<boolean> => 
 const isUnknown = (ending: CallResult): boolean =>
   ending.status === 'rejected' && HeadraceError.is(ending.reason) && ending.reason.code === 'transaction-unknown'
 
-/** A row in one phase. The marker, the row and what the caller was told must agree. `abortsItself`: the signal calls `abort()` instead. */
+/**
+ * Builds a scenario that inserts a row with a one-phase commit. The commit marker, the row and the result that the
+ * caller received must agree. If `abortsItself` is true, the signal triggers `branch.abort()` instead of being passed
+ * to `begin`.
+ */
 function committing({ participant, witness, limitMs }: Fixture, abortsItself = false): Omit<Subject, 'close'> {
   const gids: string[] = []
   return {
@@ -54,7 +61,10 @@ function committing({ participant, witness, limitMs }: Fixture, abortsItself = f
   }
 }
 
-/** A row in two phases. What was prepared can be committed by anybody, and everything else can be undone. */
+/**
+ * Builds a scenario that inserts a row with a two-phase commit. Another participant must be able to commit every branch
+ * that was prepared, and to roll back every other branch.
+ */
 function preparing({ participant, witness, limitMs }: Fixture, abortsItself = false): Omit<Subject, 'close'> {
   const voted = new Map<string, boolean>()
   return {
@@ -85,7 +95,10 @@ async function writing(branch: Branch, end: () => Promise<void>): Promise<void> 
   }
 }
 
-/** So that the steps are those of the call itself: its connection is open, and its table is known. */
+/**
+ * Runs one transaction to open the connection and load the table definition, so that faults are injected only into the
+ * steps of the call under test.
+ */
 async function warm(fixture: Fixture): Promise<Fixture> {
   await committing(fixture).call(new AbortController().signal)
   return fixture
@@ -126,7 +139,7 @@ const scenarios: readonly Scenario[] = [
       }
     },
   },
-  // A silent server has the ten minutes of a migration.
+  // The 'silence' fault is left out, because a migration waits ten minutes for a server that does not respond.
   {
     name: 'a migration',
     faults: ['close', 'cut', 'silence-and-close'],

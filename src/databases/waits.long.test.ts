@@ -1,4 +1,4 @@
-/** What waits in a participant, and who waits behind it: on every engine. */
+/** Tests, on every engine, the calls that have to wait in a participant: how their wait ends, and which other calls they block. */
 import type { Socket } from 'node:net'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { codeOf } from '../testing/assertions.ts'
@@ -8,13 +8,13 @@ import { TcpProxy } from '../testing/tcp-proxy.ts'
 import { engines, newGid, managedPoolEngines, type TestDatabase, titleOf } from './test-support/engines.ts'
 import type { Branch, BranchStart, Participant } from './participant-contract.ts'
 
-/** No test waits for it: a call that ends was ended by something else. */
+/** A timeout that is longer than any test waits. If a call ends, something other than this timeout has ended it. */
 const limitMs = 600_000
 const soon = (call: Promise<unknown>): Promise<string> => withTimeout(codeOf(call), 15_000, () => 'no answer')
 const begin = (participant: Participant, overrides: Partial<BranchStart> = {}): Promise<Branch> =>
   participant.begin({ gid: newGid(), statementTimeoutMs: limitMs, ...overrides })
 
-/** Begins branches until one has to wait; that one is the answer. */
+/** Begins branches until one `begin` has to wait, and returns that pending call. */
 async function waiter(participant: Participant, overrides: Partial<BranchStart> = {}): Promise<{ begun: Promise<Branch> }> {
   await begin(participant)
   for (;;) {

@@ -19,7 +19,7 @@ import {
   startRedis,
 } from './test-support/servers.ts'
 
-/** One round trip that proves that the server answers. */
+/** For each kind of server, a function that sends one request to prove that the server responds. */
 const ping: Record<ServerKind, (server: Server) => Promise<string>> = {
   async redis(server) {
     const client = new Redis(server.url, { lazyConnect: true, retryStrategy: () => null })

@@ -1,4 +1,7 @@
-/** A server that is closed at each step of a request: who is answered has the truth, and nothing of the server stays. */
+/**
+ * Closes the HTTP server at each step of a request. Every response that a client receives must be correct, and the
+ * server must release all of its resources.
+ */
 import { request } from 'node:http'
 import { fastify as createFastify } from 'fastify'
 import { expect, test } from 'vitest'
@@ -29,7 +32,7 @@ const servers: Record<string, (app: App) => Promise<TestServer>> = {
 
 class NoResponseError extends Error {}
 
-/** The text of an answer below 400, over a connection of its own. */
+/** Sends a request over a new connection. Resolves to the response body if the status is below 400, and rejects otherwise. */
 function send(url: string, headers: Record<string, string> = {}, body?: string): Promise<string> {
   return new Promise((resolve, reject) => {
     const fail = (cause: unknown): void => reject(new NoResponseError('no answer', { cause }))
@@ -62,7 +65,7 @@ function sceneOf(open: (app: App) => Promise<TestServer>, call: (url: string) =>
     mayThrow: (error) => error instanceof NoResponseError,
     async open() {
       const dataDir = temporaryFolder()
-      // A close that waits for its time limit does not end in time.
+      // The stop timeout is so long that the test fails if `close()` waits for that timeout.
       const app = shop({ dataDir, stopTimeoutMs: 120_000 })
       const { url, close } = await open(app)
       return {

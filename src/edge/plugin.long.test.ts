@@ -1,4 +1,7 @@
-/** A server that does not start leaves no process of its app: nobody would close it, and the program could not end. */
+/**
+ * Tests that a server that fails to start leaves no process of its app running. Nothing would stop such a process, so
+ * the program could not exit.
+ */
 import { writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { fastify as createFastify } from 'fastify'

@@ -1,4 +1,4 @@
-/** What the editor of a user knows of the plugin. */
+/** Type tests for the Fastify plugin. */
 import { fastify } from 'fastify'
 import { describe, expectTypeOf, it } from 'vitest'
 import { headrace, type HeadraceOptions } from './index.ts'

@@ -15,7 +15,7 @@ import { homesIn } from './sqlite/inspect.ts'
 
 const schema = 'create table if not exists item (position bigint primary key not null)'
 
-/** Starts an app that names no home, sends it a command, and answers the position of its outcome. */
+/** Starts an app without the `home` option, submits one command, and returns the position of the command's outcome. */
 async function send(dataDir: string, handles: readonly (string | DatabaseHandle)[], id: string, name = 'unit'): Promise<number> {
   const databases = Object.fromEntries(handles.map((each, at) => [at, typeof each === 'string' ? sqlite(each, { schema }) : each]))
   const put = command('item.put', {

@@ -1,4 +1,7 @@
-/** Homes of every engine, struck at every step: while they open, commit a batch, keep commands and forget outcomes. */
+/**
+ * Injects a fault at every step of home's operations, on every engine: opening home, committing a batch, persisting a
+ * command and deleting expired outcomes.
+ */
 import { describe, expect, test } from 'vitest'
 import { skipSuffix } from '../../test/crash/disk.ts'
 import { sampled } from '../../test/support/sample.ts'
@@ -21,7 +24,7 @@ import { newFolder } from './sqlite/test-support/homes.ts'
 
 const schema = 'create table if not exists item (id text primary key not null, n bigint not null, note text)'
 
-/** The data of one scene. Without a port it is reached directly, and with patience. */
+/** The storage that one scenario uses. Without a proxy port, `options` connects directly and uses long timeouts. */
 interface Place {
   readonly port?: number
   options(port?: number): HomeOptions
@@ -62,7 +65,7 @@ async function inPostgres(): Promise<Place> {
   }
 }
 
-/** Reads home as its next owner does. */
+/** Opens home as the next owner would, passes it to `inspect`, and closes it. */
 async function withNextOwner(place: Place, inspect: (home: Home) => Promise<void>): Promise<void> {
   const home = await openHome(place.options())
   try {
@@ -72,7 +75,10 @@ async function withNextOwner(place: Place, inspect: (home: Home) => Promise<void
   }
 }
 
-/** Whether a write is true, as its caller was told; null when only the next start knows. */
+/**
+ * Returns what the caller of a write learned: true if the write committed, false if it did not, and null if the result
+ * is unknown until the next start.
+ */
 const reportedResult = (writing: Promise<unknown>): Promise<boolean | null> =>
   writing.then(
     () => true,
@@ -81,7 +87,10 @@ const reportedResult = (writing: Promise<unknown>): Promise<boolean | null> =>
 
 let positions = 0
 
-/** Each call writes another command. `has` says for each trace of it whether that is there. */
+/**
+ * Builds a scenario in which each call writes a new command. `has` returns one boolean for each record that the write
+ * should leave, true if that record exists.
+ */
 function writing(
   write: (home: Home, position: number) => Promise<unknown>,
   has: (home: Home, id: string, place: Place) => Promise<boolean[]>,
@@ -136,7 +145,7 @@ const scenes: Record<string, (place: Place, port: number) => Promise<Subject>> =
       },
     )(place, port),
 
-  /** As under a handler that hangs. */
+  /** Leaves the batch open, as a handler that hangs would. */
   async 'a batch that nobody ends'(place, port) {
     const home = await openHome(place.options(port))
     let open: Promise<{ abort(): Promise<void> }> | null = null
@@ -173,7 +182,7 @@ const scenes: Record<string, (place: Place, port: number) => Promise<Subject>> =
 
 const nodeInfo: NodeInfo = { host: '127.0.0.1', port: 1, url: null, version: '0', commands: [], seen: 0, fit: true }
 
-/** Others have taken the node for gone, so its sign of life enters it again. */
+/** Builds a scenario in which the node has been removed from the cluster as dead, so its next heartbeat registers the node again. */
 async function heartbeatSubject(place: Place, port: number, fault: Fault): Promise<Subject> {
   const shared = async (name: string, port?: number) => (await shareHome(place.options(port), { name, life: name })) as SharedHome
   const name = `node-${++positions}`
@@ -217,7 +226,7 @@ const missing = serverMissing('postgres')
 
 describe.skipIf(missing !== null)(`home in PostgreSQL${skipSuffix(missing)}`, () => {
   const names = [...Object.keys(scenes), 'a sign of life']
-  // Silence takes seconds at each step.
+  // The faults in which the server stops responding take seconds at each step.
   const cases = [...sampled(casesOf(names, 'close', 'cut'), 2), ...sampled(casesOf(names, 'silence', 'silence-and-close'), 0)]
   test.each(cases)('%s bears %s at every step', long, async (name, fault) => {
     const place = await inPostgres()

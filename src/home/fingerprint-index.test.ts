@@ -18,7 +18,7 @@ test('a fingerprint never changes, since homes have stored it', () => {
 })
 
 test('finds exactly the places that a fingerprint was added with and that are not forgotten, over rebuilds and growth', () => {
-  // Few parts, so that each is rebuilt often; and the fingerprints at both ends.
+  // Use only two shards, so that each shard is rebuilt often. Include the lowest and the highest fingerprint.
   const fingerprint = fc
     .tuple(fc.constantFrom(0, 1_023), fc.oneof(fc.nat(2 ** 30 - 1), fc.nat(3), fc.constant(2 ** 30 - 1)))
     .map(([part, rest]) => rest * 1_024 + part)
@@ -26,7 +26,7 @@ test('finds exactly the places that a fingerprint was added with and that are no
   const step = fc.oneof({ weight: 8, arbitrary: added }, fc.record({ forget: fc.nat(1_000) }), fc.constant({ tidy: true }))
   const property = fc.property(fc.constantFrom(0, 2 ** 31 - 100_000), fc.array(step, { maxLength: 50, size: 'max' }), (first, steps) => {
     const index = new FingerprintIndex()
-    // Too small for what comes.
+    // The bulk load is deliberately sized too small for the fingerprints that will be added.
     const load = index.load(10, 1)
     const model = new Map<number, number[]>()
     let floor = first
@@ -76,7 +76,7 @@ test('takes at most 6 bytes an id while ids come and go, and gives the memory ba
     most = Math.max(most, index.bytes)
   }
   expect(most / retained).toBeLessThan(6)
-  // One is to be expected with 40 bits, and 250 with 32.
+  // About one false match is expected with 40-bit fingerprints. With 32-bit fingerprints there would be about 250.
   expect(mistakes).toBeLessThan(10)
   index.dropBelow(retained)
   let calls = 0

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { expect, test } from 'vitest'
 
-// In a process of its own: in this one, other tests may listen.
+// Each case runs in a child process, because other tests may have listeners in this process.
 test.each([
   ['nobody', '', 'HEADRACE_LOST_BATCHES gone'],
   ['a log', "(await import('node:diagnostics_channel')).subscribe('headrace:notice', ({ level }) => console.log(level))", 'error'],

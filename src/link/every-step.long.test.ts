@@ -1,4 +1,4 @@
-/** An edge against its owner's end of the link, struck at every step. */
+/** Tests the link between an edge and its owner, with a fault injected at every step of a call. */
 import { connect } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
 import { sampled } from '../../test/support/sample.ts'
@@ -10,7 +10,7 @@ import { LinkServer } from './server.ts'
 const sender = { tenant: 't', caller: '' }
 const flags = { patient: false, prompt: false, again: false, suspect: false }
 
-/** `isFirst`: the call is the one that waits for the connection. */
+/** Creates the test scenario. If `isFirst` is true, the tested call is the edge's first call, so it has to wait for the connection. */
 async function sceneOf(isFirst: boolean): Promise<Scenario> {
   const taken: CommandMessage[] = []
   const owner: Pick<Link, 'take' | 'ask'> & { describe(): Promise<unknown> } = {
@@ -54,7 +54,8 @@ async function sceneOf(isFirst: boolean): Promise<Scenario> {
         async check() {
           for (const [id, words] of received) {
             const copies = taken.filter((message) => message.id === id)
-            // Each caller hears once: its own outcome, or that nobody knows. Other refusals are of what no owner had.
+            // Each caller is notified exactly once. If the owner received the command, the caller gets its outcome or
+            // 'outcome-unknown'. Other refusals are allowed only for commands that no owner received.
             expect(words).toHaveLength(1)
             if (copies.length > 0) expect([id, 'outcome-unknown']).toContain(words[0])
             expect(copies.slice(1).every(({ again }) => again)).toBe(true)
@@ -67,7 +68,7 @@ async function sceneOf(isFirst: boolean): Promise<Scenario> {
 
 const calls = ['the first call', 'a later call'] as const
 const cases = (...faults: Fault[]) => faults.flatMap((fault) => calls.map((call) => [call, fault] as const))
-// An edge bears silence for five seconds at each step.
+// The 'silence' cases are slow, because an edge waits five seconds for an unresponsive owner at each step.
 const slow = sampled(cases('silence'), 0)
 
 test.each([...cases('close', 'abort', 'cut', 'silence-and-close'), ...slow])(

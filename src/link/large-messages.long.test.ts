@@ -1,4 +1,4 @@
-/** Answers that are far larger than what a socket holds. */
+/** Tests the link with messages that are far larger than a socket's buffer. */
 import { connect, createServer, type Socket } from 'node:net'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { LinkClient } from './client.ts'
@@ -8,7 +8,7 @@ import { LinkServer } from './server.ts'
 
 const mebibyte = 1024 * 1024
 
-/** An edge whose owner answers a query with as many bytes as its input says. */
+/** Connects an edge to a fake owner. The input of a query is a number, and the owner responds with that many bytes. */
 async function linked() {
   const seen = { asked: 0, lost: 0 }
   const ask: Link['ask'] = async ({ input }) => {
@@ -78,7 +78,7 @@ test('a link that ends sends what it has answered, also what the socket had not 
   socket.pause()
   const result = bytesOf(20 * mebibyte)
   await expect.poll(() => ownersEnd.writableLength).toBeGreaterThan(0)
-  // Nobody ends the link because it took too long.
+  // Fake the timers, so that the timeout of `close()` cannot drop the connection.
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   onTestFinished(() => void vi.useRealTimers())
   const closing = server.close()

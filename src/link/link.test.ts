@@ -1,4 +1,7 @@
-/** The link by both of its carriers: a call, and a socket; and what a socket adds: an owner that goes and one that comes. */
+/**
+ * Tests the link between an edge and the owner over both of its transports: direct calls and a socket. The socket tests
+ * also cover an owner that exits and is replaced.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { once } from 'node:events'
 import { connect, createServer, type Server, type Socket } from 'node:net'
@@ -32,7 +35,7 @@ const nothing = (): Promise<never> => Promise.reject(new HeadraceError('internal
 
 const identity = { headers: ['authorization'], keepMs: 5 }
 
-/** An owner that remembers what it was given, and answers when the test says so. */
+/** Creates a fake owner that records the commands it receives. The test decides when and how each command is answered. */
 function testOwner(changes: Partial<Link> = {}) {
   const taken: { message: CommandMessage; caller: Caller; kept: boolean }[] = []
   const arrivals: { count: number; arrived: Deferred<void> }[] = []
@@ -99,13 +102,13 @@ const command = (id: string): CommandMessage => ({
   caller: '',
   input: `{"id":"${id}ü"}`,
   patient: false,
-  // Each flag is carried for itself.
+  // Set `prompt` for only some ids, to check that each flag is transmitted independently.
   prompt: id.endsWith('7'),
   again: false,
   suspect: false,
 })
 
-/** A caller that tells what it heard. */
+/** Creates a caller whose `received` promise resolves to its first notification: an outcome, 'kept' or an error. */
 function listener(): Caller & { readonly received: Promise<unknown> } {
   const received = deferred<unknown>()
   return {
@@ -204,7 +207,7 @@ describe.each([
 })
 
 describe('an outcome that an edge has read', () => {
-  /** `inSameTurn` runs in the turn in which the edge reads the outcome of its first command. */
+  /** Sends one command and lets the owner commit it. `inSameTurn` runs in the event loop turn in which the edge reads the outcome. */
   async function withFirstOutcome(caller: Caller, inSameTurn: (link: LinkClient, socket: Socket) => void): Promise<void> {
     const { link: owner, taken, arrived } = testOwner()
     const path = temporaryPath()
@@ -214,7 +217,7 @@ describe('an outcome that an edge has read', () => {
     await link.describe()
     link.take(command('first'), caller)
     await arrived(1)
-    // Behind the sign of life that follows a greeting.
+    // Wait for one round trip, so that the heartbeat that follows the handshake has already arrived.
     await link.ask({ query: 'q', input: '{}', tenant: 't', caller: '' })
     const read = once(socket, 'data')
     socket.once('data', () => inSameTurn(link, socket))
@@ -377,7 +380,10 @@ describe('when an owner goes', () => {
 })
 
 describe('a link to another machine', () => {
-  /** An owner, and a link to it through a proxy, with a command that waits. `second` lets a second pass for the link. */
+  /**
+   * Connects a link to a fake owner through a proxy, and sends one command that stays pending. The returned `second`
+   * function advances the link's fake clock by one second.
+   */
   async function linked() {
     const owner = testOwner()
     const ends: Socket[] = []
@@ -441,7 +447,7 @@ describe('a link to another machine', () => {
     link.take(command('b'), listener())
     second()
     expect(link.hasUnreadCalls).toBe(true)
-    // The owner answers what it has read before.
+    // A reply to an earlier command does not prove that the owner has read the later command.
     owner.taken[0]?.caller.settled({ status: 'committed', body: '"a"' })
     expect(link.hasUnreadCalls).toBe(true)
     proxy.drop()
@@ -492,7 +498,7 @@ describe('the bounds of an edge', () => {
     const link = client(temporaryPath())
     link.take(command('a'), caller)
     expect(await caller.received).toMatchObject({ code: 'not-ready' })
-    // Null would say that the app does not ask who is calling.
+    // The getter must throw, because null would mean that the app does not authenticate its callers.
     expect(() => link.identity).toThrow('The app is starting.')
   })
 })

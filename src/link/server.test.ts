@@ -25,7 +25,7 @@ it('a link that ends hears that the other side ends, whatever else was sent mean
   request.text('outcome')
   request.text('[]')
   edge.write(request.take())
-  // Nobody ends the link because it took too long.
+  // Fake the timers, so that the timeout of `close()` cannot drop the connection.
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   onTestFinished(() => void vi.useRealTimers())
   await server.close()
@@ -34,7 +34,7 @@ it('a link that ends hears that the other side ends, whatever else was sent mean
 it('a link that ends waits for no edge that stands still', { timeout: 10_000 }, async () => {
   const link = { describe: async () => ({ name: 'test' }) } as unknown as Link
   const server = await LinkServer.open(link, { at: { host: '127.0.0.1', port: 0 } })
-  // It never ends its side.
+  // With `allowHalfOpen`, this edge never closes its side of the connection.
   const edge = connect({ port: server.port, host: '127.0.0.1', allowHalfOpen: true })
   onTestFinished(() => void edge.destroy())
   await once(edge, 'connect')
@@ -44,7 +44,7 @@ it('a link that ends waits for no edge that stands still', { timeout: 10_000 }, 
   const closing = server.close().then(closed)
   await vi.advanceTimersByTimeAsync(1_000)
   expect(closed).not.toHaveBeenCalled()
-  // What has come is read before the time counts.
+  // Advance a little past the timeout. The timeout fires only after a further timer, which lets pending input be read first.
   await vi.advanceTimersByTimeAsync(1_100)
   await closing
 })

@@ -1,6 +1,7 @@
 /**
- * The same calls on every engine: each answers as the one in memory does, which
- * is small enough to be read. (Time plays no part here: leases are long.)
+ * Runs the same random calls on every lock engine, and compares the results with those of the in-memory engine. That
+ * engine is the reference because it is small enough to verify by reading. The leases are long, so timing does not
+ * affect the results.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -36,7 +37,10 @@ type Step =
   | { readonly do: 'release' | 'extend'; readonly client: number; readonly key: string; readonly name: number }
   | { readonly do: 'break'; readonly client: number; readonly key: string }
 
-/** Ids are named by number, so that the same step is the same on another engine. */
+/**
+ * Generates a random sequence of lock calls. A step refers to its acquisition by a number instead of an id, so that the
+ * same step can run on any engine.
+ */
 function script(random: Random): Step[] {
   const known: { client: number; key: string; name: number }[] = []
   return Array.from({ length: steps }, (_, name): Step => {
@@ -55,7 +59,7 @@ function script(random: Random): Step[] {
   })
 }
 
-/** What the engines say to a script, in words that do not depend on the engine. */
+/** Runs the steps on one engine, and returns a transcript of the results in a format that does not depend on the engine. */
 async function play(open: () => Promise<LockEngine>, prefix: string, what: readonly Step[]): Promise<string[]> {
   const engines = await Promise.all(Array.from({ length: clients }, open))
   const transcript: string[] = []
@@ -66,7 +70,8 @@ async function play(open: () => Promise<LockEngine>, prefix: string, what: reado
   for (const engine of engines) {
     engine.listen({
       granted: (id, token) => {
-        // An id that was released may ask, wait and be granted again, by another token.
+        // After a release, the same id can be queued and granted again with a new token. So a grant notification is identified by
+        // both id and token.
         pushes.push(`${id} ${token}`)
         tokens.set(id, token)
       },

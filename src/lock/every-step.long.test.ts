@@ -1,4 +1,7 @@
-/** The calls of locks against close(), their signal, and a connection that is cut or silent, at every step, on every engine. */
+/**
+ * Injects a fault at every step of a lock call, on every engine. The faults are `close()`, an aborted signal, a dropped
+ * connection and an unresponsive connection.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -48,7 +51,7 @@ const engines: Record<string, { readonly server?: 'redis' | 'postgres' | 'etcd';
     server: 'redis',
     async start() {
       const server = await startRedis()
-      // Each idle key that Redis still keeps makes a listing slower.
+      // Expire idle keys quickly, because every idle key that Redis still stores makes listing the locks slower.
       const engine = (options: object) => redisLocks({ ...options, tokenMemoryMs: 1_000 })
       return { ...through(server.url, engine), stop: () => server.stop() }
     },
@@ -63,7 +66,7 @@ const engines: Record<string, { readonly server?: 'redis' | 'postgres' | 'etcd';
   },
 }
 
-/** Each is the first call of its locks, which connects. */
+/** The calls under test. Each one is the first call on its `Locks` object, so it also opens the connection. */
 const calls: Record<string, (locks: Locks, key: string, signal: AbortSignal) => Promise<unknown>> = {
   'takes two keys, extends and releases them': (locks, key, signal) =>
     locks.using([key, `${key}:2`], (lease) => lease.extend(), { signal }),
@@ -98,7 +101,8 @@ function scene(place: Place, other: Locks, call: (typeof calls)[string], fault: 
         call: (signal) => call(locks, key, signal),
         again: () => locks.using(`again:${keys++}`, () => {}),
         close: () => locks.close(),
-        // What the engine could not be told runs out by itself.
+        // After a network fault, a release may not have reached the engine. Such a lock expires by itself, so the test checks for
+        // leftover locks only after a close or an abort.
         check: isLocal ? async () => expect((await other.list()).filter((lock) => lock.key.startsWith(key))).toEqual([]) : () => undefined,
       }
     },

@@ -1,7 +1,7 @@
 /**
- * The proof that a lock with a fence is safe, and that without it is not: a
- * register in a database, read and written in two transactions under a lock,
- * by processes that are stopped at random and think past their leases.
+ * Shows that a lock is safe with a fence, and unsafe without a fence. Several processes read and then write a register
+ * in a database, in two separate transactions under a lock. The processes are paused at random, and sometimes block for
+ * longer than their leases.
  */
 import pg from 'pg'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
@@ -16,7 +16,7 @@ import { LockWorker } from './test-support/worker-process.ts'
 const missing = serverMissing('redis') ?? serverMissing('postgres')
 const ttlMs = 60
 const workers = 4
-/** How long a worker is stopped, or thinks: past its lease. */
+/** How long a worker is paused or blocks its own thread, in milliseconds. This time is longer than the worker's lease. */
 const pauseMs = 2 * ttlMs
 const roundsWanted = repeatCount({ some: 500, all: 2_500 })
 const longestMs = 240_000
@@ -25,9 +25,9 @@ interface Verdict {
   readonly rounds: number
   readonly fenced: number
   readonly stale: number
-  /** Rows of the history whose token is lower than an earlier one. */
+  /** The number of rows in the write history whose fencing token is lower than the token of an earlier row. */
   readonly backwards: number
-  /** Rows that were not made from the value before them. */
+  /** The number of rows in the write history that were not computed from the value of the previous row. Each such row is a lost update. */
   readonly overwritten: number
 }
 
@@ -96,7 +96,7 @@ describe.skipIf(missing !== null)(`a register under a lock${missing === null ? '
     const verdict = await play('none', (rows) => rows >= roundsWanted)
     expect(verdict).toMatchObject({ stale: 0, overwritten: 0, backwards: 0 })
     expect(verdict.rounds).toBeGreaterThanOrEqual(roundsWanted)
-    // The fence had work to do; else this run proves nothing.
+    // The fence must have refused at least one write. Otherwise this run proves nothing.
     expect(verdict.fenced).toBeGreaterThan(0)
   })
 

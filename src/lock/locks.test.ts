@@ -11,7 +11,7 @@ import { createLocks, type Locks } from './locks.ts'
 import type { Lease } from './lease.ts'
 import type { AcquireOptions, LocksOptions } from './options.ts'
 
-/** A clock that is set by hand: nothing waits. */
+/** A fake clock that the test advances manually, so that no test has to wait for real time. */
 class ManualClock implements LockClock {
   time = 1_000
   readonly #timers = new Map<number, { readonly at: number; readonly callback: () => void }>()
@@ -34,7 +34,7 @@ class ManualClock implements LockClock {
     return this.#timers.size
   }
 
-  /** Goes on by `ms`, calling what falls due on the way; promises continue in between. */
+  /** Advances the clock by `ms`, and runs the timers that expire in that time. Pending promise callbacks run between the timers. */
   async advance(ms: number): Promise<void> {
     const end = this.time + ms
     await settled()
@@ -50,7 +50,7 @@ class ManualClock implements LockClock {
     await settled()
   }
 
-  /** Time goes on, and no timer runs: the process was stopped. */
+  /** Advances the clock without running any timer, which simulates a paused process. */
   stopFor(ms: number): void {
     this.time += ms
   }
@@ -307,7 +307,7 @@ describe('holding a lock', () => {
     const next = open().acquire('k')
     await clock.advance(1_050)
     const second = await next
-    // The very fault that the tests above look for: two holders.
+    // The lock has two holders at once, which is exactly the failure that the previous tests are designed to detect.
     expect([lease.held, second.held]).toEqual([true, true])
   })
 
@@ -427,7 +427,7 @@ describe('holding a lock', () => {
     const { clock, open } = world()
     const locks = open({}, (engine) => ({
       ...engine,
-      // The engine comes to the short one last, and its answer stays away.
+      // The engine applies the short extension last, and the response to that extension never arrives.
       extend: async (...args) => {
         if (args[3] === 60_000) return engine.extend(...args)
         await settled()
@@ -511,14 +511,14 @@ describe('waiting for a lock', () => {
     await clock.advance(10)
     await held.release()
     await settled()
-    // The push is on its way for 600 ms of a lease of 1000 ms.
+    // The grant notification is delayed by 600 ms, and the lease lasts 1000 ms.
     clock.stopFor(600)
     for (const deliver of late.splice(0)) deliver()
     const lease = await next
     expect(calls).toEqual(['extend'])
     expect(lease.remainingMs).toBeGreaterThan(900)
     await lease.release()
-    // One that is prompt costs no call.
+    // A grant notification that arrives promptly needs no extra `extend` call.
     const again = await theirs.acquire('k')
     const prompt = mine.acquire('k')
     await settled()
@@ -546,13 +546,13 @@ describe('waiting for a lock', () => {
     await settled()
     await held.release()
     await settled()
-    // Granted and over without our knowing; somebody else holds it now.
+    // The waiter's lease is granted and expires before the waiter is notified. Another client then acquires the lock.
     clock.stopFor(1_500)
     const other = await theirs.acquire('k')
     for (const deliver of late) deliver()
     await settled()
     expect(done).toBe(false)
-    // In the queue again; the old push comes once more.
+    // The waiter is queued again, and the stale grant notification is delivered a second time.
     for (const deliver of late) deliver()
     await settled()
     expect(done).toBe(false)
@@ -700,7 +700,7 @@ describe('waiting for a lock', () => {
         return result
       },
     })
-    // Of a process that died: nobody extends the lease, or gives it back.
+    // This lease belongs to a crashed process, so it is never extended or released.
     const dead = { key: 'k', id: 'dead/1', permits: readWriteLimit, limit: readWriteLimit, ttlMs: 1_500, waitMs: 0, tokenFloor: 0 }
     await memoryLocks({ store }).acquire(dead)
     const locks = open({ ttlMs: 300, waitMs: 5_000 }, far)
@@ -711,7 +711,7 @@ describe('waiting for a lock', () => {
     void second.then(() => {
       got = true
     })
-    // The first asks again after two thirds of its lease; its caller goes away while that is on its way.
+    // The first waiter repeats its request after two thirds of its lease. Its caller aborts while that request is in flight.
     await clock.advance(20 + 200 + 12 + 10)
     leaves.abort(new Error('gone'))
     expect(await first).toBe('Error: gone')
@@ -721,7 +721,7 @@ describe('waiting for a lock', () => {
 
   it('gives back a lock that the engine grants after the caller has given up', async () => {
     const { clock, open } = world()
-    /** Answers with an error, and does it all the same, much later. */
+    /** Wraps an engine so that `acquire` fails with a timeout, but still takes effect much later. */
     const slow = (engine: LockEngine): LockEngine => ({
       ...engine,
       acquire: async (request) => {
@@ -740,7 +740,7 @@ describe('waiting for a lock', () => {
       expect(lease, `waitMs ${waitMs}`).not.toBe(null)
       await lease?.release()
     }
-    // It does not go on for ever.
+    // The retries of the release must stop eventually.
     await clock.advance(100_000)
     expect(clock.timers).toBe(0)
   })
@@ -776,7 +776,7 @@ describe('waiting for a lock', () => {
       const { clock, open } = world()
       const held: (() => void)[] = []
       let requestCount = 0
-      /** The second request of a waiter is on its way for as long as the test wants. */
+      /** Wraps an engine so that the waiter's second request stays in flight until the test lets it through. */
       const slow = (engine: LockEngine): LockEngine => ({
         ...engine,
         acquire: async (request) => {

@@ -1,4 +1,7 @@
-/** Holders and waiters that are killed and stopped, as processes of their own, on every engine that processes share. */
+/**
+ * Tests lock holders and waiters that run in separate processes and are killed or paused. The tests run on the engines
+ * that processes can share: Redis, PostgreSQL and SQLite.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -16,7 +19,7 @@ import { LockWorker, type WorkerOptions } from './test-support/worker-process.ts
 
 const missing = serverMissing('redis') ?? serverMissing('postgres')
 const ttlMs = 3_000
-/** What a busy machine may add to a lease. */
+/** The extra time that a test allows beyond the lease, because a busy machine can cause delays. */
 const slackMs = 10_000
 
 describe.skipIf(missing !== null)(`lock holders and waiters that die${missing === null ? '' : ` (${missing})`}`, () => {
@@ -39,7 +42,10 @@ describe.skipIf(missing !== null)(`lock holders and waiters that die${missing ==
     rmSync(directory, { recursive: true })
   })
 
-  /** `listening` counts the clients that the engine believes to listen: it learns of a death when it reads the end of the stream. */
+  /**
+   * The engines under test. `listening` returns the number of clients that the engine considers to be listening for
+   * notifications. An engine notices that a client has died only when it reads the end of that client's connection.
+   */
   const engines = {
     redis: {
       options: () => ({ url: redis.url, timeoutMs: 20_000 }),
@@ -59,7 +65,7 @@ describe.skipIf(missing !== null)(`lock holders and waiters that die${missing ==
     sqlite: {
       options: () => ({ file: join(directory, 'locks.sqlite'), timeoutMs: 20_000 }),
       open: () => sqliteLocks({ file: join(directory, 'locks.sqlite'), timeoutMs: 20_000 }),
-      // The waker asks each waiter itself.
+      // The SQLite engine has no server that tracks listeners. The process that grants a lock contacts each waiter directly.
       listening: async () => 1,
     },
   }
@@ -104,7 +110,7 @@ describe.skipIf(missing !== null)(`lock holders and waiters that die${missing ==
         const start = performance.now()
         await held.release()
         await next
-        // One lease of a dead waiter would be 30 s.
+        // If the lock were granted to a dead waiter, that waiter's lease would block the key for 30 s.
         expect(performance.now() - start).toBeLessThan(15_000)
       }))
 
@@ -138,7 +144,8 @@ describe.skipIf(missing !== null)(`lock holders and waiters that die${missing ==
     const start = performance.now()
     await held.release()
     expect(await Promise.all(waiting)).toEqual([1, 1, 1])
-    // Without the word of the gap, they would ask after two thirds of their lease of 20 s.
+    // If the engine did not report that notifications may have been lost, the waiters would repeat their requests only after two
+    // thirds of their 20 s lease.
     expect(performance.now() - start).toBeLessThan(12_000)
     await Promise.all([locks.close(), others.close()])
   })

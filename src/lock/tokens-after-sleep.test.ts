@@ -1,4 +1,4 @@
-/** While a machine sleeps, its wall clock goes on and its monotonic clock stands still. */
+/** Tests fencing tokens after the machine was suspended. During a suspension the wall clock advances, but the monotonic clock does not. */
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { temporaryFolder } from '../../test/support/apps.ts'

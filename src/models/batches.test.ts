@@ -10,7 +10,10 @@ interface Walk {
   readonly inSystem: number
 }
 
-/** One lane, command by command: it takes what waits, up to the bound, and takes again when that is done. */
+/**
+ * Simulates one lane, which is a loop that applies batches of commands. The loop takes up to `max` waiting commands,
+ * and starts the next batch when the current batch has finished.
+ */
 function walk(arrivalPerSecond: number, max: number, time: BatchTime, commands: number): Walk {
   const random = createRandom(3)
   const arrivals: number[] = []

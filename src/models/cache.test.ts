@@ -8,14 +8,14 @@ interface Story {
   readonly exponent: number
   readonly reads: number
   readonly seconds: number
-  /** Writes for each read, of keys drawn alike. */
+  /** The number of writes per read. Written keys follow the same distribution as read keys. */
   readonly writes: number
   readonly ttlMs: number
   readonly capacity?: number
   readonly warm?: boolean
 }
 
-/** A run on a clock of its own, with loads that take no time. */
+/** Runs the workload against a real cache with a fake clock. Loading a value takes no time. */
 async function run(story: Story): Promise<{ hitRatio: number; keys: DrawnKey[] }> {
   const { keys, exponent, reads, seconds, writes, ttlMs, capacity = keys, warm = false } = story
   let clock = 0
@@ -75,7 +75,7 @@ describe('the model of a cache', () => {
   it('counts who joins a load as a miss, and not as a load', () => {
     const keys = [{ reads: 10_000, falls: 100 }]
     const slow = predict({ keys, loadMs: 20 })
-    // A thousand reads a second: 20 of them join each load.
+    // At 1,000 reads per second, 20 more reads arrive during each load of 20 ms and share its result.
     expect(slow.loads).toBeLessThan(predict({ keys }).loads)
     expect((1 - slow.hitRatio) * 10_000).toBeCloseTo(slow.loads * 21, 6)
   })

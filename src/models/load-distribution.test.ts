@@ -2,7 +2,10 @@ import { describe, expect, it } from 'vitest'
 import { createRandom } from '../std/random.ts'
 import { evenSpread, spreadOf } from './load-distribution.ts'
 
-/** What the first of the nodes gets, over many runs in which each piece comes to one of them by chance. */
+/**
+ * Simulates the load on the first node, over many runs that assign each group of requests to a random node. Returns the
+ * mean and the standard deviation.
+ */
 function drawn(nodes: number, pieces: readonly number[]): { readonly mean: number; readonly deviation: number } {
   const random = createRandom(11)
   const loads = Array.from({ length: 4_000 }, () => pieces.reduce((sum, size) => sum + (random.int(nodes) === 0 ? size : 0), 0))

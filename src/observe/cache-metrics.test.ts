@@ -57,7 +57,7 @@ describe('the cache of an app', () => {
     await cache.close()
     const next = createCache({ name: 'shop' })
     closers.push(() => next.close())
-    // One whose counts are below those of the old one, and so are all new.
+    // The new cache's counts are lower than those of the old cache, so they are all treated as new events.
     metrics.update(next.stats())
     await next.get('a', () => 1)
     metrics.update(next.stats())

@@ -8,7 +8,7 @@ import { createLocks, type Locks } from '../lock/locks.ts'
 import { memoryLocks } from '../lock/memory/engine.ts'
 import { createMetrics, type Metrics } from './metrics.ts'
 
-/** As a scrape shows them. */
+/** Returns the metrics in the Prometheus text format, as a scrape would receive them. */
 async function textOf(metrics: Metrics, now: OwnerStatus = status): Promise<string> {
   return AggregatorRegistry.aggregate([JSON.parse(await metrics.collectJson(now)) as object[]]).metrics()
 }
@@ -197,7 +197,7 @@ test('the process is observed once, however many apps come and go', async () => 
 test('a queue and a home that are silent leave the figures time to reach a scrape', async () => {
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   onTestFinished(() => void vi.useRealTimers())
-  // A timeout is extended by the real time that has passed beyond it, so the clock must stop too.
+  // Freeze `performance.now` too. Otherwise, a timeout would be extended by the real time that has passed beyond its deadline.
   const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
   onTestFinished(() => clock.mockRestore())
   onTestFinished(listen('headrace:queue-look', ({ add }) => add('silent', new Promise(() => {}))))

@@ -25,10 +25,13 @@ function opened(): Queue {
   return queue
 }
 
-/** The value of a series in a scrape, by its name and labels; undefined when it is not there. */
+/** Returns the value of a series in one scrape, given its name and labels. Returns undefined if the scrape has no such series. */
 type Scrape = (series: string) => number | undefined
 
-/** The default timeout of half a second would drop the depths on a busy machine. */
+/**
+ * Subscribes to the queue metrics, and returns a function that scrapes them. The poll timeout is long, because the
+ * default of half a second would drop the queue depths on a busy machine.
+ */
 function listening(pollTimeoutMs = 60_000): () => Promise<Scrape> {
   const registry = new Registry()
   closers.push(...listenToQueues(registry, [0.1, 1, 60], pollTimeoutMs).closers)
@@ -90,7 +93,7 @@ describe('what happens on queues is counted', () => {
       { group: 'mail', retryBaseMs: 1 },
     )
     await done
-    // The consumer may handle all three messages before it has leased a partition without messages.
+    // Poll for the lease count, because the consumer may handle all three messages before it has leased an empty partition.
     await expect.poll(async () => (await scrape())('headrace_queue_leases_total{topic="orders",group="mail",event="leased"}')).toBe(3)
     const consumed = await scrape()
     const of = 'topic="orders",group="mail"'

@@ -31,7 +31,7 @@ test('counters and histograms are scraped as those of the metrics client are', a
   )
 })
 
-/** Lines, with labels in alphabetical order: only their order differs. */
+/** Splits a scrape into sorted lines, and sorts the labels in each line. The two implementations differ only in that order. */
 function sorted(text: string): string[] {
   return text
     .split('\n')

@@ -29,10 +29,10 @@ afterAll(() => {
 
 const traceId = '0af7651916cd43dd8448eb211c80319c'
 const traceparent = `00-${traceId}-b7ad6b7169203331-01`
-/** What one order adds to its trace, from the request to the commit. */
+/** The names of the spans that one 'order.buy' command adds to its trace, from the request to the commit. */
 const whole = ['apply', 'batch', 'commit', 'decide', 'load', 'order.buy', 'save', 'wait']
 
-/** An app whose handler fails as often as it is told, and whose events go to a queue. */
+/** Defines an app whose handler fails `failures` times before it succeeds, and whose events are published to a queue. */
 function shop({ dataDir = temporaryFolder(), failures = 0, retries = 1, queued = false } = {}) {
   const queue = () => sqliteQueue({ file: join(dataDir, 'queue.sqlite') })
   let left = failures
@@ -54,7 +54,7 @@ function shop({ dataDir = temporaryFolder(), failures = 0, retries = 1, queued =
     ...(queued ? { queue: queue() } : {}),
     events: { queue: queue(), topics: { bought: { partitions: 1, groups: ['mail'] } } },
   })
-  /** The traces of the events that are published. */
+  /** Waits until all events are published, and returns their `traceparent` headers. */
   const published = async (): Promise<unknown[]> => {
     await expect.poll(async () => (await app.status()).counts.events).toBe(0)
     const engine = queue()

@@ -35,7 +35,7 @@ describe('global transactions are counted', () => {
     publish('headrace:transaction', () => attempt)
     publish('headrace:transaction', () => ({ ...attempt, databases: ['stock', 'wallet'], attempt: 1 }))
     publish('headrace:transaction', () => ({ ...attempt, end: 'aborted', failures: [{ database: 'wallet', kind: 'prepare' }] }))
-    // Nobody is to blame: the caller gave up.
+    // No database has failed in this transaction. The caller aborted it, so it is counted as 'withdrawn'.
     publish('headrace:transaction', () => ({ ...attempt, end: 'aborted', code: 'handler-failed' }))
     const series = (end: string, which: string): string =>
       `headrace_transaction_attempts_total{databases="stock+wallet",protocol="last-resource",end="${end}",attempt="${which}"} 1`

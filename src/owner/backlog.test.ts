@@ -59,7 +59,7 @@ describe('an enqueued command', () => {
     const key = 'k'.repeat(100)
     const appends = collectEvents('headrace:append')
     const receipts = upTo(30).map((value) => sendCommand(n.app, 'note.run', { key, value }))
-    // The later commands ask first.
+    // Request persistence in reverse order, so that the later commands request it first.
     await Promise.all(receipts.toReversed().map((receipt) => receipt.persisted()))
     await Promise.all(receipts.map(({ outcome }) => outcome))
     expect(appends.reduce((sum, { commands }) => sum + commands, 0)).toBe(30)
@@ -253,7 +253,7 @@ describe('a stop', () => {
     const starting = codeOf(n.app.start())
     await n.app.stop()
     expect(['nothing', 'stopping']).toContain(await starting)
-    // The directory is free again.
+    // A second app can start in the same data directory, which proves that the directory's lock was released.
     const other = createNotesApp({ dataDir: n.dataDir })
     await startForTest(other.app)
   })
@@ -301,13 +301,14 @@ describe('a restart', () => {
     expect(blocked).toMatchObject({ key: 'a', parked: 2 })
     expect(blocked?.retryAt).toBeGreaterThan(Date.now())
     await n.app.stop()
-    // Home has both: under new ids they would count twice.
+    // Both commands are stored in home, so the callers get 'outcome-unknown'. If the callers resent the commands with new ids,
+    // each command would be applied twice.
     expect(await Promise.all(callers)).toEqual(['outcome-unknown', 'outcome-unknown'])
 
     const again = createNotesApp({ dataDir, retryBaseMs: 60_000, retryMaxMs: 3_600_000 })
     await startForTest(again.app)
     expect(await again.app.deadLetters.blockedKeys()).toEqual([blocked])
-    // Newer ones of the key still do not pass.
+    // After the restart, newer commands of the blocked key must still wait behind the retry.
     void again.app.submit(again.run, { key: 'a', value: 2 }).catch(() => undefined)
     await again.app.submit(again.run, { key: 'b', value: 101 })
     expect(valuesOf(again, 'a')).toEqual([])
@@ -334,7 +335,7 @@ describe('a restart', () => {
     const firstBatch = nextEvent('headrace:batch')
     await n.app.deadLetters.redrive(position)
     await firstBatch
-    // The stop cuts in before the rest.
+    // Stop the app after the first batch, before the remaining commands are applied.
     await n.app.stop()
     expect(valuesOf(n, 'a').length).toBeLessThan(7)
 
@@ -349,7 +350,10 @@ describe('a command that waits for another version of the app', () => {
   const name = 'thing.put'
   const [old, later] = [z.object({ cents: z.int() }), z.object({ amount: z.object({ cents: z.int(), currency: z.string() }) })]
 
-  /** Blocks a key with a command that fails, and leaves another one behind it. Returns the folder, and the position of the first. */
+  /**
+   * Blocks a key with a failing command, enqueues a second command behind it, and stops the app. Returns the data
+   * directory and the position of the failed command.
+   */
   async function left(): Promise<{ readonly dataDir: string; readonly position: number }> {
     const dataDir = temporaryFolder()
     const options = { input: old, key: () => 'k', retries: 0, onDeadLetter: 'block' as const }

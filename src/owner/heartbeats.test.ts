@@ -1,4 +1,4 @@
-/** What the owner tells the process that watches it, and ends it when the next sign is late. */
+/** Tests the heartbeats that the owner sends to its supervising process. The supervisor kills the owner if a heartbeat is late. */
 import { join } from 'node:path'
 import { expect, it, vi } from 'vitest'
 import { z } from 'zod'
@@ -14,7 +14,10 @@ const limits = { handlerTimeoutMs: 400, retryBaseMs: 1, retryMaxMs: 1 }
 const main = sqlite('main', { schema: 'create table if not exists t (id text primary key not null)' })
 const common = { input: z.object({}), databases: { main } }
 
-/** An owner under watch. `heartbeats` has each sign, and what the handlers say in between. */
+/**
+ * Opens an owner that records each of its heartbeats in the `heartbeats` array. Test handlers may add their own entries
+ * to that array, to show the order of events.
+ */
 async function watched(dataDir: string, heartbeats: string[], commands: readonly AnyCommand[]): Promise<App> {
   const owner = await openApp({
     definition: defineApp({ name: 'watched', commands, dataDir, ...limits }).definition,

@@ -1,4 +1,4 @@
-/** A command that is applied later still knows who sent it. */
+/** Tests that a command keeps the identity of its caller when the command is stored and applied later. */
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { z } from 'zod'
@@ -8,7 +8,10 @@ import { afterTest, startForTest, temporaryFolder } from '../../test/support/app
 
 const anyone = z.object({ name: z.string() })
 
-/** Writes down who sent what it applies; `fails` makes it fail instead. */
+/**
+ * Defines an app that records the tenant, caller and text of each command that it applies. If `fails` is true, the
+ * handler throws instead.
+ */
 function sayings({ dataDir = temporaryFolder(), fails = false, caller = anyone as z.ZodType<{ name: string }> } = {}) {
   const received: string[] = []
   const say = command('thing.say', {

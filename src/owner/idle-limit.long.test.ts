@@ -1,4 +1,4 @@
-/** A handler that leaves its transaction alone for longer than the idle limit of its database. */
+/** Tests a handler that leaves its transaction idle for longer than the database's `idleTimeoutMs`. */
 import { expect, it, onTestFinished } from 'vitest'
 import { z } from 'zod'
 import { newDatabase } from '../../test/support/shared-servers.ts'

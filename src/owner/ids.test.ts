@@ -95,7 +95,8 @@ describe('a repeated id', () => {
 
 describe('an id with another input', () => {
   const one = { key: 'a', value: 1 }
-  // Another key, too: it goes to another partition, and meets the first nowhere but by its id.
+  // The second input also has a different key. That command is not queued behind the first command, so only the id lookup can
+  // detect the conflict.
   const others = [
     { key: 'a', value: 2 },
     { key: 'b', value: 2 },
@@ -134,7 +135,7 @@ describe('an id with another input', () => {
     await startForTest(n.app)
     const { position } = await n.app.submit(n.run, { key: 'a', value: 0 })
     const receipt = await n.app.enqueue(n.run, one, { id: 'x' })
-    // Another key's batch after it: the first is parked now, and nobody in memory knows it.
+    // Run a batch for another key. After that batch, the command with the id 'x' is parked in home, and is no longer in the owner's memory.
     await n.app.submit(n.run, { key: 'c', value: 9 })
     const refused = codeOf(n.app.submit(n.run, other, { id: 'x' }))
     if (other.key !== 'a') expect(await refused).toBe('id-reused')

@@ -130,7 +130,7 @@ describe('a database', () => {
     const refused = await errorOf(defineApp({ name: 'a', commands: [using(sqlite('store', { schema }))], home, dataDir }).start())
     expect(refused.code).toBe(code)
     expect(refused.message).toContain("'store'")
-    // What was refused let go of the directory.
+    // A second app can start in the same data directory, which proves that the failed start released the directory's lock.
     await startForTest(defineApp({ name: 'a', commands: [put], dataDir }))
   })
 

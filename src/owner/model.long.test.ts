@@ -1,9 +1,9 @@
 /**
- * The whole app against a sequential model: thousands of random commands of
- * both forms over hot and cold keys, with repeated and misused ids, rejections,
- * passing and lasting failures, dead letters redriven and dropped, spills and
- * restarts. Whatever happens on the way, the end must be what one loop over the
- * commands, in order of position, would have made.
+ * Tests the whole app against a sequential model. The test sends thousands of random commands, in both the `run` and
+ * the load / decide / save form, over hot and cold keys. A run includes resent ids, ids reused with a different input,
+ * rejections, transient and permanent failures, redriven and dropped dead letters, spills to disk, and restarts.
+ *
+ * The final state must equal the result of applying the commands one by one, in order of position.
  */
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
@@ -20,7 +20,7 @@ const commandsPerRun = Number(process.env['HEADRACE_MODEL_COMMANDS'] ?? repeatCo
 const inFlightAtMost = 800
 const retries = 2
 
-/** What the handler makes of a command, beside the rules of the account. */
+/** The failure, if any, that is injected into a command's handler in addition to the normal account rules. */
 type Fate = 'plain' | 'fails once' | 'fails twice' | 'fails in save' | 'dies' | 'can be healed' | 'is impure'
 
 interface Input {
@@ -52,11 +52,11 @@ class World {
   readonly #dataDir = temporaryFolder()
   readonly #home: typeof balances | typeof entries
   readonly #failuresLeft = new Map<string, number>()
-  /** Ids of commands that were dead and are healed. */
+  /** The ids of the commands that became dead letters and were then allowed to succeed on their redrive. */
   readonly #healed = new Set<string>()
   readonly #sent: Sent[] = []
   readonly #fates = new Map<string, Fate>()
-  /** Every answer that a caller got, by id. */
+  /** Every response body that a caller received, by command name and id. */
   readonly #responses = new Map<string, Set<string>>()
   readonly #reused: string[] = []
   readonly #raised: Promise<void>[] = []
@@ -69,7 +69,8 @@ class World {
   }
 
   async run(): Promise<void> {
-    // Dead letters of account.run block their key, whatever killed them, until somebody looks after them.
+    // A dead letter of 'account.run' blocks its key, whatever the cause of the failure. So redrive or drop each such dead letter
+    // as soon as it appears.
     const stopListening = listen('headrace:dead-letter', ({ app, command, position, id }) => {
       if (app === 'model' && command === 'account.run') this.#raised.push(this.#redriveOrDrop(position, id))
     })
@@ -90,14 +91,18 @@ class World {
     await this.#check()
   }
 
-  /** The next command: mostly a new one, sometimes an old one again, sometimes another under an old id. */
+  /**
+   * Picks the next command to send. Most commands are new. Some are resends of an earlier command, and some reuse an
+   * earlier id with a different input.
+   */
   #pick(number: number): Sent {
     const random = this.#random
     const old =
       this.#sent.length > 0 && random.chance(0.12)
         ? this.#sent[Math.max(0, this.#sent.length - 1 - random.int(random.pick([3, 3_000])))]
         : undefined
-    // Misused only once it is decided: a restart may give the place of an undecided one away.
+    // Reuse an id with a different input only after the first command has an outcome. A restart may lose a command that has no
+    // outcome, and the second command would then take over its id.
     if (old !== undefined && (random.chance(0.85) || !this.#responses.has(`${old.form}/${old.id}`))) return old
     const fate = random.chance(0.97)
       ? 'plain'
@@ -108,7 +113,8 @@ class World {
       form: fate === 'is impure' ? 'account.batch' : random.pick(['account.batch', 'account.run']),
       input: { account, amount: random.between(-60, 50), fate },
     }
-    // An id belongs to its kind of command: the other form may use it too.
+    // Ids are scoped to a command name, so the same id under the other command name would not be a conflict. In that case, resend
+    // the old command instead.
     if (old !== undefined)
       return old.form === fresh.form ? { ...fresh, input: { ...fresh.input, amount: fresh.input.amount + 1_000 } } : old
     this.#sent.push(fresh)
@@ -131,14 +137,17 @@ class World {
       } catch (error) {
         if (!HeadraceError.is(error)) throw error
         if (error.code === 'id-reused' && input.amount > 900) return
-        // The app is being restarted: the same command again.
+        // These error codes mean that the app is restarting, so resend the same command. Any other error fails the test.
         if (!['stopping', 'outcome-unknown', 'not-ready', 'app-not-started'].includes(error.code)) throw error
         await new Promise(setImmediate)
       }
     }
   }
 
-  /** An operator: redrives what can be healed, drops the rest. */
+  /**
+   * Handles a dead letter as an operator would. Redrives about half of the commands that are able to succeed on a
+   * redrive, and drops all other dead letters.
+   */
   async #redriveOrDrop(position: number, id: string): Promise<void> {
     const heals = position % 2 === 0 && this.#fates.get(id) === 'can be healed'
     if (heals) this.#healed.add(id)
@@ -199,7 +208,7 @@ class World {
       ...shared,
       onDeadLetter: 'block',
       run: async ({ input: { account, amount, fate }, id, position, databases: { balances, entries } }) => {
-        // Written first, so that a rejection and a failure have something to undo.
+        // Insert the entry first, so that a rejection or a failure has a write to roll back.
         await entries.insertMany('entry', [{ id: `account.run/${id}`, account, amount, position }])
         this.#fail(`account.run/default/${id}`, fate)
         const [row] = await balances.selectIn<{ balance: number }>('account', 'name', [account])
@@ -240,7 +249,7 @@ class World {
     const inOrder = this.#sent
       .map((sent) => ({ ...sent, name: `${sent.form}/${sent.id}`, body: JSON.parse(bodies.get(`${sent.form}/${sent.id}`) ?? '') as Body }))
       .sort((a, b) => a.body.position - b.body.position)
-    // One loop over all commands, one after the other.
+    // The sequential model applies all commands one by one, in order of position.
     const accounts = new Map<string, number>()
     const applied: unknown[] = []
     for (const { name, form, id, input, body } of inOrder) {
@@ -248,7 +257,7 @@ class World {
       const balance = (accounts.get(account) ?? 0) + amount
       const failsInSave = input.fate === 'fails in save' && (form === 'account.run' || balance >= 0)
       const expected = failsInSave || this.#failsPermanently(form, id, input.fate) ? 'failed' : balance < 0 ? 'rejected' : 'committed'
-      // The first difference says more than all that follow from it.
+      // Fail at the first difference from the model, because later differences would only be its consequences.
       if (body.status !== expected || body.result?.balance !== (expected === 'committed' ? balance : undefined))
         expect({ name, input, body }).toEqual({ expected, balance })
       if (expected !== 'committed') continue
@@ -260,7 +269,7 @@ class World {
       'select id, account, amount, position from entry order by n',
     )
     expect(rows.map(({ id }) => id).sort()).toEqual(applied.map((row) => (row as { id: string }).id).sort())
-    // In the order of each account, not only in the end.
+    // Check that the entries of each account were written in the model's order. Correct final balances alone would not prove that.
     for (const account of accounts.keys()) {
       const of = (all: readonly unknown[]): unknown[] => all.filter((row) => (row as { account: string }).account === account)
       expect(of(rows)).toEqual(of(applied))
@@ -279,7 +288,7 @@ class World {
       waiting: 0,
       waitingBytes: 0,
       parked: 0,
-      // The outcome of a redriven command is kept as well, until its time is over.
+      // A redriven command has two stored outcomes, because its earlier, failed outcome is kept until it expires.
       outcomes: this.#sent.length + this.#healed.size,
       dead,
       blockedKeys: 0,
@@ -290,13 +299,16 @@ class World {
     })
   }
 
-  /** Whether the command fails for good: it has no effect. */
+  /** Returns true if the command fails permanently, and therefore has no effect. */
   #failsPermanently(form: string, id: string, fate: Fate): boolean {
     if (fate === 'dies' || fate === 'is impure') return true
     return fate === 'can be healed' && !this.#healed.has(`${form}/default/${id}`)
   }
 
-  /** Everybody who asked for an id got the one outcome of it, but for those who asked before a redrive. */
+  /**
+   * Checks that all callers of an id received the same outcome. The only exception is a caller that received the failed
+   * outcome before the command was redriven.
+   */
   #checkResponses(bodies: ReadonlyMap<string, string>): void {
     expect(this.#reused).toEqual([])
     const others: string[] = []

@@ -1,4 +1,7 @@
-/** An operator acts on a dead letter that home has committed, while phase 2 of its batch is still under way on a server. */
+/**
+ * Tests operator actions on a dead letter that home has committed, while phase 2 of the two-phase commit of the same
+ * batch is still in progress on a database server.
+ */
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { waitForOutcome, nextEvent, startForTest, temporaryFolder } from '../../test/support/apps.ts'
@@ -7,7 +10,7 @@ import { useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { type App, accept, command, defineApp } from '../index.ts'
 
-/** Resolves as soon as home shows the dead letter of the key 'a'. Phase 2 fails until `finish` is called. */
+/** Resolves as soon as the dead letter of key 'a' is visible in home. Phase 2 of the commit keeps failing until the test calls `finish`. */
 async function inPhaseTwo() {
   useSteppedClock(20)
   const remote = new RemoteDatabase('stock')

@@ -1,7 +1,10 @@
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { expireOutcomes } from './outcome-expiry.ts'
 
-/** How many outcomes are forgotten in ten seconds, of endless steps, while so many come in a second. */
+/**
+ * Returns the number of expired outcomes that are deleted in ten seconds from an endless supply. Each step deletes
+ * `perStep` outcomes, while new outcomes arrive at the rate `addedPerSecond`.
+ */
 async function expired(perStep: number, addedPerSecond: number): Promise<number> {
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())

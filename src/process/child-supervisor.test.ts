@@ -23,7 +23,10 @@ it('tells that it cannot start when no process can be made', async () => {
   await child.stop(10_000)
 })
 
-/** A child whose processes say nothing, under a clock that the test moves. */
+/**
+ * Creates a supervisor on a fake clock. The child processes never send a message, so the test fakes the first process's
+ * 'ready' message.
+ */
 function silentChild(more: Partial<ChildOptions<null>>) {
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'setInterval', 'clearInterval', 'performance'] })
   const processes: ChildProcess[] = []

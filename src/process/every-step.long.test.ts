@@ -1,4 +1,7 @@
-/** An app object against its `stop()`, a caller who leaves, and a home that is cut off or silent. */
+/**
+ * Tests an in-process app with a fault injected at every step of a call. The faults are a concurrent `stop()`, an
+ * aborted call, and a home database that is disconnected or does not respond.
+ */
 import { describe, expect, test } from 'vitest'
 import { z } from 'zod'
 import { temporaryFolder } from '../../test/support/apps.ts'
@@ -13,7 +16,7 @@ import { serverMissing } from '../dev-servers/test-support/servers.ts'
 
 const schema = 'create table if not exists tally (id text primary key not null, n integer not null)'
 
-/** Where an app keeps its data. `database` reaches the server by a port, or directly. */
+/** A storage setup for the app. `database` connects to the server through the given port, or directly if no port is given. */
 interface Place {
   readonly port?: number
   readonly hasQueue?: boolean
@@ -72,7 +75,10 @@ const calls = {
 function sceneOf(place: Place, name: keyof typeof calls): Scenario {
   const dataDir = temporaryFolder()
   let runs = 0
-  /** The next app starts on what is left, and has the command once: before it is sent again if it was answered. */
+  /**
+   * Starts a new app on the same data, resends the command, and checks that the command is applied exactly once. If the
+   * caller received an outcome, the command must already be applied before the resend.
+   */
   const check = async (id: string, ending: CallResult): Promise<void> => {
     const { app, add, tally } = appOf(place, dataDir)
     await app.start()
@@ -93,7 +99,7 @@ function sceneOf(place: Place, name: keyof typeof calls): Scenario {
       return {
         call: (signal) => calls[name](made, id, signal),
         close: () => made.app.stop(),
-        // An app starts once: `check` shows that the next one does.
+        // An app object can be started only once, so the call is not repeated. Instead, `check` verifies that a new app can start.
         ...(name === 'start' && { again: async () => {} }),
         check: (ending) => check(id, ending),
       }

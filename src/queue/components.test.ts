@@ -11,7 +11,7 @@ import { PrefetchTuner } from './consumer/prefetch-tuner.ts'
 
 describe('partitionOf', () => {
   it('puts keys where the producers of Kafka put them, and spreads them', () => {
-    // Of Kafka's own tests of murmur2 (UtilsTest.testMurmur2).
+    // These hash values come from Kafka's own murmur2 tests (UtilsTest.testMurmur2).
     const known = { '21': -973932308, 'foobar': -790332482, 'a-little-bit-long-string': -985981536, 'abc': 479470107 }
     for (const [key, hash] of Object.entries(known)) expect(partitionOf(key, 1_000)).toBe((hash & 0x7fffffff) % 1_000)
     expect(['a', 'order-1', 'käse', '😀'].map((key) => partitionOf(key, 16))).toEqual([12, 6, 13, 1])
@@ -32,7 +32,7 @@ describe('the share of a consumer', () => {
         (partitions, count, choices) => {
           const share = new PartitionAssignment(partitions, count)
           const held: number[][] = Array.from({ length: count }, () => [])
-          // Somebody was alone before.
+          // The first consumer starts with all partitions, as if it had been the only consumer.
           held[0] = Array.from({ length: partitions }, (_, partition) => partition)
           const excess = share.excess(held[0])
           held[0] = held[0].filter((partition) => !excess.includes(partition))
@@ -150,7 +150,7 @@ describe('a key that failed', () => {
     for (const [index, key] of ['a', 'b', 'bad', 'c'].entries()) lanes.push(item(key, index + 2))
     const again = lanes.take(10)
     expect(keysOf(again)).toEqual(['bad'])
-    // Done at a later try: the next one may fail as well.
+    // The message succeeded only on a retry, so the next message of the same key may fail too.
     for (const each of again) lanes.finish(each)
     expect(keysOf(lanes.take(10))).toEqual(['a', 'b', 'c'])
     const first = lanes.take(10)
@@ -216,14 +216,14 @@ describe('prefetch', () => {
   })
 
   it('finds the size that an engine with a cost for each take is fastest with', () => {
-    // A virtual engine: a take costs 2 ms and 0.02 ms a message; the handlers need 0.01 ms a message.
+    // In this simulated engine, a fetch takes 2 ms plus 0.02 ms per message. The handlers take 0.01 ms per message.
     const perSecond = (tuner: PrefetchTuner): number => {
       const start = now
       let handled = 0
       for (let round = 0; round < 200; round++) {
         const size = tuner.size
         const takeMs = 2 + size * 0.02
-        // Half of it is in hand while the other half is taken.
+        // The consumer handles one half of the prefetch buffer while it fetches the other half.
         const idle = (size / 2) * 0.01 < takeMs
         now += Math.max(takeMs, (size / 2) * 0.01)
         handled += size

@@ -1,4 +1,7 @@
-/** The calls of a queue on each engine with a server, against close(), a signal, a lost connection and a silent server, at every step. */
+/**
+ * Injects a fault at every step of each queue operation, on PostgreSQL and RabbitMQ. The faults are close(), an aborted
+ * signal, a lost connection and an unresponsive server.
+ */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { randomUUID } from 'node:crypto'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -17,9 +20,9 @@ import type { TopicAdmin } from './topic-admin.ts'
 
 interface Engine {
   readonly name: 'postgres' | 'rabbitmq'
-  /** How many of the cases a run takes by default. */
+  /** The number of test cases that are sampled for this engine by default. */
   readonly cases: number
-  /** The time limit that silence lets run out: its slowest answer must fit in it on a busy machine. */
+  /** The timeout for tests in which the server stops responding. It must exceed the slowest normal response on a busy machine. */
   readonly silenceMs: number
   newUrl(): Promise<string>
   open(url: string, timeoutMs: number): QueueEngine
@@ -42,13 +45,16 @@ const engines: readonly Engine[] = [
   },
 ]
 
-/** One run of a scene. `queue` is struck; `direct` and `admin` reach the server without a fault. */
+/**
+ * The context for one run of a scenario. Faults are injected into `queue`, whereas `direct` and `admin` reach the
+ * server without faults.
+ */
 interface Stage {
   readonly queue: Queue
   readonly direct: Queue
   readonly admin: TopicAdmin
   readonly topic: string
-  /** Of the message that this run is about. */
+  /** The id of the message that this run tests. */
   readonly id: string
   readonly timeoutMs: number
 }
@@ -56,28 +62,31 @@ interface Stage {
 interface Play {
   call(signal: AbortSignal): Promise<unknown>
   again?(): Promise<unknown>
-  /** `result` is undefined when the call has failed. */
+  /** Verifies the final state of the queue. `result` is undefined if the call failed. */
   check(result: unknown): Promise<void>
 }
 
 interface QueueScene {
   readonly hasSignal?: boolean
-  /** Its call is the first one of the queue. */
+  /** True if the tested call is the first call on the queue, and therefore opens the connection. */
   readonly connects?: boolean
   begin(stage: Stage): Play | Promise<Play>
 }
 
-/** Runs what `direct` does outside of a run, whose timers must all end. */
+/**
+ * Runs calls on the fault-free `direct` queue outside the async context of a test run, because all timers in that
+ * context must end with the run.
+ */
 const aside = AsyncLocalStorage.snapshot()
 const shape = { partitions: 1 }
-/** Leases of PostgreSQL whose end was not heard run out. */
+/** Consumer options with a short lease. On PostgreSQL, a lease must expire if its release does not reach the server. */
 const consuming = { leaseTtlMs: 600, shareEveryMs: 50, retryBaseMs: 10, retryMaxMs: 50, drainTimeoutMs: 1_000, retries: 100 }
 const poll = <T>(read: () => T | Promise<T>) => expect.poll(read, { interval: 10, timeout: 20_000 })
 const patiently = <T>(call: () => Promise<T>): Promise<T> =>
   retry(call, { shouldRetry: (error, attempts) => isRetryable(error) && attempts < 100, signal: undefined, baseMs: 10, maxMs: 100 })
 const hasNoConsumer = async (admin: TopicAdmin): Promise<boolean> => (await admin.counts()).every(({ leases }) => leases === 0)
 
-/** Under a lease: RabbitMQ shows messages only to their consumer. */
+/** Returns true if the message is still queued. The check acquires a lease, because RabbitMQ shows messages only to a consumer. */
 async function waits({ direct, topic, id }: Stage): Promise<boolean> {
   const lease = await (await direct.engine.open(topic)).lease({ group: 'default', partition: sharedPartition, ttlMs: 60_000 })
   try {
@@ -111,7 +120,7 @@ function consumingOne(key: string): QueueScene {
   return {
     async begin({ queue, direct, admin, topic, id, timeoutMs }) {
       const handled = new Set<string>()
-      /** Ends when the message is handled, or when the consumer has had its time. */
+      /** Consumes until the wanted message has been handled or `ms` milliseconds have passed. Returns true if the message was handled. */
       const consume = async (by: Queue, wanted: string, ms: number): Promise<boolean> => {
         const done = new AbortController()
         const handle = (delivery: { readonly id: string }): void => {
@@ -130,7 +139,8 @@ function consumingOne(key: string): QueueScene {
         async again() {
           const next = await aside(() => direct.producer.publish(topic, 2, { key }))
           expect(await consume(queue, next.id, 10_000)).toBe(true)
-          // While its connections live: a consumer that was left behind would keep a share from the others.
+          // Check for leaked consumers while the queue's connections are still open. A leaked consumer would withhold partitions
+          // from the other consumers.
           await aside(async () => await poll(() => hasNoConsumer(admin)).toBe(true))
         },
         async check() {
@@ -159,7 +169,7 @@ const scenes: Readonly<Record<string, QueueScene>> = {
       await lease?.release()
       await poll(() => hasNoConsumer(admin)).toBe(true)
       const faultyTopic = await queue.topic(topic)
-      // The letters of earlier steps are still there.
+      // Search by id, because the dead letters from earlier runs are still in the topic.
       const isDead = async (): Promise<boolean> => (await admin.deadLetters({ limit: 1_000 })).some(({ message }) => message.id === id)
       return {
         call: () => faultyTopic.redrive(),
@@ -217,7 +227,7 @@ for (const engine of engines) {
     for (const { name, scene, strike: fault, topic } of sampled(cases, engine.cases))
       it(`bears ${fault} at every step of ${name}`, { timeout: 3_600_000 }, async () => {
         const admin = await direct.declare(topic, shape)
-        // Only silence needs a limit that runs out.
+        // Only the tests with an unresponsive server need a timeout that is short enough to expire.
         const timeoutMs = fault.startsWith('silence') ? engine.silenceMs : 5_000
         await injectAtEveryStep(fault, {
           port: Number(url.port),
@@ -229,7 +239,7 @@ for (const engine of engines) {
             if (scene.connects !== true) await patiently(() => queue.declare(topic, shape))
             const play = await aside(() => scene.begin({ queue, direct, admin, topic, id: randomUUID(), timeoutMs }))
             return {
-              // A machine that is busy lets a limit run out without a strike.
+              // On a busy machine, a call can time out even though no fault was injected.
               call: (signal) => play.call(signal).catch((error: unknown) => (isLate(error) ? undefined : Promise.reject(error))),
               again: () => play.again?.() ?? play.call(new AbortController().signal),
               close: () => queue.close(),

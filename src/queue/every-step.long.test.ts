@@ -1,4 +1,7 @@
-/** The calls of a queue against `close()` and their signals, at every step. What a lost or silent server does is tested beside each engine. */
+/**
+ * Calls `close()` or aborts the signal at every step of each queue operation, on SQLite. Lost connections and
+ * unresponsive servers are tested separately for each engine.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -13,7 +16,7 @@ import { sqliteQueue } from './sqlite/engine.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'headrace-test-every-step-'))
 const openEngine = () => sqliteQueue({ file: join(directory, 'queue.sqlite') })
-/** Another process, which is never struck. */
+/** A second queue client that represents another process. No faults are injected into this client. */
 const witness = createQueue({ engine: openEngine() })
 const shop = sqliteTransactions({
   file: join(directory, 'shop.sqlite'),
@@ -36,13 +39,19 @@ async function newTopic() {
   return { name, admin, values, leases }
 }
 
-/** A queue whose `closed` tells a call that waits for handlers that none will come. */
+/**
+ * Returns a `close` function and a `closed` promise for the queue. The promise lets a test stop waiting for handlers
+ * that will never run.
+ */
 function closable(queue: Queue) {
   const closed = deferred<void>()
   return { closed: closed.promise, close: () => queue.close().finally(closed.resolve) }
 }
 
-/** Three messages of a key, of which one at a time has room. The first call also opens the topic. */
+/**
+ * Publishes three messages with the same key, of which only one may be in flight at a time. Unless `isOpen` is true,
+ * the first call also opens the topic.
+ */
 const publishing = (isOpen: boolean): Scenario => ({
   async open() {
     const { name, values } = await newTopic()
@@ -73,7 +82,10 @@ const declaring: Scenario = {
   },
 }
 
-/** Two messages, whose first try fails. With the inbox each counts once in the ledger. */
+/**
+ * Consumes two messages that each fail at their first attempt. With an inbox, each message must be counted exactly once
+ * in the `ledger` table.
+ */
 const handling = (key: string, hasInbox: boolean): Scenario => ({
   async open() {
     const { name, admin, leases } = await newTopic()
@@ -130,7 +142,7 @@ const scheduling: Scenario = {
   },
 }
 
-/** The message ends while it is followed, unless the wait ends first. */
+/** Waits for the status of a message while another client marks the message as done. The injected fault may end the wait first. */
 const following: Scenario = {
   async open() {
     const { name } = await newTopic()
@@ -151,7 +163,7 @@ const following: Scenario = {
 }
 
 const relaying: Scenario = {
-  // Nothing but the relay is closed, and who waits for it is not refused.
+  // Only the relay is closed, and the call merely waits for the relay. So a call after close() does not fail.
   servesWhenClosed: true,
   async open() {
     const { name, values } = await newTopic()
@@ -172,7 +184,7 @@ const relaying: Scenario = {
         await engine.close()
       },
       async check() {
-        // The next relay need not wait for the lease, and finds exactly what is missing.
+        // The next relay must start without waiting for the old lease to expire, and must publish exactly the remaining messages.
         const left = 3 - (await values()).length
         await using next = startOutboxRelay({ engine: witness.engine, transact: shop.transact })
         await expect.poll(() => next.published, { interval: 1 }).toBe(left)

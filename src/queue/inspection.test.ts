@@ -1,4 +1,7 @@
-/** What an operator sees and purges while no consumer runs, on the engines that place due messages only when somebody takes or appends. */
+/**
+ * Tests what an operator can inspect and purge while no consumer runs. SQLite and PostgreSQL move a due delayed message
+ * into its partition only during a fetch or an append.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'

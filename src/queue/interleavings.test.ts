@@ -1,4 +1,7 @@
-/** Two things at one moment in a queue: a call and `close()`, a handler and its time limit, a handler and a lost lease. */
+/**
+ * Tests race conditions in a queue, such as a call during `close()`, a handler that outlives its timeout, or a handler
+ * that loses its lease.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -37,7 +40,10 @@ function queueOf(options: Partial<QueueOptions> = {}): Queue {
   return queue
 }
 
-/** A queue with a new topic of one partition. `change` may put something between the queue and that topic. */
+/**
+ * Creates a queue with a new topic, which has one partition by default. `change` can patch the topic's methods to
+ * intercept the queue's calls.
+ */
 async function staged(change: (topic: QueueTopic) => void = () => {}, options: Partial<QueueOptions> & { partitions?: number } = {}) {
   const { partitions = 1, ...others } = options
   const engine: QueueEngine = sqliteQueue({ file })
@@ -63,7 +69,10 @@ const eachLease = (change: (lease: QueueLease) => void) => (topic: QueueTopic) =
   }
 }
 
-/** Tells how many timers that are set from now on, for at least so long, have neither fired nor been cleared. */
+/**
+ * Starts tracking new timers with a delay of at least `msMin`. Returns a function that counts how many of these timers
+ * have neither fired nor been cleared.
+ */
 function longTimers(msMin: number): () => number {
   const set = vi.spyOn(globalThis, 'setTimeout')
   return () =>
@@ -121,7 +130,7 @@ describe('a handler whose try is over', () => {
     const { id } = await queue.producer.publish(name, 1, { track: true })
     await admin.status(id, { waitMs: 20_000 })
     for (const { progress } of attempts) progress('late')
-    // Behind what they would have written.
+    // This write is queued behind any write that the late progress calls made, so awaiting it flushes those writes.
     await admin.resume()
     expect(await admin.status(id)).toMatchObject({ state: 'done', result: 'result' })
   })
@@ -129,7 +138,8 @@ describe('a handler whose try is over', () => {
 
 describe('a handler that goes on although its partition is lost', () => {
   it('holds up its own key, and no other', async () => {
-    // The lease must be short, because the partition waits that long for the old handler. A busy machine may lose more leases.
+    // The lease must be short, because the partition waits for the old handler for one lease duration. On a busy machine, the
+    // consumer may therefore lose additional leases.
     const leases: QueueLease[] = []
     const { queue, name } = await staged(eachLease((lease) => leases.push(lease)))
     const gate = deferred<void>()
@@ -331,7 +341,7 @@ describe('a consumer', () => {
   })
 })
 
-/** Lets the monotonic clock run so many times as fast. */
+/** Makes the monotonic clock run `factor` times as fast. */
 function hurry(factor: number): void {
   const now = performance.now.bind(performance)
   const start = now()
@@ -399,7 +409,7 @@ describe('handlers that take long', () => {
     const publish = (n: number) => Promise.all([0, 1].map((each) => queue.producer.publish(name, n, { key: keys(each)[n] ?? '' })))
     let [gate, begun] = [deferred<void>(), 0]
     const consumption = await queue.consumer.run(name, ({ value }) => value === 0 && ++begun && gate.promise, longLease)
-    // By the third, one of the two partitions has stayed before.
+    // There are two partitions, so by the third round the same partition has had its handover postponed before.
     for (const visit of [1, 2, 3]) {
       await publish(0)
       await expect.poll(() => begun, soon).toBe(2 * visit)
@@ -559,7 +569,7 @@ describe('a status', () => {
     consumption.pause()
     list.mockClear()
     await admin.redrive({ limit: 1 })
-    // Their bodies may fill the memory.
+    // A redrive must not load the dead letters, because their bodies could exhaust the memory.
     expect(list).not.toHaveBeenCalled()
     expect(await states(0)).toEqual(['open', 'dead'])
     consumption.resume()

@@ -19,7 +19,7 @@ import { createQueue, type Delivery, type Queue, type QueueOptions, Unprocessabl
 const directory = mkdtempSync(join(memoryFolder() ?? tmpdir(), 'headrace-test-queue-'))
 const file = join(directory, 'queue.sqlite')
 const open = new Set<Queue>()
-/** How long a test waits for something that must happen. */
+/** The longest time that a test waits for an expected event. */
 const deadlineMs = 30_000
 let names = 0
 const topicName = (): string => `topic-${names++}`
@@ -30,7 +30,7 @@ function queueOf(options: Partial<QueueOptions> = {}): Queue {
   return queue
 }
 
-/** Collects what a handler sees, and lets a test wait until so many are there. */
+/** Collects the values that a handler receives, and lets a test wait until a given number of values has arrived. */
 class Seen<T = Delivery> {
   readonly all: T[] = []
   #count = 0
@@ -231,7 +231,7 @@ describe('publishing and consuming', () => {
     await refusing.declare(topic, { partitions: 1, messagesMax: 3 })
     for (let index = 0; index < 3; index++) await refusing.producer.publish(topic, index, { key: 'k' })
     expect(await code(refusing.producer.publish(topic, 3, { key: 'k' }))).toBe('queue-full')
-    // One message in a call, so that others wait behind one that is refused.
+    // Append one message per call, so that later messages queue up behind a refused message.
     const waiting = queueOf({ onFull: 'wait', retryBaseMs: 1, retryMaxMs: 2, appendMessagesMax: 1 })
     const published = [3, 4, 5, 6].map((value) => waiting.producer.publish(topic, value, { key: 'k' }))
     const stop = new AbortController()
@@ -275,7 +275,7 @@ describe('failures', () => {
       { ...fast, retries: 1_000 },
     )
     const all = await seen.reaches(40)
-    // All of the good key went by while the first of the bad one failed.
+    // All messages of the key 'good' were handled while the first message of the key 'bad' kept failing.
     expect(all.slice(0, 20)).toEqual(Array.from({ length: 20 }, (_, index) => `good:${index}`))
     expect(all.slice(20)).toEqual(Array.from({ length: 20 }, (_, index) => `bad:${index}`))
     await expect.poll(() => consumption.stats()).toMatchObject({ handled: 40, dead: 0 })
@@ -294,10 +294,10 @@ describe('failures', () => {
       ({ key }) => {
         if (key === 'fails') throw new Error('no')
       },
-      // So that its tries outlast the test.
+      // Allow enough retries that the message does not become a dead letter during the test.
       { ...fast, retries: 1_000, retryMaxMs: 1_000 },
     )
-    // Before it is closed: a crash would give no more than this again.
+    // Check before closing the consumer. Even after a crash, only the one failing message would be redelivered.
     await expect.poll(async () => (await orders.counts())[0]).toMatchObject({ depth: 1, acknowledged: others })
     await first.close()
     const seen = new Seen<unknown>()
@@ -446,7 +446,7 @@ describe('failures', () => {
       begun.resolve()
       await gate.promise
     }
-    // Far longer than the test: nobody gets the partition because its lease runs out.
+    // The lease lasts far longer than the test, so the second consumer cannot get the partition through lease expiry.
     const options = { ...fast, leaseTtlMs: 600_000 }
     const first = await queue.consumer.run(topic, slow, { ...options, drainTimeoutMs: 1 })
     await queue.producer.publish(topic, 1, { key: 'k' })
@@ -621,12 +621,12 @@ describe('life of a consumer', () => {
             resolve()
           })
         }),
-      // The next extension finds the takeover. A shorter lease could be lost to a busy machine first.
+      // The next lease renewal detects the takeover. A shorter lease could expire before the takeover on a busy machine.
       { ...fast, leaseTtlMs: 4_500 },
     )
     await queue.producer.publish(topic, 1, { key: 'k' })
     await begun.promise
-    // What a takeover does while this process stands still.
+    // Raise the partition's epoch, as another consumer would if it took over while this process was paused.
     const other = new DatabaseSync(file)
     other.exec(`update place set epoch = epoch + 1 where partition = 0 and topic = (select n from topic where name = '${topic}')`)
     other.close()
@@ -765,7 +765,7 @@ describe('order, under failures at random', () => {
       published.push(producer.producer.publish(topic, value, { key }))
     }
     let running = await Promise.all(consumers.map(consume))
-    // A consumer that drains in the middle hands over.
+    // Close one consumer in the middle of the run, so that it hands over its partitions.
     await running[0]?.close()
     running = [await consume(consumers[0] as Queue), running[1] as never]
     await Promise.all(published)

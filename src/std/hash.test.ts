@@ -10,10 +10,13 @@ const shapes: Readonly<Record<string, (index: number) => string>> = {
   'characters beyond ASCII': (index) => String.fromCharCode(0x4e00 + (index % 20_000), 0x4e00 + Math.floor(index / 20_000)),
 }
 
-/** Any text of JavaScript: unpaired surrogates and zeros too. */
+/** Generates arbitrary JavaScript strings, including unpaired surrogates and NUL characters. */
 const anyText = fc.string({ unit: fc.integer({ min: 0, max: 0xffff }).map((unit) => String.fromCharCode(unit)) })
 
-/** Pearson's chi-square of the counts against an even spread; about its degrees of freedom when even. */
+/**
+ * Returns Pearson's chi-square statistic of the counts against a uniform distribution. For uniform counts, the result
+ * is close to the degrees of freedom.
+ */
 function chiSquare(counts: readonly number[]): number {
   const mean = counts.reduce((sum, count) => sum + count, 0) / counts.length
   return counts.reduce((sum, count) => sum + (count - mean) ** 2 / mean, 0)
@@ -29,7 +32,8 @@ describe('hash32', () => {
   for (const [name, shape] of Object.entries(shapes)) {
     it(`spreads ${name} evenly over partitions`, () => {
       for (const partitions of [4, 16, 63, 64]) {
-        // Six standard deviations above the mean of the distribution: an even hash is past it about once in 10^8.
+        // The limit is six standard deviations above the mean of the chi-square distribution. A uniform hash exceeds it about
+        // once in 2,000 cases for 4 partitions, and much less often for more partitions.
         const freedom = partitions - 1
         expect(chiSquare(spread(hash32, shape, partitions, 20_000))).toBeLessThan(freedom + 6 * Math.sqrt(2 * freedom))
       }
@@ -66,7 +70,7 @@ describe('hash53', () => {
     it(`has no two equal hashes among 200,000 of ${name}`, () => {
       const seen = new Set<number>()
       for (let index = 0; index < 200_000; index++) seen.add(hash53(shape(index)))
-      // By chance alone: 200,000² / 2^54, about once in 450,000 runs.
+      // The probability of a collision by chance is 200,000² / 2^54, or about 1 in 450,000.
       expect(seen.size).toBe(200_000)
     })
 

@@ -1,7 +1,6 @@
 /**
- * What inbox and outbox promise on every database, as tests. The harness gives
- * a database with a table `ledger (id text primary key, n integer)`, and the
- * tables of both.
+ * The conformance suite that the inbox and the outbox must pass on every database. The harness provides a database that
+ * contains the inbox tables, the outbox tables, and a table `ledger (id text primary key, n integer)`.
  */
 import assert from 'node:assert/strict'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -18,10 +17,10 @@ import type { TestRunner } from './lock-conformance.ts'
 
 export interface InboxHarness {
   readonly engine: InboxEngine
-  /** A client of the database. */
+  /** Returns a database client, in the form of a function that runs a transaction. */
   transact(): Transact
   queue(): Promise<QueueEngine>
-  /** True when transactions of one client run side by side. */
+  /** True if one client can run several transactions concurrently. */
   readonly concurrent: boolean
 }
 
@@ -64,7 +63,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         await database.upsertMany('ledger', 'id', [{ id: `${topic}:${id}`, n: 1 }], { add: ['n'] })
       })
       for (const epoch of [5, 5, 6]) for (const id of ['a', 'b']) await handle(delivery({ topic, id, epoch }))
-      // Another process, under a newer epoch.
+      // Simulate a redelivery to another process, under a newer epoch.
       await createInbox({ engine, transact: harness.transact() }).once(() => assert.fail('done already'))(
         delivery({ topic, id: 'a', epoch: 7 }),
       )
@@ -107,7 +106,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       await createInbox({ engine, transact: theirs }).once(add('2'))(delivery({ topic, id: '2', epoch: 11 }))
       await assert.rejects(old.once(add('3'))(delivery({ topic, id: '3', epoch: 10 })), isFenced)
       assert.equal(await count(theirs, `${topic}:3`), 0)
-      // And one that comes late, with an inbox of its own that has claimed nothing.
+      // A consumer with an old epoch is also refused if it starts late, with a new inbox that has not yet claimed the partition.
       await assert.rejects(createInbox({ engine, transact: mine }).once(add('4'))(delivery({ topic, id: '4', epoch: 9 })), isFenced)
       assert.equal(await count(theirs, `${topic}:4`), 0)
     })
@@ -142,7 +141,8 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         await gate.promise
         return inbox.fresh(database, [delivery({ topic, partition: 1, id: 'b', epoch: 1 })])
       })
-      // Where one writes at a time, these wait in this order; where they write side by side, the newer epoch may be first.
+      // If the database runs one write transaction at a time, the following calls are queued in this order. If it runs them
+      // concurrently, the call with the newer epoch may run first, and this call is then fenced.
       const last = once(delivery({ topic, id: 'c', epoch: 1 })).catch((error: unknown) => assert.ok(isFenced(error)))
       await new Promise(setImmediate)
       const others = [once(delivery({ topic, partition: 1, id: 'd', epoch: 1 })), once(delivery({ topic, id: 'e', epoch: 2 }))]
@@ -176,7 +176,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         const consumers = [harness.transact(), harness.transact()].map((transact) =>
           createInbox({
             engine,
-            // Both have looked for the message before one of them writes it down.
+            // Delay the inserts, so that both consumers have checked the inbox for the message before either consumer records it.
             transact: (run) =>
               transact(async (database) => {
                 const insertMany: typeof database.insertMany = async (...args) => {
@@ -375,7 +375,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
           await using relay = startOutboxRelay({ engine: queueEngine, transact })
           await until('a message is published', () => relay.published >= 1)
         }
-        // As a crash between the append and the drop leaves it.
+        // Restore the outbox row, to simulate a crash after the message was published but before its row was deleted.
         const [{ n: _, ...restoredRow } = {}] = row
         await transact((database) => database.insertMany('message_outbox', [restoredRow]))
         await using relay = startOutboxRelay({ engine: queueEngine, transact })
@@ -401,7 +401,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         await transact((database) => addToOutbox(database, [{ topic, message: 1 }]))
         await until('a message is published', () => first.published >= 1)
         await using second = startOutboxRelay({ engine: queueEngine, transact: harness.transact() })
-        // Over several rounds of both.
+        // Spread the messages over time, so that both relays poll the outbox several times.
         for (let value = 2; value <= 20; value++) {
           await transact((database) => addToOutbox(database, [{ topic, message: value }]))
           await new Promise((resolve) => setTimeout(resolve, 10))

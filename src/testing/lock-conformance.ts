@@ -1,6 +1,6 @@
 /**
- * What every lock engine promises, as tests. A driver's test gives the way to
- * open clients on one set of locks, and the runner it lives in:
+ * The conformance tests that every lock engine must pass. An engine's test file supplies its test runner, and a harness
+ * that opens several clients on the same set of locks:
  *
  *   lockConformance({ describe, it }, 'redis', { open, crash })
  */
@@ -14,9 +14,12 @@ import { createRandom } from '../std/random.ts'
 import { testSeed as seed } from './seed.ts'
 
 export interface LockHarness {
-  /** Opens one more client, as another process would, on the same locks. The suite closes it. */
+  /** Opens another client on the same set of locks, as another process would. The test suite closes the client. */
   open(options?: { readonly waitersMax?: number }): Promise<LockEngine>
-  /** Ends a client without a word, as kill -9 ends a process: nothing is released. Resolves when its end of the connection is closed for the engine too. */
+  /**
+   * Simulates `kill -9` of a client: the client disconnects without releasing its locks. Resolves when the lock engine
+   * also sees the connection as closed.
+   */
   crash(engine: LockEngine): Promise<void>
 }
 
@@ -25,19 +28,22 @@ export interface TestRunner {
   it(name: string, run: () => Promise<void>): void
 }
 
-/** For what must not run out, however long the machine stands still. */
+/** The duration of leases and timeouts that must not expire during a test, even if the machine pauses. */
 const longMs = 30_000
-/** For what must run out. */
+/** The duration of leases that must expire during a test. */
 const shortMs = 300
 let keys = 0
 const newKey = (): string => `conformance:${process.pid}:${Date.now().toString(36)}:${keys++}`
 
-/** A client by hand: it numbers its acquisitions, and keeps the pushes. */
+/**
+ * A minimal lock client that calls the engine directly. It generates an id for each acquisition, and records the grants
+ * that the engine pushes to it.
+ */
 class Client {
   readonly engine: LockEngine
   readonly #pushes = new Map<string, Deferred<number>>()
   readonly #breaks = new Map<string, Deferred<void>>()
-  /** Every push in order of arrival. */
+  /** The ids of the acquisitions for which the engine has pushed a grant, in order of arrival. */
   readonly pushed: string[] = []
   #count = 0
 
@@ -72,21 +78,21 @@ class Client {
     return { id, result }
   }
 
-  /** Takes a key that must be free. */
+  /** Acquires the lock on a key, and asserts that the lock is granted immediately. */
   async hold(key: string, options: Partial<LockRequest> = {}): Promise<{ readonly id: string; readonly token: number }> {
     const { id, result } = await this.acquire(key, options)
     assert.equal(result.state, 'granted')
     return { id, token: (result as { token: number }).token }
   }
 
-  /** Queues for a key that must be held. */
+  /** Requests the lock on a key that is already held, and asserts that the request is queued. */
   async queue(key: string, options: Partial<LockRequest> = {}): Promise<string> {
     const { id, result } = await this.acquire(key, options)
     assert.equal(result.state, 'queued')
     return id
   }
 
-  /** The token that is pushed to this acquisition. */
+  /** Resolves with the fencing token when the engine grants the lock to this queued acquisition. */
   granted(id: string): Promise<number> {
     return this.#push(id).promise
   }
@@ -115,7 +121,7 @@ function getOrCreate<V>(map: Map<string, V>, key: string, make: () => V): V {
 export function lockConformance(runner: TestRunner, name: string, harness: LockHarness): void {
   const { describe } = runner
 
-  /** A test with its clients: opened before, closed after. */
+  /** Defines a test that gets the given number of clients. The clients are opened before the test and closed after it. */
   const it = (title: string, clients: number, run: (...clients: Client[]) => Promise<void>): void =>
     runner.it(title, async () => {
       const opened = await Promise.all(Array.from({ length: clients }, () => harness.open()))
@@ -477,7 +483,8 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
     it('breaks a lock: tells its holder, and lets the next in with a higher token', 2, async (...all) => {
       const [a, b] = all as Two
       const key = newKey()
-      // Whoever is to be told must listen, as a client does that has waited for the key.
+      // A client is notified of a broken lock only if it listens for that key. A client listens once it has waited for the key,
+      // so `a` waits first.
       const first = await b.hold(key)
       const id = await a.queue(key)
       await b.engine.release(key, first.id)
@@ -495,7 +502,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
   })
 }
 
-/** What holds for `createLocks` on this engine. */
+/** Defines the tests of `createLocks` running on the lock engine under test. */
 function createLocksConformance(runner: TestRunner, harness: LockHarness): void {
   const it = (title: string, clients: number, run: (engines: readonly LockEngine[]) => Promise<void>): void =>
     runner.it(title, async () => {
@@ -560,7 +567,7 @@ function createLocksConformance(runner: TestRunner, harness: LockHarness): void 
   it('extends a lease for as long as it is held', 2, async (engines) => {
     const [mine, theirs] = engines.map((engine) => createLocks(engine)) as [Locks, Locks]
     const key = newKey()
-    // Extended after a third of its time.
+    // The lease is extended automatically after a third of its duration.
     const lease = await mine.acquire(key, { ttlMs: 4_500 })
     let lastMs = Number.POSITIVE_INFINITY
     await until(async () => {
@@ -625,7 +632,10 @@ function createLocksConformance(runner: TestRunner, harness: LockHarness): void 
   })
 }
 
-/** Asks as the waiting room does when the lease in the way should be over. */
+/**
+ * Waits until a queued acquisition is granted, and returns its fencing token. Like the waiters of `createLocks`, it
+ * repeats the request whenever the blocking lease should have expired.
+ */
 async function untilGranted(client: Client, key: string, id: string): Promise<number> {
   for (;;) {
     const push = client.granted(id)
@@ -639,7 +649,7 @@ async function untilGranted(client: Client, key: string, id: string): Promise<nu
 const queued = (locks: { readonly counts: { readonly waiting: number } }, waiting: number): Promise<void> =>
   until(async () => locks.counts.waiting === waiting)
 
-/** Polls what nothing tells of. */
+/** Polls until the condition is true. Used for changes that emit no event. */
 async function until(condition: () => Promise<boolean>): Promise<void> {
   const deadline = performance.now() + longMs
   while (!(await condition())) {

@@ -1,10 +1,10 @@
 /**
- * What every saga log promises (transaction/orchestrator/log-contract.ts), as tests. A driver's test
- * gives a way to open one more client of the same log, as another process would:
+ * The conformance tests that every saga log must pass (see transaction/orchestrator/log-contract.ts). An engine's test
+ * file supplies a function that opens another client of the same log, as another process would:
  *
  *   sagaLogConformance({ describe, it }, 'sqlite', { open: async () => sqliteSagaLog({ file }) })
  *
- * Every case works under ids, names and owners of its own, so cases share a log.
+ * Every test uses unique ids, names and owners, so all tests can share one log.
  */
 import assert from 'node:assert/strict'
 import type { NewRun, SagaLog, StoredRun } from '../transaction/orchestrator/log-contract.ts'
@@ -13,7 +13,7 @@ import { codeOf } from './assertions.ts'
 import { testSeed as seed } from './seed.ts'
 
 export interface SagaLogHarness {
-  /** One more client of the log. The suite closes it. */
+  /** Opens another client of the same saga log. The test suite closes the client. */
   open(): Promise<SagaLog>
 }
 
@@ -239,7 +239,7 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
         (await one.read([run.id])).map(({ owner, epoch }) => [owner, epoch]),
         [['', 1]],
       )
-      // Until somebody claims it, the owner may still write: its epoch holds.
+      // The previous owner may still write until another owner claims the run, because the epoch has not changed.
       await one.append({ id: run.id, epoch: 1, after: 0, records: ['1'] })
       const [claimed] = await other.claim({ owner: uniqueId('b'), from: [''], names: [run.name], limit: 1 })
       assert.equal(claimed?.epoch, 2)
@@ -352,7 +352,7 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
 async function claimAll(log: SagaLog, name: string): Promise<StoredRun[]> {
   const owner = uniqueId('claimer')
   const claimed: StoredRun[] = []
-  // One who loses a race may try again, as it would at its next look.
+  // A claim can return nothing because it lost a race with another client. Retry, as the orchestrator would at its next poll.
   for (let empty = 0; empty < 3; ) {
     const runs = await log.claim({ owner, from: [''], names: [name], limit: 3 })
     claimed.push(...runs)

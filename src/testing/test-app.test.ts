@@ -1,4 +1,7 @@
-/** What an author of an app relies on in tests: nothing is shared, nothing is left, and all can be seen. */
+/**
+ * Tests the guarantees of `createTestApp`: test apps share no state, leave no files behind, and let a test inspect
+ * rows, events and outcomes.
+ */
 import { existsSync, readdirSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

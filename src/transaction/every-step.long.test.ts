@@ -1,4 +1,7 @@
-/** A transaction, struck at every step, is in all of its databases or in none, and its caller is told the truth. */
+/**
+ * Injects a fault at every step of a transaction. The transaction must commit in all of its databases or in none, and
+ * the result that its caller receives must be correct.
+ */
 import { randomBytes } from 'node:crypto'
 import { expect, test } from 'vitest'
 import { type Engine, isServer, newFile, sampledCases, serverDatabase, skipSuffix } from '../../test/support/faulty-databases.ts'
@@ -12,7 +15,7 @@ import { createCoordinator } from './coordinator/coordinator.ts'
 const schema = 'create table if not exists item (id varchar(40) primary key)'
 const tables = { item: { key: 'id' } }
 
-/** The part of the engine, `shop`, beside a database in memory. */
+/** The roles that `shop`, the database on the engine under test, can have in a transaction. `other` is an in-memory database. */
 const roles = {
   alone: { databases: ['shop'], home: 'shop' },
   home: { databases: ['shop', 'other'], home: 'shop' },

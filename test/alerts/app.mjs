@@ -1,4 +1,7 @@
-/** Counters, on PostgreSQL where COUNTERS_URL names one, with all that the troubles of the alerts need. */
+/**
+ * A counter app with the commands that are needed to trigger each alert. The app uses PostgreSQL if COUNTERS_URL is
+ * set, and SQLite otherwise.
+ */
 import { existsSync } from 'node:fs'
 import { setTimeout } from 'node:timers/promises'
 import { accept, command, defineApp, query } from 'headrace'
@@ -29,7 +32,7 @@ const slow = command('slow', { input, key: () => 'slow', run: () => setTimeout(1
 const emits = command('emits', { input, key: () => 'emits', run: () => accept(null, { emit: [{ topic: 'counted', message: 1 }] }) })
 const fails = command('fails', { input, key: () => 'fails', retries: 0, onDeadLetter: 'block', run: () => JSON.parse('{') })
 
-/** Fails, and is tried again, for as long as the file that it names is there. */
+/** This command fails and is retried for as long as the file named in its input exists. */
 const stuck = command('stuck', {
   input,
   key: () => 'stuck',

@@ -1,4 +1,7 @@
-/** Real nodes under a little load, and a real Prometheus with the rules of docs/alerts.yml, whose clock runs faster. */
+/**
+ * Runs real nodes under a light load, and a real Prometheus with the rules of docs/alerts.yml. The durations in the
+ * rules are shortened, so that alerts fire sooner.
+ */
 import { randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -14,26 +17,32 @@ import { afterTest, temporaryFolder } from '../support/apps.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
 
-/** Durations, and ages above a second that metrics are compared with. */
+/**
+ * Returns the alert rules, sped up by the factor `times`. Divides every duration, and every threshold above one second
+ * for a `_seconds` metric.
+ */
 const rules = (times: number): string =>
   readFileSync(join(root, 'docs/alerts.yml'), 'utf8')
     .replace(/\b(\d+)s\b/g, (_, seconds) => `${(Number(seconds) * 1_000) / times}ms`)
     .replace(/(_seconds\b[^>]*> )([2-9]|\d\d+)\b/g, (_, before, seconds) => `${before}${Number(seconds) / times}`)
 
 export interface StackOptions {
-  /** So many nodes on PostgreSQL. Default: one, on SQLite. */
+  /** The number of nodes, which share a PostgreSQL database. By default, a single node runs on SQLite. */
   readonly nodes?: number
   readonly dataDir?: string
   readonly flags?: readonly string[]
   readonly hasEvents?: boolean
-  /** How many times as fast the clock of Prometheus runs. Default: 5, which leaves no time for a restart. */
+  /**
+   * The factor by which the alert rules and the scrapes are sped up. Default: 5. At that speed, a node cannot restart
+   * before an alert fires.
+   */
   readonly times?: number
 }
 
 export interface Member {
   readonly name: string
   readonly operationsPort: number
-  /** While this file is there, the app throws when it is read. */
+  /** The path of a file. While this file exists, the app throws when it is loaded. */
   readonly brokenBy: string
   node: Node
 }
@@ -61,7 +70,7 @@ export class MonitoredStack {
     return (seconds * 1_000) / this.#times
   }
 
-  /** Resolves when Prometheus knows all nodes. The first of them is the owner. */
+  /** Starts the nodes and Prometheus, and resolves when Prometheus has seen all nodes. The first node is the owner. */
   static async open(setting: StackOptions): Promise<MonitoredStack> {
     const stack = new MonitoredStack(setting)
     const { members, folder } = stack
@@ -93,7 +102,7 @@ export class MonitoredStack {
     const postgres = await startPostgres({ maxConnections: 40 })
     afterTest(() => postgres.stop())
     this.postgres = postgres
-    // Not a superuser: those have connections of their own, and see more.
+    // The app's role is not a superuser, because superusers have reserved connections and can see more than ordinary roles.
     await (await this.session('postgres')).query('create role app login; alter database postgres owner to app')
     expect(await headrace(['migrate', app], { environment: { COUNTERS_URL: this.#urlOf('app') } })).toMatchObject({ code: 0 })
   }
@@ -122,12 +131,12 @@ export class MonitoredStack {
     return node
   }
 
-  /** Starts a node again that has ended, on its port for operators. */
+  /** Restarts a node that has exited, on the same operations port. */
   async restart(member: Member, name = member.name): Promise<void> {
     member.node = await this.#startNode({ ...member, name })
   }
 
-  /** Through the first node. Nobody looks at the answer. */
+  /** Sends a command to the first node, and ignores the response. */
   async send(command: string, input: unknown, tenant = 'modest'): Promise<void> {
     const headers = { 'content-type': 'application/json', 'idempotency-key': randomUUID(), 'x-tenant': tenant, 'prefer': 'wait=1' }
     const options = { method: 'POST', headers, body: JSON.stringify(input), signal: AbortSignal.timeout(3_000) }
@@ -136,7 +145,7 @@ export class MonitoredStack {
       .catch(() => undefined)
   }
 
-  /** Returns what ends it. */
+  /** Sends a command repeatedly. Returns a function that stops sending. */
   keepSending(command: string, input: unknown, pauseMs: number, tenant?: string): () => Promise<void> {
     let isSending = true
     const sending = (async () => {
@@ -159,7 +168,7 @@ export class MonitoredStack {
     return (await this.#get<{ result: Series[] }>(`query?query=${encodeURIComponent(query)}`)).result
   }
 
-  /** The summaries of the alerts that fire, each after its name. */
+  /** Returns the alerts that are currently firing, each as `name: summary`. */
   async firing(): Promise<string[]> {
     type Alert = { state: string; labels: Record<string, string>; annotations: Record<string, string> }
     const { alerts } = await this.#get<{ alerts: Alert[] }>('alerts')
@@ -168,9 +177,9 @@ export class MonitoredStack {
     )
   }
 
-  /** The name of an alert for each time that one has begun to fire. */
+  /** Returns the names of all alerts that have fired. A name appears once for each time that the alert started firing. */
   async firedAlerts(): Promise<string[]> {
-    // An alert that has ended and begins anew has another time of its beginning.
+    // An alert that resolves and then fires again has a new start time in ALERTS_FOR_STATE.
     const begun = await this.#query('ALERTS_FOR_STATE[1h]')
     return (await this.#query('ALERTS{alertstate="firing"}[1h]')).flatMap(
       ({ metric: { __name__, alertstate: _, ...labels }, values = [] }) => {

@@ -1,4 +1,7 @@
-/** Real troubles on real nodes, and what a real Prometheus makes of them. How soon the rules ring, `rules.long.test.ts` holds. */
+/**
+ * Causes real problems on real nodes, and checks which alerts a real Prometheus fires. `rules.long.test.ts` checks how
+ * soon the alerts fire.
+ */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { rmSync, writeFileSync } from 'node:fs'
@@ -19,11 +22,11 @@ import { type Member, processesOf, type StackOptions, MonitoredStack } from './f
 
 interface ProblemCase {
   readonly name: string
-  /** The alert with its summary; null for what is no trouble. */
+  /** Matches the name and summary of the expected alert. Null if no alert may fire. */
   readonly expectedAlert: RegExp | null
   readonly setting?: () => StackOptions
   readonly skipReason?: () => string | null
-  /** Begins it, and resolves with what ends it. */
+  /** Causes the problem, and resolves with a function that fixes the problem. */
   begin(stack: MonitoredStack): Promise<() => unknown>
 }
 
@@ -42,7 +45,7 @@ function freeze(pids: readonly number[]): () => void {
   return thaw
 }
 
-/** Each fsync of the owner takes so long. */
+/** Delays every fsync of the owner process by `ms` milliseconds. */
 async function delaySyncs({ first }: MonitoredStack, ms: number): Promise<() => void> {
   const syncs = 'fsync,fdatasync'
   const args = ['-f', '-o', '/dev/null', '-p', String(partOf(first, 'owner')), '-e', `trace=${syncs}`]
@@ -52,7 +55,7 @@ async function delaySyncs({ first }: MonitoredStack, ms: number): Promise<() => 
   return end
 }
 
-/** The process that is started in the place of this one cannot read the app, and the node gives up. */
+/** Breaks the app file and kills one of the node's processes. The replacement process cannot load the app, so the node exits. */
 const breakFile = (part: Part) => async (stack: MonitoredStack) => {
   const { last } = stack
   writeFileSync(last.brokenBy, '')
@@ -158,7 +161,7 @@ const problemCases: readonly ProblemCase[] = [
     begin: async (stack) => {
       const sessions: pg.Client[] = []
       let goes = true
-      // Also those that the nodes give back meanwhile.
+      // Keep opening connections, to also occupy the connections that the nodes release later.
       const taking = (async () => {
         while (goes)
           await stack.session().then(
@@ -278,7 +281,7 @@ describe.skipIf(missing !== null)(`Prometheus${skipSuffix(missing)}`, () => {
       const end = await begin(stack)
       const expected = expectedAlert === null ? [] : [expect.stringMatching(expectedAlert)]
       await expect.poll(() => stack.firing(), patiently).toEqual(expected)
-      // Symptoms have their time to ring, too.
+      // Wait long enough that alerts for secondary symptoms would also fire.
       await pause(stack.scaledMs(expectedAlert === null ? 60 : 35))
       expect(await stack.firing()).toEqual(expected)
       await end()

@@ -1,7 +1,7 @@
 /**
- * The rules of docs/alerts.yml at their real times, in `promtool`: each story is an app
- * of its own, and all are in one job. That nodes tell what these series say,
- * `problems.long.test.ts` shows.
+ * Tests the rules of docs/alerts.yml with their real durations, in `promtool`. Each story (a test scenario) is a
+ * separate app, and all stories share one Prometheus job. The time series are synthetic. `problems.long.test.ts` checks
+ * that real nodes report such series.
  */
 import { spawnSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -17,25 +17,28 @@ import { temporaryFolder } from '../support/apps.ts'
 const file = join(root, 'docs/alerts.yml')
 const missing = serverMissing('prometheus')
 
-/** In seconds. A trouble begins just after a scrape, which is the worst moment. */
+/** These times are in seconds. A problem begins just after a scrape, which is the worst case for detection. */
 const scrapeEvery = 15
 const begin = 16
 const end = 121
 const last = 195
-/** The rules are evaluated every 5 seconds, and here at once after a scrape. */
+/**
+ * The time by which an alert must fire: one minute after the problem begins, minus a margin. The rules are evaluated
+ * every 5 seconds, so a real evaluation can lag behind a scrape, but promtool evaluates immediately after the scrape.
+ */
 const ringsBy = begin + 60 - 6
 
-/** What a node tells, by series; null for one that does not answer. */
+/** The metric values that a node reports, by series name. Null if the node does not respond. */
 type Scrape = Readonly<Record<string, number>> | null
 type Nodes = Readonly<Record<string, Scrape>>
 
 interface Story {
   readonly name: string
   readonly rings: string | null
-  /** Labels of the alert beside those of the app. */
+  /** The labels that the alert has in addition to the app's labels. */
   readonly labels?: string
   readonly isAlone?: true
-  /** The nodes that differ from healthy ones, so many seconds into the trouble. */
+  /** Returns the nodes whose metrics differ from the healthy state, `seconds` after the problem began. */
   during(seconds: number): Nodes
 }
 
@@ -71,7 +74,7 @@ const all = (more: Scrape, ofOwner: Scrape = {}): Nodes => ({
   b: standby('b', more),
   c: standby('c', more),
 })
-/** What callers meet whenever the owner cannot write. */
+/** Returns the metrics for the symptoms that callers see whenever the owner cannot write. */
 const symptoms = (seconds: number): Scrape => ({
   headrace_ready: 0,
   headrace_batch_age_seconds: seconds,
@@ -80,7 +83,10 @@ const symptoms = (seconds: number): Scrape => ({
   headrace_oldest_unparked_age_seconds: seconds,
   headrace_http_failing_seconds: seconds,
 })
-/** The owner says `more`; in the middle `b` takes over, and one scrape finds no owner. */
+/**
+ * Simulates a failover during the problem. The current owner reports the metrics that `more` returns. About halfway
+ * through, node `b` takes over, and one scrape finds no owner.
+ */
 const overTakeOver =
   (more: (seconds: number) => Scrape) =>
   (seconds: number): Nodes =>
@@ -100,7 +106,7 @@ const stories: readonly Story[] = [
   {
     name: 'rolling-restart',
     rings: null,
-    // Each is away for a scrape, and starting at the next, while the others still list it.
+    // Each node in turn is down for one scrape, and is still starting at the next scrape. The other nodes list the node the whole time.
     during: (seconds) => ({ ['cba'[Math.floor(seconds / 30)] ?? 'none']: seconds % 30 < 15 ? null : edgeOnly }),
   },
   { name: 'restarted-alone', rings: null, isAlone: true, during: (seconds) => (seconds < 15 ? { a: null } : {}) },
@@ -221,7 +227,7 @@ const stories: readonly Story[] = [
   },
 ]
 
-/** The series of the targets that `at` gives for each second. */
+/** Builds the input series for promtool. `at` returns the scrape targets and their metrics at a given second. */
 function scraped(job: string, app: string, everySeconds: number, at: (second: number) => Nodes): { series: string; values: string }[] {
   const scrapes = Array.from({ length: last / everySeconds + 1 }, (_, index) => at(index * everySeconds))
   return [...new Set(scrapes.flatMap((nodes) => Object.keys(nodes)))].flatMap((node) => {
@@ -288,7 +294,7 @@ describe.skipIf(missing !== null)(`the rules${skipSuffix(missing)}`, () => {
       input_series: stories.flatMap(seriesOf),
       promql_expr_test: [
         { expr: each(`max_over_time(${firing}[10m])`), eval_time: `${last}s`, exp_samples: samples(1) },
-        // Every evaluation from then to the end of the trouble.
+        // The alert must fire at every evaluation, from its deadline until the end of the problem.
         { expr: each(`count_over_time(${firing}[${end - ringsBy + 1}s])`), eval_time: `${end}s`, exp_samples: samples(11) },
         { expr: firing, eval_time: `${end + 60}s`, exp_samples: [] },
       ],
@@ -315,7 +321,10 @@ describe.skipIf(missing !== null)(`the rules${skipSuffix(missing)}`, () => {
     ])
   })
 
-  /** Plays each for the second half of the time, after `before`; and expects what has fired, and what still does. */
+  /**
+   * Runs each case in promtool, with the metrics `before` in the first half of the time and `after` in the second half.
+   * Checks that exactly the listed alerts have fired, and that they still fire at the end. Returns promtool's failures.
+   */
   function firedAlerts(
     everySeconds: number,
     cases: Readonly<Record<string, [before: Nodes, after: (seconds: number) => Nodes, ...rings: string[]]>>,
@@ -400,7 +409,7 @@ describe.skipIf(missing !== null)(`the rules${skipSuffix(missing)}`, () => {
         series('headrace_info', ',app_name="shop"', '1+0x90'),
         ...['headrace_owner', 'headrace_has_owner'].map((name) => series(name, '', '1+0x90')),
         series('headrace_limit_near', ',limit="outcomesMax"', '1+0x5 0+0x84'),
-        // A disk that is full has its own alert.
+        // A full disk has a separate alert, so it must not also trigger HeadraceLimitNear.
         series('headrace_storage_trouble', ',trouble="full"', '1+0x5 0+0x84'),
         series('headrace_limit_near', ',limit="disk"', '1+0x5 0+0x84'),
         series('headrace_limit_near', ',limit="eventsMax"', '1 0+0x89'),

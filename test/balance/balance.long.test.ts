@@ -1,4 +1,7 @@
-/** HAProxy and nginx in front of servers that say who they are: who gets what, and what is refused. */
+/**
+ * Tests HAProxy and nginx in front of fake nodes that respond with their own address. Checks which node receives each
+ * request, and which configurations are refused.
+ */
 import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
@@ -44,13 +47,14 @@ describe.skipIf(serverMissing('haproxy') !== null)(['a HAProxy that runs', serve
     expect(balance.url).toBe(null)
     expect((await countResponders(server.url, 20)).size).toBe(2)
     await server.kill('SIGTERM')
-    // A trouble is reported again when its reason changes, such as from a closed connection to a refused one.
+    // A problem is reported again when its cause changes, for example from a closed connection to a refused connection. Ignore
+    // these repeated reports.
     const changes = (): unknown[] => problems.filter((code, index) => code !== problems[index - 1])
     await expect.poll(changes).toEqual(['balancer-unreachable'])
     await server.restart()
     await expect.poll(async () => (await countResponders(server.url, 20)).size).toBe(2)
     await expect.poll(changes).toEqual(['balancer-unreachable', null])
-    // Nobody follows it any more: it goes on with what it has.
+    // After the updates have stopped, HAProxy continues to use its last list of nodes.
     await balance.close()
     expect((await countResponders(server.url, 20)).size).toBe(2)
   })
@@ -71,7 +75,7 @@ describe.skipIf(serverMissing('haproxy') !== null)(['a HAProxy that runs', serve
     const held: (() => void)[] = []
     only.held = held
     const responders = countResponders(url, 1)
-    // The request comes again when the checks have failed.
+    // HAProxy resends the request after the health checks have failed.
     await expect.poll(() => held.length).toBe(2)
     for (const respond of held) respond()
     expect(await responders).toEqual(new Map([[only.address, 1]]))
@@ -96,7 +100,7 @@ describe.skipIf(serverMissing('haproxy') !== null)(['a HAProxy that runs', serve
 })
 
 describe.skipIf(serverMissing('nginx') !== null)(['an nginx that runs', serverMissing('nginx') ?? []].flat().join('; '), () => {
-  /** Its configuration can be broken by `more`, a file that it includes as well. */
+  /** Starts nginx. The configuration also includes the file `more`, which a test can use to break the configuration. */
   async function nginx(nodes: FakeCluster, includes = true): Promise<{ server: Server; include: string; config: string; more: string }> {
     const folder = temporaryFolder()
     const [include, more] = [join(folder, 'nodes.conf'), join(folder, 'more.conf')]
@@ -117,7 +121,7 @@ describe.skipIf(serverMissing('nginx') !== null)(['an nginx that runs', serverMi
     const nodes = await FakeCluster.start(2)
     const { server, include, config } = await nginx(nodes)
     const starting = startBalancer({ program: 'nginx', nodes: urls(nodes), running: { include, config } })
-    // Workers that cache open files must be able to open the mark.
+    // nginx workers that cache open files must be able to open the marker file that announces a reload.
     await expect.poll(() => statSync(`${include}.loading`).mode & 0o777).toBe(0o644)
     const balance = await starting
     afterTest(() => balance.close())

@@ -1,4 +1,4 @@
-/** What each balancer promises in front of nodes, as tests. */
+/** The shared test suite for the guarantees that both balancers, HAProxy and nginx, must provide. */
 import { describe, expect, it } from 'vitest'
 import { poll, trackConcurrentTests } from '../support/concurrent.ts'
 import { type RunningBalancer, type BalanceOptions, configurationOf, startBalancer } from '../../src/balance/start.ts'
@@ -26,7 +26,7 @@ export function describeBalancer(program: 'haproxy' | 'nginx'): void {
         const nodes = await FakeCluster.start(3)
         const [first, second, third] = nodes.all as [FakeCluster['all'][0], FakeCluster['all'][0], FakeCluster['all'][0]]
         nodes.states.delete(third)
-        // Only the first is named, and it tells of the others.
+        // The balancer is configured with only the first node, and discovers the other nodes through that node.
         const { url } = await startTestBalancer({ program, nodes: [first.url] })
         expect([...(await countResponders(url, 20)).keys()].sort()).toEqual([first.address, second.address].sort())
 
@@ -34,7 +34,7 @@ export function describeBalancer(program: 'haproxy' | 'nginx'): void {
         nodes.states.set(second, 'draining')
         await poll(async () => [...(await countResponders(url, 20)).keys()].sort()).toEqual([first.address, third.address].sort())
 
-        // The one that was named is gone for good: the others go on telling.
+        // The configured node stops permanently. The remaining nodes continue to provide the node list.
         nodes.states.delete(first)
         first.stop()
         nodes.states.set(second, 'ready')
@@ -58,14 +58,15 @@ export function describeBalancer(program: 'haproxy' | 'nginx'): void {
         const [first, second] = nodes.all as [FakeCluster['all'][0], FakeCluster['all'][0]]
         const { url } = await startTestBalancer({ program, nodes: urls(nodes), algorithm: 'round-robin', weights: { [first.address]: 3 } })
         const responders = await countResponders(url, 200)
-        // Workers of nginx and threads of HAProxy may begin anew in the middle.
+        // The ratio is approximate, because nginx workers and HAProxy threads may restart their rotation during the test.
         expect((responders.get(first.address) ?? 0) / (responders.get(second.address) ?? 1)).toBeCloseTo(3, 0)
       })
 
       it.sequential('leads the same value of a header to the same node, and those without it to all', async () => {
         const nodes = await FakeCluster.start(3)
         const { url } = await startTestBalancer({ program, nodes: urls(nodes), algorithm: 'hash:X-Tenant' })
-        // HAProxy passes a request on when its node seems to have more than its share, as when the last one is still being closed.
+        // Use the node that handles most of the requests. HAProxy picks another node if the usual node seems to exceed its share
+        // of the load, for example while the previous request is still being closed.
         const nodeOf = async (tenant: string): Promise<string> => {
           const responders = await countResponders(url, 6, { 'x-tenant': tenant })
           const usual = [...responders].filter(([, count]) => count > 3).map(([address]) => address)
@@ -77,7 +78,7 @@ export function describeBalancer(program: 'haproxy' | 'nginx'): void {
         expect(new Set(found.values()).size).toBe(3)
         expect((await countResponders(url, 60)).size).toBe(3)
 
-        // A node more takes keys from the others, and moves none between them.
+        // Adding a node moves some tenants to the new node, but never moves a tenant between the existing nodes.
         const fourth = await nodes.add()
         await poll(async () => (await countResponders(url, 60)).has(fourth.address)).toBe(true)
         for (const [tenant, before] of found) expect([before, fourth.address]).toContain(await nodeOf(tenant))
@@ -128,7 +129,7 @@ export function describeBalancer(program: 'haproxy' | 'nginx'): void {
         const nodes = await FakeCluster.start(1)
         const port = await freePort()
         const running = spawnHeadrace(['balance', '--with', program, '--node', urls(nodes)[0] ?? '', '--port', String(port), '--json'], {
-          // Nobody is left to remove what it wrote.
+          // The killed process cannot delete its temporary files, so put them in a folder that the test deletes.
           environment: { TMPDIR: temporaryFolder() },
         })
         afterTest(() => running.child.kill('SIGKILL'))

@@ -1,4 +1,7 @@
-/** What stays when a balancer does not start, or when it or `headrace balance` is ended at a bad moment: nothing. */
+/**
+ * Checks that nothing is left behind when a balancer fails to start, or when the balancer or `headrace balance` is
+ * terminated at a bad moment.
+ */
 import { once } from 'node:events'
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
@@ -134,7 +137,7 @@ it('a node that answers after another one is not taken for the source of the lis
   const [, response] = await requestArrived
   response.end('{"nodes":[]}')
   slow.on('request', (_request, again) => again.end('{"nodes":[]}'))
-  // Nothing tells that the late answer has arrived.
+  // No event signals that the late response has arrived, so wait briefly.
   await pause(100)
   expect(await list.list()).toEqual(first)
 })

@@ -1,4 +1,7 @@
-/** Servers that answer with their own address, and tell the list of nodes that a test gives them: for where a balancer sends what. */
+/**
+ * Fake nodes for testing where a balancer routes requests. Each fake node responds with its own address, and serves a
+ * node list that the test controls.
+ */
 import { once } from 'node:events'
 import { createServer, type IncomingHttpHeaders, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -8,14 +11,17 @@ export type State = 'ready' | 'draining' | 'gone'
 
 export interface FakeNode {
   readonly url: string
-  /** host:port, which it answers with. */
+  /** The node's `host:port`, which is also the body of its responses. */
   readonly address: string
   ready: boolean
-  /** What it tells as its port for operators. */
+  /** The URL that the node list shows for this node's operations port. */
   operationsUrl?: string | undefined
-  /** While this is a list, the node answers no check, and keeps its requests here until they are called. */
+  /**
+   * If not null, the node does not respond to health checks, and delays its other responses. Each function in the array
+   * sends one delayed response.
+   */
   held: (() => void)[] | null
-  /** Of the last request that was none of a balancer. */
+  /** The headers of the last client request. Health checks and requests for the node list do not count. */
   headers: IncomingHttpHeaders
   stop(): void
 }
@@ -23,10 +29,10 @@ export interface FakeNode {
 export class FakeCluster {
   readonly all: FakeNode[] = []
   readonly states = new Map<FakeNode, State>()
-  /** As nodes inside Fastify tell it. */
+  /** The route prefix, which real nodes report if they run as a Fastify plugin. */
   pluginPrefix: string | undefined
   headerBytesMax: number | undefined
-  /** Does not tell its address, as a node whose process was just started anew. */
+  /** A node that is listed without a URL, like a real node whose process has just restarted. */
   unnamed: FakeNode | null = null
 
   static async start(count: number): Promise<FakeCluster> {
@@ -71,7 +77,7 @@ export class FakeCluster {
     return node
   }
 
-  /** As nodes answer it. */
+  /** Returns the node list in the format of `GET /admin/nodes`. */
   document(): object {
     return {
       pluginPrefix: this.pluginPrefix,
@@ -86,7 +92,7 @@ export class FakeCluster {
   }
 }
 
-/** Which servers answer so many requests, each over a connection of its own, and how many each. */
+/** Sends the given number of requests, each over a new connection. Returns how many requests each server handled. */
 export async function countResponders(
   url: string,
   requests: number,

@@ -1,4 +1,4 @@
-/** Real nodes behind real balancers, under load, while nodes come, go, die and hang. */
+/** Tests real nodes behind real balancers under load, while nodes join, leave, crash and hang. */
 import { describe, expect, it } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
@@ -7,14 +7,14 @@ import { Fleet, Load, timeoutMs } from './fleet.ts'
 
 const balancers = [
   { program: 'haproxy', restarts: repeatCount({ some: 2, all: 20 }) },
-  // Each change takes it seconds.
+  // nginx gets fewer restarts, because it needs seconds to apply each change of the node list.
   { program: 'nginx', restarts: repeatCount({ some: 2, all: 5 }) },
 ] as const
 
 describe.each(sampled(balancers, 1))('behind $program', ({ program, restarts }) => {
   const missing = serverMissing(program) ?? serverMissing('postgres')
 
-  /** Every request had its outcome, and every command was applied once. */
+  /** Asserts that every request received an outcome, and that every command was applied exactly once. */
   async function expectAll(fleet: Fleet, { committed, failed }: Load): Promise<void> {
     expect(failed).toEqual([])
     expect((await fleet.applied()).sort()).toEqual(committed.toSorted())
@@ -51,7 +51,7 @@ describe.each(sampled(balancers, 1))('behind $program', ({ program, restarts }) 
       await first.node.stop('SIGKILL')
       await load.progress(200)
 
-      // It holds its connections and answers nothing.
+      // The stopped process keeps its connections open, but does not respond.
       second.node.child.kill('SIGSTOP')
       await load.progress(200)
       second.node.child.kill('SIGCONT')

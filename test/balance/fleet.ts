@@ -1,4 +1,4 @@
-/** Nodes of one app on one PostgreSQL home, the balancer in front of them, and the load on it. */
+/** Test fixtures: several nodes of one app that share a PostgreSQL home, a balancer in front of the nodes, and a load generator. */
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { Agent } from 'undici'
@@ -11,13 +11,13 @@ import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 
 const app = fileURLToPath(new URL('../process/postgres-app.mjs', import.meta.url))
-/** Without a key, so that a command that was applied twice can be seen. */
+/** The table has no primary key, so a command that is applied twice shows up as a duplicate row. */
 const schema = 'create table if not exists note (id text not null, n bigint not null)'
-/** Longest life of a process of a test, in milliseconds. */
+/** The maximum lifetime of a process that a test starts, in milliseconds. */
 export const timeoutMs = 1_800_000
 
 export interface GroupNode {
-  /** As the list of the nodes has it: another one after each start. */
+  /** The node's name in the node list. A node gets a new name each time it starts. */
   readonly name: string
   readonly node: Node
   readonly port: number
@@ -39,13 +39,13 @@ export class Fleet {
     return fleet
   }
 
-  /** Starts a node, and resolves when the balancer, if there is one, sends it requests. */
+  /** Starts a node. If a balancer is running, resolves once the balancer routes requests to the node. */
   async join(port?: number): Promise<GroupNode> {
     const chosen = port ?? (await freePort())
     const options = { environment: { NOTES_URL: this.#database }, timeoutMs }
     const node = await startNode(app, join(temporaryFolder(), 'data'), ['--port', String(chosen), '--drain-delay-ms', '1000'], options)
     afterTest(() => node.stop('SIGKILL'))
-    // It tells its address when it listens, so it may be listed a moment later.
+    // A node reports its address only after it starts listening, so it may appear in the node list a moment later.
     const name = await pollUntilDefined(async () => {
       const { nodes = [] } = (await get(`${node.url}/admin/nodes`)).body as { nodes?: { name: string; url: string; state: string }[] }
       return nodes.find(({ url, state }) => url === node.url && state === 'ready')?.name
@@ -54,9 +54,9 @@ export class Fleet {
     return { name, node, port: chosen }
   }
 
-  /** Sends new requests elsewhere, and then stops the node. */
+  /** Drains the node, so that new requests go to other nodes, and then stops the node. */
   async leave({ name, node }: GroupNode): Promise<void> {
-    // It is refused while the others seem to be gone, as on a busy machine.
+    // Retry, because the drain request is refused while the other nodes appear to be down. That can happen on a busy machine.
     await pollUntilDefined(async () => (await fetchAdmin(`${node.url}/admin/nodes/${name}/drain`, { method: 'POST' })).ok || undefined)
     await this.#waitForBalancerState(name, 'draining')
     const { code, stderr } = await node.stop()
@@ -67,7 +67,7 @@ export class Fleet {
     await this.#running?.line(new RegExp(`"name":"${name}","url":"[^"]*","state":"${state}"`))
   }
 
-  /** Starts `headrace balance`, and gives its url. */
+  /** Starts `headrace balance`, and returns the balancer's URL. */
   async balance(program: 'haproxy' | 'nginx', { node }: GroupNode): Promise<string> {
     const port = await freePort()
     const running = spawnHeadrace(['balance', '--with', program, '--node', node.url, '--port', String(port), '--json'], { timeoutMs })
@@ -77,7 +77,7 @@ export class Fleet {
     return `http://127.0.0.1:${port}`
   }
 
-  /** The id of every command that was applied, as often as it was. */
+  /** Returns the ids of all applied commands. An id appears once for each time that its command was applied. */
   async applied(): Promise<string[]> {
     const participant = await postgres('notes', { url: this.#database, schema }).connect()
     const rows = await participant.reader.sql`select id from note`
@@ -86,7 +86,7 @@ export class Fleet {
   }
 }
 
-/** Asks until there is an answer; the time of the test is the limit. */
+/** Calls `probe` until it returns a value other than undefined. The only time limit is the test's timeout. */
 async function pollUntilDefined<T>(probe: () => Promise<T | undefined>): Promise<T> {
   for (;;) {
     const result = await probe()
@@ -95,15 +95,15 @@ async function pollUntilDefined<T>(probe: () => Promise<T | undefined>): Promise
   }
 }
 
-/** Between two looks at the nodes, in milliseconds. */
+/** The interval between two polls of a node, in milliseconds. */
 const pollIntervalMs = 100
-/** Between two commands of one client, in milliseconds. */
+/** The pause between two commands of the same client, in milliseconds. */
 const clientPauseMs = 10
 
-/** Clients that send one command after the other, over connections that they keep. */
+/** A load generator. Each client sends commands one after the other, over keep-alive connections. */
 export class Load {
   readonly committed: string[] = []
-  /** Requests without an outcome, and why. */
+  /** The requests that received no outcome, each with the reason. */
   readonly failed: string[] = []
   readonly #agent: Agent
   readonly #clients: Promise<void>[]
@@ -133,12 +133,12 @@ export class Load {
         this.failed.push(`${id}: ${String(error)}`)
       }
       for (const checkProgress of this.#waiting) checkProgress()
-      // Enough to meet every moment of a change.
+      // The pause is short enough that requests arrive during every phase of a change to the nodes.
       await pause(clientPauseMs)
     }
   }
 
-  /** Resolves when so many more commands have their outcome. Rejects when one has none. */
+  /** Resolves when `count` more commands have committed. Rejects if any request fails. */
   progress(count: number): Promise<void> {
     const goal = this.committed.length + count
     return new Promise((resolve, reject) => {

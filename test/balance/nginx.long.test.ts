@@ -1,4 +1,5 @@
 import { describeBalancer } from './balancer-suite.ts'
 
-// It takes a second for each change; HAProxy keeps the same promises in test/balance/balance.long.test.ts.
+// nginx needs a second to apply each change, so it has a separate test file. HAProxy runs the same suite in
+// test/balance/balance.long.test.ts.
 describeBalancer('nginx')

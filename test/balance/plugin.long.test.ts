@@ -1,4 +1,7 @@
-/** A balancer in front of nodes that run inside Fastify: under a prefix, and behind the authentication of their server. */
+/**
+ * Tests a balancer in front of nodes that run as a Fastify plugin, under a route prefix and behind the authentication
+ * of the Fastify server.
+ */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fastify as createFastify } from 'fastify'
@@ -25,7 +28,10 @@ interface Inside {
   close(): Promise<void>
 }
 
-/** A server that answers `/` with its url, and nothing at all without a session. */
+/**
+ * Starts a Fastify server with the Headrace plugin. The server responds to `/` with its own URL, and refuses every
+ * request that has no session cookie.
+ */
 async function inside(
   app: App | string,
   listen: { path: string } | { host: string } = { host: '127.0.0.1' },
@@ -67,7 +73,7 @@ describe.concurrent.each(['haproxy', 'nginx'] as const)('%s', (program) => {
       const join = async (): Promise<Inside & { app: App }> => {
         const app = newApp(database)
         const node = await inside(app)
-        // After the server listens: the address is told all the same.
+        // The app starts after the server is already listening. The node must still report its address.
         await app.start()
         return { ...node, app }
       }
@@ -75,13 +81,13 @@ describe.concurrent.each(['haproxy', 'nginx'] as const)('%s', (program) => {
       const { url } = await startTestBalancer({ program, nodes: [first.operations] })
       await poll(() => listResponders(url)).toEqual([first.url, second.url].sort())
 
-      // The one that was named goes: the other one tells of a third.
+      // Stop the node that the balancer was configured with. The balancer discovers a third node through the second node.
       await first.close()
       await first.app.stop()
       const third = await join()
       await poll(() => listResponders(url)).toEqual([second.url, third.url].sort())
 
-      // Nobody tells this configuration anything: only a check can find that a node is not ready.
+      // This configuration is static, so only a health check can detect that a node is not ready.
       if (program === 'nginx') return
       const text = await configurationOf({ program, nodes: [second.operations] }, { host: '127.0.0.1', port: 54_321 })
       const fixed = await startBalancerProgram(program, (folder, port) =>
@@ -98,7 +104,7 @@ describe.concurrent.each(['haproxy', 'nginx'] as const)('%s', (program) => {
     nodes.pluginPrefix = ''
     for (const [index, node] of nodes.all.entries()) {
       node.operationsUrl = ports.all[index]?.url
-      // As a server that wants a session.
+      // Health checks on the public port fail, as they do on a server that requires a session.
       node.ready = false
     }
     const [first, second] = nodes.all.map(({ address }) => address)
@@ -106,7 +112,7 @@ describe.concurrent.each(['haproxy', 'nginx'] as const)('%s', (program) => {
     Object.assign(ports.all[0] ?? {}, { ready: false })
     await poll(() => listResponders(url)).toEqual([second])
 
-    // It was started anew, with another port for operators.
+    // Simulate that the node has restarted with a different operations port.
     Object.assign(nodes.all[0] ?? {}, { operationsUrl: (await ports.add()).url })
     await poll(() => listResponders(url)).toEqual([first, second].sort())
   })
@@ -203,7 +209,7 @@ describe('headrace balance says why', () => {
   })
 
   it.each([
-    // An address that is kept for documents. It is only listed: no balancer is started.
+    // 192.0.2.1 is reserved for documentation. The address only appears in the node list, and no balancer is started.
     [{ url: 'http://192.0.2.1:3000/notes', operationsUrl: 'http://127.0.0.1:9090' }, 'health check is not reachable'],
     [{ url: 'http://127.0.0.1:3000/notes', operationsUrl: 'http://192.0.2.1:9090' }, 'only from its own machine'],
     [{ url: 'http://127.0.0.1:3000/notes', operationsUrl: null }, 'operations: { port, host, token }'],

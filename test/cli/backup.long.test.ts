@@ -1,10 +1,10 @@
-/** `headrace backup` beside a node under load, and `headrace restore`. */
+/** Tests `headrace backup` while a node is under load, and `headrace restore`. */
 import { cpSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { get, headrace, type Node, onlyDocument, post, startNode, temporaryFolder } from './headrace.ts'
 
-/** Money that moves between accounts in one file, and a book of the moves in another. */
+/** An app that moves money between accounts in one SQLite file, and records each move in a second file. */
 const app = `
   import { accept, command, defineApp, query, reject } from 'headrace'
   import { sqlite } from 'headrace/sqlite'
@@ -32,7 +32,7 @@ const app = `
 const folder = temporaryFolder()
 const file = join(folder.path, 'app.ts')
 const dataDir = join(folder.path, 'data')
-/** The second file lies elsewhere, by the app's own word. */
+/** The app explicitly places its second file outside the data directory. */
 const environment = { BOOK: join(folder.path, 'elsewhere', 'book.sqlite') }
 const backup = join(folder.path, 'backups', 'first')
 
@@ -49,7 +49,7 @@ const move = (node: Node, n: number): ReturnType<typeof post> =>
   post(node.url, 'money.move', `m${n}`, { from: n % 2 === 0 ? 'a' : 'b', to: 'c', cents: n })
 const run = (...args: string[]): ReturnType<typeof headrace> => headrace([...args, '--data', dataDir, '--json'])
 
-/** Moves that were answered: in all, and before the backup began. */
+/** `acknowledged` has all moves that received a response. `before` has the moves that received a response before the backup began. */
 const acknowledged: number[] = []
 let before: readonly number[] = []
 
@@ -76,12 +76,16 @@ beforeAll(async () => {
 })
 afterAll(() => folder.drop())
 
-/** Starts on what is there, and says which state that is: nothing may be half of each. */
+/**
+ * Starts a node on the current files, checks that the two files are consistent with each other, and returns the number
+ * of recorded moves.
+ */
 async function stateFound(): Promise<{ readonly moves: number }> {
   const node = await start()
   const { total, got, moved, moves } = await sumsOf(node)
   expect({ total, got }).toEqual({ total: 200_000, got: moved })
-  // Outcomes and rows agree: a command that was in is answered again, another is applied.
+  // The stored outcomes must match the rows: resending a command from before the backup returns its outcome, and does not apply
+  // the command again.
   for (const n of before.slice(0, 9)) expect((await move(node, n)).status).toBe(200)
   expect((await sumsOf(node)).moves).toBe(moves)
   await node.stop()
@@ -112,7 +116,7 @@ describe('headrace backup', () => {
       headrace(['backup', join(folder.path, name), '--data', data, '--json'])
     expect(onlyDocument(await of(folder.path, 'none'))).toMatchObject({ error: { code: 'data-missing' } })
     expect(onlyDocument(await of(file, 'none'))).toMatchObject({ error: { code: 'data-missing' } })
-    // Two apps in one folder: nobody must take the backup of the one for that of both.
+    // A folder with two apps is refused, so that a backup of one app is not mistaken for a backup of both.
     const shared = join(folder.path, 'shared')
     for (const name of ['one', 'two']) cpSync(join(backup, 'bank.sqlite'), join(shared, `${name}.sqlite`))
     expect(onlyDocument(await of(shared, 'none'))).toMatchObject({ error: { code: 'data-ambiguous' } })

@@ -1,7 +1,10 @@
-/** An app whose commands become dead letters, and how the command line lists them. */
+/** An app whose commands become dead letters, and a helper that lists the dead letters through the command line. */
 import { headrace } from './headrace.ts'
 
-/** A command that breaks while its switch is off, and whose key is blocked by it. */
+/**
+ * The source of an app with one command. The command fails for `poison` input unless the file named by SWITCH exists.
+ * The resulting dead letter blocks its key.
+ */
 export const breakingApp = `
   import { existsSync } from 'node:fs'
   import { accept, command, defineApp, query } from 'headrace'
@@ -28,7 +31,7 @@ export interface ListedDeadLetter {
   readonly input: unknown
 }
 
-/** What `headrace dlq ls` lists, of a node or of a data directory. */
+/** Returns the dead letters that `headrace dlq ls` lists. `where` has the arguments that select a node or a data directory. */
 export async function listDeadLetters(...where: string[]): Promise<ListedDeadLetter[]> {
   const { stdout } = await headrace(['dlq', 'ls', '--json', ...where])
   return stdout === ''

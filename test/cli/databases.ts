@@ -1,4 +1,7 @@
-/** An app on PostgreSQL and MariaDB, and SQL past Headrace, for the tests of commands that work on databases on servers. */
+/**
+ * Helpers for testing the subcommands that work on database servers: an app on PostgreSQL and MariaDB, and functions
+ * that run SQL directly, without Headrace.
+ */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
@@ -7,7 +10,7 @@ import { Client } from 'pg'
 import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
 import { endBranchManually } from '../support/mysql-client.ts'
 
-/** Two databases on servers, and one in a file. Their urls come from the environment. */
+/** The source of an app with two server databases and one SQLite file. The server URLs come from environment variables. */
 export const appText = `
   import { accept, command, defineApp } from 'headrace'
   import { mysql } from 'headrace/mysql'
@@ -53,7 +56,7 @@ export async function onMysql(url: string, ...statements: readonly string[]): Pr
   }
 }
 
-/** Ends a prepared branch as a person does whose process has left it. */
+/** Commits or rolls back a prepared XA branch manually, as an operator would after the process that prepared the branch has died. */
 export async function endOnMysql(url: string, text: string): Promise<void> {
   const connection = await createConnection(url)
   try {
@@ -63,7 +66,7 @@ export async function endOnMysql(url: string, text: string): Promise<void> {
   }
 }
 
-/** The url with another account. */
+/** Returns the URL with a different user and password. */
 export function withAccount(url: string, user: string, password: string): string {
   const other = new URL(url)
   other.username = user
@@ -71,7 +74,7 @@ export function withAccount(url: string, user: string, password: string): string
   return other.href
 }
 
-/** Runs `use` with a url of the same server at which connections are taken, and nothing is answered. */
+/** Calls `use` with the URL of a proxy for the server. The proxy accepts connections, but never responds. */
 export async function withUnresponsiveServer<T>(url: string, use: (url: string) => Promise<T>): Promise<T> {
   const { port } = new URL(url)
   const proxy = await TcpProxy.to(Number(port))
@@ -83,7 +86,10 @@ export async function withUnresponsiveServer<T>(url: string, use: (url: string) 
   }
 }
 
-/** Runs the command 'move' of the app in a process that is killed at a point of its transaction. A node would start its owner anew. */
+/**
+ * Runs the app's 'move' command in a process that is killed at the given crash point of the transaction. The app does
+ * not run in a node, because a node would restart its owner process.
+ */
 export async function runAppKilledAt(
   point: string,
   { file, dataDir, id, environment }: { file: string; dataDir: string; id: string; environment: Readonly<Record<string, string>> },
@@ -102,7 +108,7 @@ export async function runAppKilledAt(
   if (signal !== 'SIGKILL') throw new Error(`the app was not killed at ${point}`)
 }
 
-/** Does one transfer between 'stock' and 'wallet' in a process that is killed at a point of its transaction. */
+/** Runs one transfer between 'stock' and 'wallet' in a process that is killed at the given crash point of the transaction. */
 export async function runTransferKilledAt(
   point: string,
   number: number,

@@ -1,4 +1,4 @@
-/** Dead letters where no node runs, and of a node that asks for a token. */
+/** Tests access to dead letters in a data directory without a running node, and on a node that requires an admin token. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'

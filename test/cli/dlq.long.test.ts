@@ -1,4 +1,4 @@
-/** `headrace dlq` and `headrace outcomes` beside a node that runs. */
+/** Tests `headrace dlq` and `headrace outcomes` against a running node. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fastify } from 'fastify'
@@ -46,7 +46,7 @@ describe('headrace dlq', () => {
     await poison('a', 'bad-1')
     await poison('b', 'bad-2')
 
-    // Two more wait behind the blocked key of the first.
+    // Two more commands wait, because the first dead letter blocks their key.
     const send = () => Promise.all(['good-1', 'good-2'].map((id) => post(node.url, 'log.write', id, { key: 'a' })))
     const waiting = send()
     const found = await deadLetters()
@@ -69,7 +69,7 @@ describe('headrace dlq', () => {
     const redriven = await headrace(['dlq', 'redrive', String(first.position), '--url', node.url, '--json'])
     expect(redriven.code).toBe(0)
     expect(onlyDocument(redriven)).toEqual({ position: first.position, done: 'redrive' })
-    // Their callers may have waited too long by now, and ask again.
+    // The first requests for these two commands may have timed out, so resend the commands to get their outcomes.
     await waiting
     expect((await send()).map(({ body }) => body['status'])).toEqual(['committed', 'committed'])
     const [head, ...rest] = (await get(`${node.url}/queries/log.all`)).body as unknown as string[]
@@ -137,7 +137,7 @@ describe('headrace dlq', () => {
     const url = await server.listen({ host: '127.0.0.1', port: 0 })
     await own.submit(fail, {}, { id: 'bad-1' })
     expect(await deadLetters('--url', `:${port}`)).toMatchObject([{ id: 'bad-1', message: 'no such luck' }])
-    // Whoever asks the server itself is told where to go.
+    // A request to the public port of the server gets an error that points to the operations port.
     const elsewhere = await headrace(['dlq', 'ls', '--url', `${url}/own`])
     expect([elsewhere.code, elsewhere.stderr]).toEqual([1, expect.stringContaining('operations: { port: 9090 }')])
   })
@@ -154,7 +154,8 @@ describe('headrace dlq', () => {
       outcomeRetentionMs: 86_400_000,
       queue: null,
     })
-    // Older versions forgot their outcomes after a day. The second one blocks its key.
+    // Write dead letters without outcomes, as left by older versions, which deleted these outcomes after a day. The second dead
+    // letter blocks its key.
     const dead = ['applied', 'waits'].map((id, place) =>
       deadLetterOf(
         entryOf(place + 1, { command: 'log.count', id: `log.count/default/${id}`, key: id, input: `{"key":"${id}"}` }),

@@ -1,4 +1,7 @@
-/** An app that counts in rows of a server. With OWN_POOL, 'pool.drain' takes all connections of the pool, and keeps them. */
+/**
+ * An app that stores counters on a database server. If OWN_POOL is set, the command 'pool.drain' acquires all
+ * connections of the pool and never releases them.
+ */
 import { accept, command, defineApp } from 'headrace'
 import { mysql } from 'headrace/mysql'
 import { postgres } from 'headrace/postgres'

@@ -1,4 +1,4 @@
-/** `headrace doctor --url` on real nodes and servers, while things are bad. The tests mostly wait, so they run side by side. */
+/** Tests `headrace doctor --url` on real nodes and database servers that have problems. The tests mostly wait, so they run concurrently. */
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
@@ -55,7 +55,7 @@ const later = { prefer: 'respond-async' }
 const report = async ({ url }: Node): Promise<Report> => (await get(`${url}/admin/doctor`)).body as unknown as Report
 const isWell = (node: Node) => vi.waitFor(async () => expect(await report(node)).toMatchObject({ ok: true, warnings: 0 }), soon)
 
-/** Waits until this is the first finding. */
+/** Waits until the first finding in the doctor's report is an error of the given check, with text that matches `found`. */
 function cause(node: Node, check: string, found: RegExp): Promise<Finding> {
   return vi.waitFor(async () => {
     const { findings } = await report(node)

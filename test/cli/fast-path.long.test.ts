@@ -1,4 +1,7 @@
-/** `headrace start` has the short way, and the clients that users have send what it takes. */
+/**
+ * Checks that `headrace start` uses the fast path unless it is disabled, and that the fast path handles the requests of
+ * the real client.
+ */
 import { describe, expect, it } from 'vitest'
 import { createClient } from '../../src/client/index.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
@@ -11,7 +14,7 @@ describe.each(['1', '2'])('with --edges %s', (edges) => {
     oneEdge ? [[], { HEADRACE_NO_FAST_PATH: '1' }, true] : [['--no-fast-path'], {}, true],
     oneEdge ? [['--no-short-way'], {}, true] : [[], { HEADRACE_NO_SHORT_WAY: '1' }, true],
   ])("and %j and %j, Node's HTTP server handles the connection: %s", async (flags, variables, isNodes) => {
-    // Answers cannot tell, but Node says so.
+    // The responses do not show which path handled a request, but the debug output of Node's HTTP server does.
     const node = await startNode(social, temporaryFolder(), ['--edges', edges, ...flags], {
       environment: { NODE_DEBUG: 'http', ...variables },
     })

@@ -1,4 +1,4 @@
-/** Runs the real command line, as it is built, for the tests of processes. */
+/** Test helpers that run the compiled `headrace` command line in a child process. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -12,7 +12,7 @@ export const flashSale = fileURLToPath(new URL('../../examples/flash-sale/app.ts
 export const social = fileURLToPath(new URL('../../examples/social/app.ts', import.meta.url))
 export const wallet = fileURLToPath(new URL('../../examples/wallet/app.ts', import.meta.url))
 
-/** Longest time for one run, unless the test says otherwise, in milliseconds. */
+/** The default timeout for one run of the command line, in milliseconds. */
 const runMsMax = 300_000
 
 export interface CliResult {
@@ -26,22 +26,25 @@ interface RunOptions {
   readonly input?: string
   readonly environment?: Readonly<Record<string, string>>
   readonly cwd?: string
-  /** Another copy of the command line. */
+  /** The path of a different `headrace` main file to run, instead of the current build. */
   readonly main?: string
   readonly timeoutMs?: number
 }
 
-/** For two signals in a row: under npm, which runs the tests, they count as one. */
+/** Options for tests that send two signals in a row. The tests run under npm, and under npm Headrace counts two such signals as one. */
 export const outsideNpm: RunOptions = { environment: { npm_lifecycle_event: '' } }
 
 export interface CliProcess {
   readonly child: ChildProcess
   readonly ended: Promise<CliResult>
-  /** Resolves with the first line of standard output that matches, or the `nth`; rejects when the process ends before. */
+  /**
+   * Resolves with the `nth` line of standard output that matches `pattern`, by default the first. Rejects if the
+   * process exits before printing that line.
+   */
   line(pattern: RegExp, nth?: number): Promise<string>
 }
 
-/** Starts `headrace …` and does not wait for its end. */
+/** Starts `headrace …` without waiting for it to exit. */
 export function spawnHeadrace(
   args: readonly string[],
   { input, environment = {}, cwd = tmpdir(), main: file = main, timeoutMs = runMsMax }: RunOptions = {},
@@ -65,7 +68,7 @@ export function spawnHeadrace(
     stderr += text
   })
   child.stdin?.end(input ?? '')
-  // Not 'close', which does not come when the channel was closed from this side.
+  // Wait for 'exit' instead of 'close', because 'close' is not emitted after the parent has disconnected the IPC channel.
   const ended = Promise.all([once(child, 'exit'), streamEnd(child.stdout), streamEnd(child.stderr)]).then(
     ([[code, signal]]): CliResult => ({ code: code as number | null, signal: signal as NodeJS.Signals | null, stdout, stderr }),
   )
@@ -75,7 +78,7 @@ export function spawnHeadrace(
     line: (pattern, nth = 1) =>
       new Promise((resolve, reject) => {
         const checkOutput = (): void => {
-          // A line that ends with a backslash goes on in the next one, as in a shell.
+          // A line that ends with a backslash continues on the next line, as in a shell.
           const found = stdout
             .replace(/\\\n */g, '')
             .split('\n')
@@ -96,12 +99,12 @@ async function streamEnd(stream: NodeJS.ReadableStream | null): Promise<void> {
   if (stream !== null) await once(stream, 'close')
 }
 
-/** Runs `headrace …` to its end. */
+/** Runs `headrace …` and waits for it to exit. */
 export function headrace(args: readonly string[], options: RunOptions = {}): Promise<CliResult> {
   return spawnHeadrace(args, options).ended
 }
 
-/** The only document on standard output. Fails when anything else stands there. */
+/** Parses standard output as one line of JSON. Throws if the output contains anything else. */
 export function onlyDocument<T = Record<string, unknown>>({ stdout, stderr }: CliResult): T {
   const lines = stdout.trimEnd().split('\n')
   if (lines.length !== 1) throw new Error(`expected one line of JSON:\n${stdout}\n${stderr}`)
@@ -114,7 +117,7 @@ export interface Node extends CliProcess {
   stop(signal?: NodeJS.Signals): Promise<CliResult>
 }
 
-/** Starts a node on a free port and waits until it takes commands. */
+/** Starts a node on a free port, and waits until the node accepts commands. */
 export async function startNode(
   app: string,
   dataDir: string,
@@ -135,7 +138,7 @@ export async function startNode(
   }
 }
 
-/** A folder of the test, and the way to drop it. */
+/** Creates a temporary folder. Returns its path and a function that deletes the folder. */
 export function temporaryFolder(): { readonly path: string; drop(): void } {
   const path = mkdtempSync(join(tmpdir(), 'headrace-test-'))
   return { path, drop: () => rmSync(path, { recursive: true, force: true }) }

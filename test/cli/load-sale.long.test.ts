@@ -1,4 +1,4 @@
-/** `headrace load` against the flash sale: what it counts, and what it shows. */
+/** Runs `headrace load` against the flash sale example, and checks its counts and its output. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { get, headrace, onlyDocument } from './headrace.ts'
 import { openSale, type Sale, type Summary } from './loaded-sale.ts'

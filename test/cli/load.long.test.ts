@@ -1,4 +1,7 @@
-/** `headrace load`: where inputs come from, queries beside the commands, and its figures beside those of the node and of the model. */
+/**
+ * Tests `headrace load`: its sources of input, queries mixed with commands, and how it compares its results with the
+ * node's metrics and with the model's predictions.
+ */
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -60,7 +63,7 @@ describe('headrace load', () => {
     expect(cache).toMatchObject({ keys: expect.any(Number) as number, ttlMs: 60_000, why: null })
     expect(cache.keys).toBeGreaterThan(10)
     expect(cache.keys).toBeLessThanOrEqual(20)
-    // The same reads, counted by the node and by the driver.
+    // The node and the load generator count the same reads, so the measured and predicted hit ratios must be close.
     expect(cache.measured?.loadsPerSecond).toBeGreaterThan(0)
     expect(cache.measured?.floorsRaisedPerSecond).toBeGreaterThan(0)
     expect(Math.abs((cache.predicted?.hitRatio ?? 9) - (cache.measured?.hitRatio ?? 0))).toBeLessThan(0.2)

@@ -1,4 +1,4 @@
-/** The flash sale on a node of its own, and `headrace load` that sends to it. */
+/** A test fixture that runs the flash sale example on a separate node, and runs `headrace load` against that node. */
 import { join } from 'node:path'
 import { type CliResult, flashSale, headrace, startNode, temporaryFolder } from './headrace.ts'
 
@@ -13,7 +13,7 @@ export interface Summary {
 }
 
 export interface Sale {
-  /** For files of the test. */
+  /** A temporary folder for the test's files. */
   readonly folder: string
   readonly url: string
   load(...args: string[]): Promise<CliResult>

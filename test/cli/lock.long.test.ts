@@ -52,7 +52,7 @@ describe.skipIf(missing !== null)(`headrace lock${missing === null ? '' : ` (${m
     it(`lists, shows and breaks locks on ${name}: the holder hears of it, the next has a higher token`, async () => {
       const [holder, next] = [createLocks(open(url())), createLocks(open(url()))]
       try {
-        // It listens once it has waited.
+        // A lock client subscribes to notifications only after it has had to wait for a lock, so make `holder` wait once.
         const first = await holder.acquire('warm')
         const warm = holder.acquire('warm')
         await until(async () => (await holder.list()).some(({ waiting }) => waiting === 1))
@@ -85,7 +85,7 @@ describe.skipIf(missing !== null)(`headrace lock${missing === null ? '' : ` (${m
         await lost
         expect(lease.held).toBe(false)
         const taken = await waiting
-        // Both were told: the next extension, and the end of the lease, are many times further away.
+        // The holder and the waiter must have been notified, because the next lease extension and the lease expiry both come much later.
         expect(performance.now() - startedAt).toBeLessThan(15_000)
         expect(taken.token).toBeGreaterThan(lease.token)
         expect(await all(url())).toMatchObject([{ key: 'seats' }, { key: 'sku:1', waiting: 0, holders: [{ token: taken.token }] }])

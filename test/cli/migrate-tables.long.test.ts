@@ -1,4 +1,4 @@
-/** `headrace migrate`: prints, checks and makes the tables. */
+/** Tests how `headrace migrate` prints, checks and creates tables. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { refusingAddress } from '../support/refusing-address.ts'
 import { onMysql, onPostgres } from './databases.ts'
@@ -46,7 +46,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
           ['wallet', true],
         ],
       })
-      // The schema of the app as well, and what is in it stays.
+      // The migration also creates the app's own tables. Their rows must survive the second run.
       const insert = "insert into account (name, balance) values ('kept', 1)"
       if (time === 'first') await Promise.all([onPostgres(stage.databaseUrl, insert), onMysql(stage.maria.url, insert)])
     }

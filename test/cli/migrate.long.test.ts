@@ -1,4 +1,7 @@
-/** `headrace migrate`: what it takes, the rights of accounts, what is never shown, and whose the databases are. */
+/**
+ * Tests `headrace migrate`: its arguments, the privileges of database accounts, that it never prints passwords, and how
+ * it releases databases that an app has claimed.
+ */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -14,7 +17,10 @@ import { type Migration, missing, openMigrationFixture, type MigrationFixture } 
 
 const secret = 'geh3im'
 
-/** The SQL that a page of the documentation says is enough, for another account and database. */
+/**
+ * Returns the first SQL block under a heading in the documentation. The block has the GRANT statements that the
+ * documentation says are sufficient.
+ */
 function documentedGrants(page: string, heading: string): string {
   const text = readFileSync(fileURLToPath(new URL(`../../docs/${page}`, import.meta.url)), 'utf8')
   const [, sql = ''] = /```sql\n([\s\S]*?)```/.exec(text.slice(text.indexOf(heading))) ?? []
@@ -87,7 +93,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
       ...['account', 'entry'].map((table) => grants.replaceAll('your_table', table)),
       "insert into account values ('x', 100)",
     )
-    // The second line is for MySQL alone; MariaDB does not know the right.
+    // Skip the second statement, which is only for MySQL. MariaDB does not have that privilege.
     const [grant = ''] = documentedGrants('engines/mysql.md', '## Set-up and privileges').split('-- MySQL')
     await onMysql(root, "create user 'app'@'%' identified by 'app'", grant, "insert into account values ('x', 100)")
     const urls = { STOCK_URL: withAccount(owner, 'shop', ''), WALLET_URL: withAccount(root, 'app', 'app') }
@@ -110,7 +116,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     })
     await coordinator.deployment.participant('stock').raiseEpochs([{ deployment: 'crash', partition: 0, epoch: 1 }])
     await coordinator.deployment.participant('wallet').raiseEpochs([{ deployment: 'crash', partition: 0, epoch: 1 }])
-    // What a crash leaves is seen and ended with the same rights.
+    // The same privileges are enough to list and resolve the prepared transactions that a crash leaves behind.
     for (const [number, point] of ['transaction.before-decision', 'transaction.after-decision'].entries()) {
       await runTransferKilledAt(point, number, { stock: urls.STOCK_URL, wallet: urls.WALLET_URL })
       const seen = await headrace(['tx', 'ls', stage.file, '--json'], { environment: urls })

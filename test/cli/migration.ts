@@ -1,4 +1,4 @@
-/** An app and its databases on servers, for the tests of `headrace migrate`. */
+/** A fixture for the tests of `headrace migrate`: an app with databases on PostgreSQL and MariaDB. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Finding } from '../../src/databases/participant-contract.ts'
@@ -27,12 +27,12 @@ interface Urls {
 }
 
 export interface MigrationFixture {
-  /** For files of the test. */
+  /** A temporary folder for the test's files. */
   readonly folder: string
-  /** The app. */
+  /** The path of the app file. */
   readonly file: string
   readonly databaseUrl: string
-  /** Of its own: what is prepared on MariaDB is seen by the whole server. */
+  /** A dedicated MariaDB server, because a prepared transaction on MariaDB is visible to all users of the server. */
   readonly maria: Server
   readonly environment: Readonly<Record<keyof Urls, string>>
   migrate(args: readonly string[], more?: Partial<Urls>): Promise<CliResult>

@@ -1,4 +1,4 @@
-/** The ways of operators to a node that `headrace start` runs, and that they are closed to everybody else. */
+/** Checks that operators can reach the admin routes of a node that `headrace start` runs, and that all other clients are refused. */
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
@@ -54,7 +54,7 @@ it.each(['1', '2'])('--operations-port takes all but the routes of callers off t
   const key = { authorization: `Bearer ${readFileSync(keyFileOf(operators), 'utf8').trim()}` }
   for (const path of ['/livez', '/readyz', '/metrics', '/openapi.json', '/admin/status'])
     expect([await statusOf(node.url + path, key), await statusOf(operators + path, key)], path).toEqual([404, 200])
-  // Each edge knows the key.
+  // Every edge process must accept the admin key.
   const pids = new Set<unknown>()
   while (pids.size < Number(edges)) {
     const responses = await Promise.all(
@@ -63,7 +63,7 @@ it.each(['1', '2'])('--operations-port takes all but the routes of callers off t
     expect(responses.filter(({ ok }) => !ok)).toEqual([])
     for (const response of responses) pids.add(((await response.json()) as { pid: number }).pid)
   }
-  // A balancer sends requests to the one port, and checks the other.
+  // A balancer sends requests to the public port, and health checks to the operations port.
   const placeOf = (url: string) => ({ host: '127.0.0.1', port: Number(new URL(url).port) })
   await expect
     .poll(() => new NodeDiscovery([operators], undefined).list())

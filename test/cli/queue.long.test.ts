@@ -53,7 +53,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
     }
   }
 
-  /** Consumes until `count` messages are handled or dead: those that `kills` names die. */
+  /** Consumes `count` messages. A message becomes a dead letter if `kills` returns true for its id. */
   const consume = async (queue: Queue, group: string, count: number, kills: (id: string) => boolean): Promise<void> => {
     let rest = count
     let done = (): void => {}
@@ -172,7 +172,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
         expect((await run(['redrive', 'orders', '--group', 'mail'], url())).code).toBe(2)
         const deadPeekResult = await run(['peek', 'orders', '--group', 'mail', '--dead'], url())
         const hint = /headrace queue (redrive .*)/.exec(deadPeekResult.stdout)?.[1]
-        // A password is not shown again.
+        // The suggested command hides the password in the URL.
         const place = name === 'RabbitMQ' ? `'${url().replace(':guest@', ':…@')}'` : url()
         expect(hint).toBe(`redrive orders --id ${deadLetterIdOf('order-4')} --group mail --url ${place}`)
         const state = async () => (await (await queue.topic('orders')).status('order-8', { group: 'mail' })).state

@@ -1,4 +1,7 @@
-/** `headrace dlq redrive --all`, and `dlq ls` by error: on both homes, and whatever comes in between. */
+/**
+ * Tests `headrace dlq redrive --all`, and how `dlq ls` groups dead letters by error. Covers a home on SQLite and on
+ * PostgreSQL, and failures during the redrive.
+ */
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
@@ -23,10 +26,14 @@ const token = 'a-token-that-is-long-enough'
 const environment = { HEADRACE_ADMIN_TOKEN: token }
 const missing = serverMissing('postgres')
 
-/** What becomes of the `nth` step, once the node has answered it. */
+/** Decides whether the proxy delivers or drops the node's response to the `nth` redrive request. */
 type Interceptor = (nth: number) => Promise<'answered' | 'lost'> | 'answered' | 'lost'
 
-/** A way to a node. `earlier`: like a node of a release that has no route for steps. The first steps get the statuses `refusals`. */
+/**
+ * Starts a proxy in front of a node, and returns the proxy's URL. If `intercept` is 'earlier', the proxy imitates a
+ * node of an earlier release, which has no route for redriving a page of dead letters. The first redrive requests are
+ * refused with the HTTP statuses in `refusals`.
+ */
 async function startProxy(url: string, intercept: Interceptor | 'earlier', refusals: number[] = []): Promise<string> {
   let steps = 0
   const pass = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
@@ -47,7 +54,10 @@ async function startProxy(url: string, intercept: Interceptor | 'earlier', refus
 
 const upTo = (length: number): number[] => Array.from({ length }, (_, value) => value)
 
-/** An app in this process with so many dead letters: even values of 'note.run', odd ones of 'note.batch', on three keys. */
+/**
+ * Serves an app in this process, and creates `deadLetterCount` dead letters on three keys. Even values are sent as
+ * 'note.run', and odd values as 'note.batch'.
+ */
 async function served(deadLetterCount: number, options: NotesOptions = {}) {
   const state = { fails: (_value: number): boolean => true, tries: [] as number[] }
   const does = ({ value }: { value: number }) => (state.tries.push(value) > 0 && state.fails(value) ? 'throw' : 'accept')
@@ -59,7 +69,7 @@ async function served(deadLetterCount: number, options: NotesOptions = {}) {
   state.fails = () => false
   state.tries = []
   const url = server.operationsUrl as string
-  /** Each once, and those of a key in their order. */
+  /** Asserts that each value was applied exactly once, and that the values of each key were applied in order. */
   const applied = async (values: readonly number[]): Promise<void> => {
     await expect.poll(async () => (await n.app.status()).counts.waiting).toBe(0)
     const byKey = (all: readonly number[]): number[] => all.toSorted((a, b) => (a % 3) - (b % 3))
@@ -68,7 +78,7 @@ async function served(deadLetterCount: number, options: NotesOptions = {}) {
   return { n, state, url, send, applied, dlq: (...words: string[]) => headrace(['dlq', ...words, '--url', url], { environment }) }
 }
 
-/** A run in this process. */
+/** Runs `redriveAll` in this process. Returns its exit code or error message, its counts, and its output. */
 async function run(url: string, filter = {}, stalledMsMax = 60_000) {
   const output: string[] = []
   let tally: Record<string, number> = {}
@@ -92,7 +102,7 @@ describe('headrace dlq ls', () => {
       dlq('ls', '--json'),
     ])
     expect(piped.stdout.match(/^ +\d+ +note\./gm)).toHaveLength(100)
-    // The summary covers only the 100 listed letters, so it has no group for the last letter.
+    // The summary covers only the 100 listed dead letters, so it has no group for the last dead letter.
     expect([piped.stdout, piped.stderr].map((text) => text.match(/^\d+×.*\n.*/gm))).toEqual([
       null,
       ['100× handler-failed in note.run, note.batch\n  > note # is poisoned'],
@@ -137,7 +147,7 @@ describe('headrace dlq redrive --all', () => {
     state.fails = () => true
     const losing = await startProxy(url, (nth) => (nth % 2 === 1 ? 'lost' : 'answered'))
     const { redriveMany } = n.app.link.operations
-    // Both have listed the letters before either takes any.
+    // Make sure that both runs have listed the dead letters before either run redrives any.
     const met = deferred<void>()
     let steps = 0
     Object.assign(n.app.link.operations, {

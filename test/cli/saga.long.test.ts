@@ -25,7 +25,7 @@ import { type CliResult, headrace, onlyDocument, temporaryFolder } from './headr
 const missing = serverMissing('postgres') ?? serverMissing('mariadb')
 const secret = 'geh3im'
 
-/** A trip whose flight cannot be given back until it is repaired. */
+/** Creates a saga that books a trip. Undoing its flight step fails until the test sets `state.repaired`. */
 function world() {
   const calls: string[] = []
   const state = { repaired: false }
@@ -141,7 +141,7 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
       ])
         expect(showResult.stdout).toMatch(words)
 
-      // Not repaired yet: it is tried again, and parked again.
+      // The undo step still fails, so the run is retried and then parked again.
       const tooEarly = await run(['redrive', 'trip-1', '--wait', '30s', '--json'], url())
       expect(tooEarly.code).toBe(1)
       expect(onlyDocument(tooEarly)).toMatchObject({ id: 'trip-1', redriven: true, status: 'parked' })

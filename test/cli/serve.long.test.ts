@@ -1,4 +1,4 @@
-/** `headrace start` of app files: what it says, what it refuses, and how it stops. */
+/** Tests `headrace start` with various app files: its output, the errors that it reports, and how it shuts down. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
@@ -11,7 +11,7 @@ const folder = temporaryFolder()
 afterAll(() => folder.drop())
 
 let files = 0
-/** Writes an app of the test, far away from the package and its node_modules. */
+/** Writes an app file into a temporary folder, outside the package and its node_modules. */
 function app(text: string): string {
   const file = join(folder.path, `app-${++files}.ts`)
   writeFileSync(file, text)
@@ -22,7 +22,7 @@ function data(): string {
   return join(folder.path, `data-${++files}`)
 }
 
-/** A schema that takes anything, without a library. */
+/** The source of a schema that accepts any value, and needs no validation library. */
 const anySchema = `{ '~standard': { version: 1, vendor: 'test', validate: (value: unknown) => ({ value: value as any }) } } as const`
 
 const slowApp = (ms: number, more = ''): string => `
@@ -70,7 +70,7 @@ describe('headrace start', () => {
     await headrace(['--help'])
     const helpMs = performance.now() - requestedAt
     const node = await startNode(flashSale, data())
-    // A machine that does other things at once needs longer for everything.
+    // On a busy machine everything is slower, so the limit grows with the time that `--help` took.
     expect(node.ready['readyMs']).toBeLessThan(5_000 + 10 * helpMs)
     expect((await node.stop()).code).toBe(0)
   })

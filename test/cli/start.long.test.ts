@@ -1,4 +1,4 @@
-/** `headrace start` of the flash sale where it takes several processes, one after the other. */
+/** Tests of `headrace start` with the flash sale example that need several processes, one after the other. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createServer } from 'node:net'

@@ -52,7 +52,10 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     const ended = await tx(['ls', ...(args.length > 0 ? args : urls), '--json'])
     return { ...onlyDocument<Listing>(ended), code: ended.code, text: ended.stderr }
   }
-  /** The only thing in doubt, left by a coordinator that was killed. */
+  /**
+   * Kills a coordinator at the given crash point, which leaves exactly one transaction in doubt. Returns the global id
+   * of that transaction.
+   */
   const leave = async (point: string): Promise<string> => {
     number += 1
     await runTransferKilledAt(point, number, { stock: pg.url, wallet: maria.url })
@@ -139,7 +142,8 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     maria.resume()
     expect(performance.now() - startedAt).toBeLessThan(90_000)
     expect(duringOutage).toMatchObject({ code: 3, away: [{ name: 'wallet' }] })
-    // Decisions of earlier tests, which no node has dropped yet, may wait for it as well.
+    // The list may also contain decisions from earlier tests that no node has deleted yet. Those decisions also wait for the
+    // unavailable database.
     expect(duringOutage.doubts).toContainEqual(expect.objectContaining({ gid, state: 'away' }))
     expect(person.code).toBe(3)
     expect(person.stdout).toContain('is waiting for wallet')
@@ -165,7 +169,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     const only = ['--url', `wallet=${maria.url}`]
     expect(await list(...only)).toMatchObject({ code: 1, doubts: [{ gid, state: 'home-unknown', home: null }] })
     expect(onlyDocument(await tx(['show', gid, ...only, '--json']))).toMatchObject({ advice: { verdict: null } })
-    // Under another name it is another database.
+    // The same server under a different name counts as a different database.
     expect(await list('--url', `purse=${maria.url}`)).toMatchObject({ code: 0, doubts: [] })
     expect(await list(...urls, '--deployment', 'other')).toMatchObject({ code: 0, doubts: [] })
     expect((await tx(['resolve', gid, 'abort', ...only, '--yes'])).code).toBe(0)
@@ -195,7 +199,8 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
       doubts: [{ gid, state: 'undecided', since: expect.any(Number) as number }],
     })
     const listProcess = spawnHeadrace(['tx', 'ls', ...urls, '--still-after', '4s', '--json'])
-    // The first look is under way once its session has asked for decisions twice: for their deployments, and for the site.
+    // Wait until the first check of `tx ls` has started. Its session queries the decisions table twice: once for the names of the
+    // deployments, and once to find the transactions in doubt.
     const activitySql =
       "select from pg_stat_activity where application_name = 'headrace:stock:transactions' and query like '%headrace_decision%'"
     while ((await onPostgres(pg.url, activitySql)).length === 0) await new Promise((resolve) => setTimeout(resolve, 20))
@@ -218,7 +223,8 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
 
     const [prepared] = await onPostgres(pg.url, 'select gid from pg_prepared_xacts')
     await onPostgres(pg.url, `rollback prepared '${String(prepared?.['gid'])}'`)
-    // Not while the other branch is prepared: it would be undone, against the decision.
+    // `forget` is refused while the other branch is prepared. Without the decision record, that branch would be rolled back
+    // although the decision was to commit.
     expect((await tx(['resolve', gid, 'forget', file, ...data, '--yes'])).code).toBe(1)
     const node = await startNode(file, dataDir, [], { environment })
     expect((await list(file, ...data)).doubts).toMatchObject([{ gid, state: 'heuristic' }])
@@ -260,7 +266,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     const { gid } = (await list(...lost)).doubts[0] as Doubt
     const { stdout } = await tx(['show', gid, ...lost])
     expect(stdout).toMatch(/No verdict is safe while home may exist.*SQLite files.*After 'commit', a retry is applied twice/s)
-    // Home lives, and has decided to commit.
+    // Home still exists in another folder, and has decided to commit. So the advice must not suggest a verdict.
     expect(onlyDocument(await tx(['show', gid, ...lost, '--json']))).toMatchObject({ advice: { verdict: null, ifHomeIsLost: null } })
 
     const first = await tx(['resolve', gid, 'commit', '--url', `stock=${pg.url}`, '--yes'])

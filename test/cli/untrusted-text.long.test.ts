@@ -1,4 +1,7 @@
-/** Text that a caller chose, through the real commands: it begins no line, and gives the terminal no orders. */
+/**
+ * Checks that the real subcommands escape text that a caller controls. Such text must not be able to start a new output
+ * line, or send control sequences to the terminal.
+ */
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
@@ -15,7 +18,7 @@ import { type CliResult, headrace, onlyDocument, post, spawnHeadrace, startNode,
 
 const foreign = 'é\nforged\u001b[2J\u009b\u007f\u2028\u202e'
 const escaped = String.raw`é\nforged\u001b[2J\u009b\u007f\u2028\u202e`
-/** Ids are visible ASCII, which is enough for a shell. */
+/** An id may contain only visible ASCII characters, but those are enough for a shell injection. */
 const shellId = `-x';echo$IFS"forged";\\`
 
 const folder = temporaryFolder()
@@ -28,7 +31,7 @@ function expectHarmless({ stdout, stderr }: CliResult, expectedText = escaped): 
   expect(all).toContain(expectedText)
 }
 
-/** The words that a shell makes of a printed command. */
+/** Returns the arguments into which a shell splits a printed command. */
 const wordsOf = (command = ''): string[] =>
   execFileSync('sh', ['-c', `printf '%s\\n' ${command}`], { encoding: 'utf8' })
     .trimEnd()

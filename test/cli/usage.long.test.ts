@@ -1,4 +1,4 @@
-/** What the command line says to each command that is asked for help, and to wrong usage. */
+/** Checks the help text of each subcommand, and the exit code for invalid arguments. */
 import { describe, expect, it } from 'vitest'
 import { refusingAddress } from '../support/refusing-address.ts'
 import { headrace } from './headrace.ts'

@@ -1,4 +1,4 @@
-/** `headrace run`, and `--watch` for programs and apps. */
+/** Tests `headrace run`, and the `--watch` option for programs and apps. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -21,13 +21,16 @@ function project(files: Readonly<Record<string, string>> = {}) {
   return { cwd, write, start }
 }
 
-/** Says when it begins and ends, and goes on until it is told to stop. */
+/** Returns the source of a program that runs until it receives SIGTERM. The program prints a line when it starts and when it stops. */
 const worker = (name: string): string => `
   const busy: NodeJS.Timeout = setInterval(() => {}, 1000)
   process.on('SIGTERM', () => setTimeout(() => { console.log('${name} ends'); clearInterval(busy) }, 300))
   console.log('${name} runs')`
 
-/** What a worker says that a second signal would end, when it runs in a shell of npm and their group gets a signal. */
+/**
+ * Runs a worker program in a shell, as npm does, and sends `signal` to the whole process group. Returns the worker's
+ * output. A second signal would kill the worker before it prints its last line.
+ */
 async function afterGroupSignal(flags: string, signal: NodeJS.Signals): Promise<string> {
   const { cwd } = project({
     'worker.ts': `
@@ -178,7 +181,7 @@ describe('--watch', () => {
     running.child.kill()
     const { code, stdout } = await running.ended
     expect(code).toBe(0)
-    // What the app wrote has started nothing.
+    // The data files that the app wrote must not have triggered a restart.
     expect(stdout.match(/"event":"changed"/g)).toHaveLength(3)
     expect(stdout.trimEnd().split('\n').at(-1)).toMatch(/^\{"event":"stopped","graceful":true,"time":\d{13}\}$/)
     expect(

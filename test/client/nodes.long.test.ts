@@ -1,4 +1,4 @@
-/** The client before several real nodes, of which one is killed and comes back. */
+/** Tests the client against several real nodes, while one node is killed and restarted. */
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { type Client, createClient } from '../../src/client/index.ts'

@@ -1,4 +1,4 @@
-/** Counters in PostgreSQL: each step is a row, and each answer tells how many there were. */
+/** An app with counters in PostgreSQL. Each increment inserts a row into the `step` table, and returns the new value of the counter. */
 import { accept, command, defineApp, query, table } from 'headrace'
 import { postgres } from 'headrace/postgres'
 import { z } from 'zod'
@@ -25,7 +25,7 @@ const add = command('counter.add', {
   },
 })
 
-/** The same with tables. */
+/** Like `counter.add`, but written as a table command. */
 const bump = command('counter.bump', {
   input,
   key: ({ name }) => name,

@@ -1,4 +1,4 @@
-/** What may happen to the nodes on one home while callers write and read through all of them. */
+/** Injects faults into nodes that share a home, while callers write and read through all of the nodes. */
 import { once } from 'node:events'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
@@ -19,7 +19,7 @@ async function group(options: GroupOptions = {}): Promise<Group> {
 
 type Fault = (of: Group) => Promise<unknown>
 
-/** Each is done to the owner of home. */
+/** The faults, by name. Each fault hits the node that currently owns home, or home's database server. */
 const wrongs = {
   'the process that applies commands is killed': async (of) => {
     const owner = await of.owner()
@@ -84,7 +84,10 @@ const inSequence: readonly (keyof typeof wrongs)[] = [
   'the node is cut off from home',
 ]
 
-/** Each fault with and without a queue, except for the faults that the fixed case causes. */
+/**
+ * Each fault with and without a command queue. The faults in `inSequence` appear only with a queue, because the first
+ * test already covers them without a queue.
+ */
 const otherCases = (Object.keys(wrongs) as (keyof typeof wrongs)[]).flatMap((what) =>
   (inSequence.includes(what) ? [true] : [false, true]).map((hasQueue) => ({ what, hasQueue })),
 )

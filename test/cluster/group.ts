@@ -1,9 +1,9 @@
 /**
- * Several nodes on one PostgreSQL, callers that write and read through all of
- * them while something goes wrong, and what must hold in the end:
+ * A test fixture with several nodes on one PostgreSQL server. Callers write and read through all nodes while a fault is
+ * injected. At the end, these invariants must hold:
  *
- * - every answered command is there, once, and its answer tells its place;
- * - no query ever showed less than an outcome had told before it was asked.
+ * - Every acknowledged command was applied exactly once, and its result matches its place in the counter's sequence.
+ * - No query returned a lower count than a command had already returned before the query was sent.
  */
 import { fileURLToPath } from 'node:url'
 import pg from 'pg'
@@ -20,15 +20,15 @@ import { temporaryFolder } from '../support/apps.ts'
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
 
 export interface GroupOptions {
-  /** What each node finds in its environment; there are as many nodes. */
+  /** The environment variables of each node. One node is started per entry. */
   readonly environments?: readonly Readonly<Record<string, string>>[]
-  /** The queue that commands go through. */
+  /** The URL of the queue that commands pass through. */
   readonly queue?: string
-  /** The build that the nodes run. */
+  /** The path of the `headrace` main file that the nodes run, to test a different build. */
   readonly main?: string
 }
 
-/** A node, and its way to home, which can be cut. */
+/** A node, together with the proxy through which it reaches home. Tests use the proxy to cut the connection. */
 export interface GroupNode {
   readonly name: string
   readonly environment: Readonly<Record<string, string>>
@@ -37,17 +37,17 @@ export interface GroupNode {
 }
 
 export interface WriteReport {
-  /** Answers by id. */
+  /** The result of each command, by command id. */
   readonly results: ReadonlyMap<string, number>
-  /** Queries that showed less than was known. */
+  /** The queries that returned a lower count than a command had already returned. */
   readonly staleReads: readonly string[]
-  /** The longest time from the first try of a command to its answer, in milliseconds. */
+  /** The longest time from the first attempt of a command to its result, in milliseconds. */
   readonly worstMs: number
-  /** Tries that were refused, or had no answer. */
+  /** The attempts that were refused, or that received no response. */
   readonly failures: readonly string[]
 }
 
-/** After this many answers, the callers change between table commands only and a mix of commands. */
+/** Each time this many results have arrived, the callers switch between sending only table commands and sending a mix of commands. */
 const resultsPerPhase = 25
 
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
@@ -88,7 +88,7 @@ export class Group {
     })
   }
 
-  /** Starts a node again that has ended, under its name and port. */
+  /** Restarts a node that has exited, with the same name and port. */
   async restart(member: GroupNode): Promise<void> {
     member.node = await this.#startNode(member, new URL(member.node.url).port)
   }
@@ -101,7 +101,7 @@ export class Group {
     return []
   }
 
-  /** Lets a node drain, or take requests again, whichever node hears of it. */
+  /** Drains or resumes the named node. Tries all nodes repeatedly until one of them accepts the request. */
   async drain(name: string, draining: boolean): Promise<void> {
     const path = `/admin/nodes/${name}/${draining ? 'drain' : 'resume'}`
     for (;;) {
@@ -113,7 +113,7 @@ export class Group {
     }
   }
 
-  /** The node that owns home, as soon as there is one that lives. */
+  /** Waits until a live node owns home, and returns that node. */
   async owner(): Promise<GroupNode> {
     for (;;) {
       const owner = (await this.nodes()).find((each) => each.owner && each.state !== 'gone')
@@ -123,13 +123,13 @@ export class Group {
     }
   }
 
-  /** The processes of a node: that which speaks HTTP, the owner's, the reader's. */
+  /** Returns the process ids of a node's edge, owner and reader. */
   processesOf({ node }: GroupNode): number[] {
     const pid = node.child.pid as number
     return [pid, ...partsOf(pid, 'owner'), ...partsOf(pid, 'reader')]
   }
 
-  /** Writes and reads through all nodes until `injectFault` has ended, and a hundred answers longer. */
+  /** Writes and reads through all nodes. Calls `injectFault` after 100 results, and stops 100 results after `injectFault` has finished. */
   async write(injectFault: () => Promise<unknown>, { callers = 12, keys = 3 } = {}): Promise<WriteReport> {
     const results = new Map<string, number>()
     const known = new Map<string, number>()
@@ -155,7 +155,8 @@ export class Group {
       for (let turn = 0; isRunning; turn++) {
         const name = `key-${(place + turn) % keys}`
         const id = `${place}-${turn}`
-        // Half of the time all callers use tables, because only then do the writes of a batch go with its commit.
+        // Half of the time, all callers send table commands. A batch sends its writes together with its commit only if it
+        // consists entirely of table commands.
         const usesTables = Math.floor(results.size / resultsPerPhase) % 2 === 0 || random.chance(0.25)
         const startedAt = performance.now()
         const { result } = (await requestUntilOk(`/commands/counter.${usesTables ? 'bump' : 'add'}`, {
@@ -186,7 +187,10 @@ export class Group {
     return { results, staleReads, worstMs, failures }
   }
 
-  /** What is wrong with the database after these answers; empty when it adds up. */
+  /**
+   * Compares the database with the results that the callers received. Returns the violated invariants, or an empty
+   * array if everything is consistent.
+   */
   async faults({ results, staleReads }: WriteReport): Promise<string[]> {
     const client = new pg.Client(this.server.url)
     await client.connect()

@@ -1,4 +1,7 @@
-/** The checks of these tests find the faults that they are for: each is planted into a copy of the build. */
+/**
+ * Verifies that the checks of the cluster tests detect the bugs that they are meant to detect. Each bug is deliberately
+ * injected into a copy of the build.
+ */
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'

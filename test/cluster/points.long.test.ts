@@ -1,4 +1,4 @@
-/** Nodes whose owners die at named places again and again, while home goes from one to the next. */
+/** Repeatedly kills the owner processes of nodes at named crash points, while the ownership of home moves from node to node. */
 import { expect, it, onTestFinished } from 'vitest'
 import { ownerCrashPointNames } from '../../src/std/crash-point.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
@@ -8,10 +8,13 @@ import { Group } from './group.ts'
 
 const missing = serverMissing('postgres')
 
-/** Of a batch: each twentieth batch of an owner is its last. */
+/** The crash points inside a batch. An owner process is killed in its twentieth batch. */
 const batchPoints = ['apply.before-load', 'apply.before-commit', 'commit.before-decision', 'commit.after-decision', 'acknowledge.before']
 const points = [...batchPoints.map((name) => `${name}:20`), ...ownerCrashPointNames.map((name) => `${name}:2`)]
-/** Each point occurs once on each of the two nodes. The offset pairs most points of a batch with a point of a handover. */
+/**
+ * Each crash point is used once on each of the two nodes. The offset pairs most crash points in a batch with a crash
+ * point in a handover of home.
+ */
 const pairs = points.map((first, index) => [first, points[(index + batchPoints.length) % points.length] as string] as const)
 
 it.skipIf(missing !== null).each(sampled(pairs, 1))(
@@ -23,7 +26,7 @@ it.skipIf(missing !== null).each(sampled(pairs, 1))(
     const written = await nodes.write(async () => {
       for (let changes = 0; changes < 6; changes++) {
         const { name } = await nodes.owner()
-        // Home may have another owner before it hears of this.
+        // Another node may already have become the owner when this drain request arrives.
         await nodes.drain(name, true)
         await expect.poll(async () => (await nodes.owner()).name, { timeout: 20_000 }).not.toBe(name)
         await nodes.drain(name, false)

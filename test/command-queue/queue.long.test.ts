@@ -1,4 +1,4 @@
-/** The write path on a queue on a server: one suite for SQLite, PostgreSQL and RabbitMQ. */
+/** Tests the write path when commands pass through a queue. The same suite runs on SQLite, PostgreSQL and RabbitMQ. */
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { QueueEngine, QueueTopic } from '../../src/queue/contract.ts'
@@ -67,7 +67,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
       place = await open()
     })
 
-    /** Nothing of an earlier test waits in the topic. */
+    /** Declares the command topic, and deletes the messages and dead letters that earlier tests have left in it. */
     const empty = async (): Promise<{ readonly engine: () => QueueEngine; readonly queue: QueueTopic }> => {
       const { engine } = place()
       const client = engine()
@@ -126,7 +126,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
       await first.gates.reached('hold')
       await Promise.all(Array.from({ length: 20 }, (_, value) => first.app.enqueue(first.run, { key: 'a', value }, { id: `r-${value}` })))
       expect(await stateOf(first.app, 'note.run', 'r-7')).toMatchObject({ state: 'pending' })
-      // The gate never opens in this life: what was taken is not acknowledged.
+      // Unblock the owner and stop the app immediately. Commands that are not applied before the stop remain unacknowledged in the queue.
       void gate.catch(() => undefined)
       first.gates.open('hold')
       await first.app.stop()
@@ -137,20 +137,20 @@ for (const [name, { missing, open }] of Object.entries(places)) {
       expect(second.effects().map(({ value }) => value)).toEqual(Array.from({ length: 20 }, (_, value) => value))
       expect(before).toBeLessThanOrEqual(20)
       await acknowledged(queue)
-      // Once nothing that was accepted before can come again, an id that is not known was never accepted.
+      // An id is reported as unknown only once no command that was accepted before the restart can still be redelivered.
       await expect.poll(async () => (await stateOf(second.app, 'note.run', 'never')).state).toBe('unknown')
     })
 
     it('keeps in the queue what a stop did not get to', async () => {
       const { engine, queue } = await empty()
       const first = await start(engine, { stopTimeoutMs: 100 })
-      // This gate is never opened.
+      // This command blocks the owner until the first app stops, because its gate is never opened in that app.
       const passing = first.app.submit(first.pass, { gate: 'shut' })
       await first.gates.reached('shut')
       const sent = Array.from({ length: 10 }, (_, value) => ({ key: 'a', value }))
       const submitted = first.app.submit(first.run, { key: 'a', value: 10 }, { id: 's-10' })
       await Promise.all(sent.map((input) => first.app.enqueue(first.run, input, { id: `r-${input.value}` })))
-      // Delivered, and behind the gate.
+      // Wait until the queue has delivered the commands, which then wait behind the blocked command.
       await expect.poll(async () => (await first.app.status()).inFlight).toBeGreaterThan(sent.length)
       const refused = Promise.all([codeOf(passing), codeOf(submitted)])
       await first.app.stop()
@@ -174,7 +174,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
       await expect.poll(() => n.effects().length).toBe(3)
       expect(await outcome('f-1')).toMatchObject({ status: 'committed' })
       expect(await outcome('own')).toMatchObject({ status: 'committed' })
-      // The same command from a caller over HTTP is the same command.
+      // A direct submission with the same id and input counts as a duplicate of the queued command.
       expect(await n.app.submit(n.run, { key: 'a', value: 3 }, { id: 'f-3' })).toMatchObject({ status: 'committed' })
       expect(
         n
@@ -231,7 +231,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
         inputs.map((input) => foreign('note.run', input, { id: `f-${input.key}`, key: input.key, headers: { id: input.key } })),
       )
       await expect.poll(() => n.effects().length).toBe(40)
-      // The partitions deliver side by side, each as much as there is room for.
+      // Block the owner, so that commands pile up. The partitions deliver concurrently, each as many commands as there is capacity for.
       const open = await n.hold()
       const repeated = inputs.map((input) => n.app.submit(n.run, input, { id: input.key }))
       await open()
@@ -288,7 +288,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
       await acknowledged(queue)
       await first.app.stop()
       await new Promise((resolve) => setTimeout(resolve, 1_200))
-      // As if the acknowledgement had been lost with the node.
+      // Simulate a redelivery, as if the acknowledgement had been lost when the node stopped.
       const message = foreign('note.run', { key: 'a', value: 1 }, { id: 'again', key: 'a', headers: { id: 'once' } })
       await queue.append([message])
       const second = await start(engine, { dataDir: first.dataDir, outcomeRetentionMs: 1_000 })

@@ -1,4 +1,4 @@
-/** Programs of other makers at both ends of the write path: commands from them, events to them, over RabbitMQ. */
+/** Tests third-party RabbitMQ clients at both ends of the write path. The clients publish commands and consume events. */
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { Connection } from 'rabbitmq-client'
@@ -62,7 +62,7 @@ describe.skipIf(missing !== null)(`the write path between other programs on Rabb
     const routingKey = 'headrace:shop.commands:in'
     for (let n = 1; n <= 40; n++) {
       await publisher.send({ routingKey, durable: true, messageId: `c-${n}`, headers: { type: 'order.buy' } }, { sku: `s${n % 3}`, n })
-      // A sender that does not know whether it arrived sends it again.
+      // Publish some messages twice, like a sender that does not know whether its message has arrived.
       if (n % 5 === 0)
         await publisher.send({ routingKey, durable: true, messageId: `c-${n}`, headers: { type: 'order.buy' } }, { sku: `s${n % 3}`, n })
       if (n === 20) await publisher.send({ routingKey, durable: true, messageId: 'odd', headers: { type: 'order.buy' } }, { sku: 7 })

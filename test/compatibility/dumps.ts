@@ -1,4 +1,4 @@
-/** A database on a server as a file of SQL, and back. */
+/** Dumps a PostgreSQL or MariaDB database as SQL, and loads such a dump into a database. */
 import { execFileSync } from 'node:child_process'
 import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
@@ -6,7 +6,7 @@ import { programPath } from '../../src/dev-servers/binaries.ts'
 
 const isPostgres = (url: string): boolean => url.startsWith('postgres')
 
-/** Plain statements, without comments and without commands of a client, so that a driver can send them. */
+/** Returns a dump of the database as plain SQL statements. Comments and client commands are removed, so that a driver can run the dump. */
 export function dumpOf(url: string): string {
   const { hostname, port, username, pathname } = new URL(url)
   const [program, ...options] = isPostgres(url)
@@ -18,7 +18,7 @@ export function dumpOf(url: string): string {
     .trimStart()
 }
 
-/** Runs statements, such as a dump, in a session of their own. Answers the rows of a single one. */
+/** Runs SQL, such as a dump, in a new session. If the SQL is a single statement, returns its rows. */
 export async function runSql(url: string, sql: string): Promise<Record<string, unknown>[]> {
   if (isPostgres(url)) {
     const client = new pg.Client(url)

@@ -1,9 +1,10 @@
 /**
- * Programs that were written against a release compile against this build, and run on it.
+ * Checks that programs written for an earlier release still compile against this build, and run on it.
  *
  * A program is one file in `<release>/programs`. It imports only `headrace…`, packages and `node:…`, checks its own
- * results with `node:assert`, and ends by itself. It is run by `headrace run` in an empty folder. A first line such as
- * `// needs: postgres, redis` gives it POSTGRES_URL and REDIS_URL. When a program fails, mend the package, never the program.
+ * results with `node:assert`, and exits by itself. The test runs it with `headrace run` in an empty folder. If its
+ * first line is, for example, `// needs: postgres, redis`, the test sets POSTGRES_URL and REDIS_URL. If a program
+ * fails, fix the package, and never change the program.
  */
 import { execFile } from 'node:child_process'
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
@@ -31,7 +32,7 @@ const programs = releases.flatMap((release) => {
   })
 })
 
-/** The address of a server, or of a place on a shared one, that nobody else uses. */
+/** Returns a URL that only this test uses: a new server, or a new database or virtual host on a shared server. */
 async function addressOf(kind: Need): Promise<string> {
   if (kind === 'rabbitmq') return newVirtualHost()
   if (kind === 'postgres' || kind === 'mariadb') return newDatabase(kind)

@@ -1,6 +1,7 @@
 /**
- * The build offers all that each release offered. When this fails, bring back what it names. Only what was closed for
- * safety, or a wrong result that was corrected, goes into `<release>/surface/exceptions.txt`, with its reason.
+ * Checks that this build still provides the whole public API of each release. If this test fails, restore what the
+ * failure names. Add an entry to `<release>/surface/exceptions.txt`, with a reason, only for something that was removed
+ * for safety, or for a wrong result that was corrected.
  */
 import { beforeAll, expect, test } from 'vitest'
 import { root } from '../structure/tree.ts'

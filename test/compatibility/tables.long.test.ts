@@ -1,4 +1,7 @@
-/** The tables that each release had on servers are still made, with all their columns. `surface.long.test.ts` checks the rest. */
+/**
+ * Checks that this build still creates the tables that each release created on database servers, with all of their
+ * columns. `surface.long.test.ts` checks the rest of the public API.
+ */
 import { beforeAll, describe, expect, test } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { root } from '../structure/tree.ts'

@@ -1,4 +1,7 @@
-/** The line about an old option reaches the user once, however the app is started, and whether or not there is a log. */
+/**
+ * Checks that the warning about a deprecated option is printed exactly once, regardless of how the app is started and
+ * whether it has a logger.
+ */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, expect, test } from 'vitest'
@@ -13,7 +16,7 @@ function written(name: string, text: string): string {
   return join(folder.path, name)
 }
 
-// With a query, so that a reader loads it too.
+// The app has a query, so that the reader process also loads the app.
 const app = written(
   'app.ts',
   `import { accept, command, defineApp, query } from 'headrace'

@@ -1,22 +1,21 @@
 /**
- * The process that the crash tests kill: a small app on three databases,
- * driven over lines of JSON. They are SQLite files, but for those that `places`
- * names: these are on servers, and the test has made their tables.
+ * The process that the crash tests kill. It runs a small app with three databases, and is controlled through lines of
+ * JSON on stdin and stdout. The databases are SQLite files, except those listed in `places`, which are on servers where
+ * the test has already created their tables.
  *
  *   in   { n, do: 'submit' | 'enqueue', command, input, id }
  *        { n, do: 'redrive' | 'drop', position }   { n, do: 'dead' | 'status' | 'stop' }
- *   out  { ready: true } or { refused: code, message }   once, first
- *        { n, durable: true }        the command would survive a crash
- *        { n, outcome: body }        the stored document, byte for byte
- *        { n, error: code, message, known }   what the node knows of the command after a refusal
- *        { n, answer: … }
- *        { retried: code }           a batch meets this and is tried again
+ *   out  { ready: true } or { refused: code, message }   sent once, as the first line
+ *        { n, durable: true }        the command is persisted, and would survive a crash
+ *        { n, outcome: body }        the stored outcome, byte for byte
+ *        { n, error: code, message, known }   a refusal; `known` is the command's state afterwards
+ *        { n, answer: … }            the result of any other request
+ *        { retried: code }           a batch failed with this error and is retried
  *
- * Lines go out by synchronous writes: what the parent reads before the end of
- * the stream is exactly what this process has said before it died.
+ * Output is written synchronously, so the parent reads exactly the lines that this process wrote before it died.
  *
- * Plain JavaScript on the built package, since Node 20 runs no TypeScript.
- * `dist` names the build to run; the planted faults are copies of it.
+ * This file is plain JavaScript and imports the built package, because Node 20 cannot run TypeScript. `dist` selects
+ * the build to run, which may be a copy with a planted bug.
  */
 import { existsSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
@@ -29,7 +28,7 @@ const { accept, command, defineApp, reject, table } = await load('index.js')
 const { sqlite } = await load('entries/sqlite.js')
 const { listen } = await load('std/diagnostics.js')
 
-/** A SQLite file, unless it has a place on a server. */
+/** Defines a database on a server if `places` has a URL for it, and otherwise a SQLite file. */
 const databaseOf = async (name, options) => {
   const url = places[name]
   if (url === undefined) return sqlite(name, options)
@@ -40,7 +39,8 @@ const databaseOf = async (name, options) => {
 const seed = (into, names, value) => names.map((name) => `insert or ignore into ${into} values ('${name}', ${value});`).join('\n')
 
 const stock = await databaseOf('stock', {
-  // The trigger is counted by the checks: a redo that fires it would count twice.
+  // The invariant checks verify the totals that this trigger maintains. If replaying the redo log fired the trigger again, units
+  // would be counted twice.
   schema: `
     create table if not exists stock (sku text primary key not null, units integer not null);
     create table if not exists movement (sku text primary key not null, units integer not null);
@@ -51,7 +51,7 @@ const stock = await databaseOf('stock', {
     ${seed('movement', skus, 0)}`,
 })
 const orders = await databaseOf('orders', {
-  // Nothing here stops a second row of the same id: that is what the checks look for.
+  // `id` is deliberately not unique, so that the invariant checks can detect a command that was applied twice.
   schema: `create table if not exists effect (
     seq integer primary key, position integer not null, id text not null, command text not null, key text not null,
     sender text not null, number integer not null, sku text, buyer text not null, units integer not null, money integer not null);`,
@@ -60,10 +60,10 @@ const wallet = await databaseOf('wallet', {
   schema: `create table if not exists wallet (buyer text primary key not null, balance integer not null); ${seed('wallet', buyers, balancePerBuyer)}`,
 })
 const databases = { stock, orders, wallet }
-/** The same as `homeOf` in home.ts. */
+/** Must select the same home database as `homeOf` in `home.ts`. */
 const home = [orders, stock, wallet].find(({ engine }) => engine === 'sqlite')
 
-/** Any plain data, taken as it is. */
+/** An input schema that accepts any value unchanged. */
 const input = { '~standard': { version: 1, vendor: 'crash-tests', validate: (value) => ({ value }) } }
 
 const healed = () => existsSync(join(dataDir, 'healed'))
@@ -83,7 +83,10 @@ const effectOf = ({ id, key, position, input: { sku = null, buyer, sender, numbe
   money,
 })
 
-/** load / decide / save: units out of the stock, money out of the wallet, one row of effect. */
+/**
+ * Defines a purchase command in the load/decide/save form. The command reduces the stock, debits the wallet, and
+ * inserts one row into `effect`.
+ */
 const buying = (name, onDeadLetter) =>
   command(name, {
     input,
@@ -135,7 +138,10 @@ const buying = (name, onDeadLetter) =>
     },
   })
 
-/** run: money into the wallet, one row of effect; rejects after it has written. */
+/**
+ * Defines a credit command in the `run` form. The command credits the wallet and inserts one row into `effect`. An
+ * amount above `creditMax` is rejected only after these writes.
+ */
 const crediting = (name, onDeadLetter) =>
   command(name, {
     input,
@@ -159,7 +165,7 @@ const tables = {
   wallet: table(wallet, 'wallet').key('buyer'),
 }
 
-/** Like `buying`, with tables. The handler reads, and then writes to all three databases. */
+/** Like `buying`, but defines a table command. The handler reads first, and then writes to all three databases. */
 const buyingWithTables = (name, onDeadLetter) =>
   command(name, {
     input,
@@ -182,7 +188,7 @@ const buyingWithTables = (name, onDeadLetter) =>
     },
   })
 
-/** Like `crediting`, with tables. The handler writes without reading. */
+/** Like `crediting`, but defines a table command. The handler writes without reading. */
 const creditingWithTables = (name, onDeadLetter) =>
   command(name, {
     input,
@@ -226,7 +232,7 @@ listen('headrace:retry', ({ way: retryMode, error }) => {
   if (retryMode === 'whole') writeLine({ retried: error?.code ?? 'unknown' })
 })
 
-/** The queue on a server that commands go through, if there is one. */
+/** Opens the queue engine that commands pass through: PostgreSQL, RabbitMQ or a SQLite file, depending on the URL. */
 const engineOf = async ({ url }) => {
   if (url.startsWith('postgres:')) return (await load('entries/postgres.js')).postgresQueue({ url })
   if (url.startsWith('amqp:')) return (await load('entries/rabbitmq.js')).rabbitmqQueue({ url })
@@ -246,7 +252,7 @@ writeLine({ ready: true })
 function take({ n, do: action, command: name, input, id }) {
   const address = { command: name, tenant: 'default', id }
   const settled = ({ body }) => writeLine({ n, outcome: body })
-  // On a busy machine, home may be away for longer than one question waits.
+  // Retry the outcome lookup, because on a busy machine home may be unavailable for longer than the timeout of one lookup.
   const known = (attempts) =>
     app.link.outcome(address).then(
       ({ state }) => state,
@@ -281,5 +287,5 @@ createInterface({ input: process.stdin })
     const request = JSON.parse(line)
     Promise.resolve(actions[request.do](request)).catch((error) => refusal(request.n, error))
   })
-  // The parent is gone: nobody is left to stop this process.
+  // Exit when stdin closes. The parent process has died, so nothing else would stop this process.
   .on('close', () => process.exit(4))

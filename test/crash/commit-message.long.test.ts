@@ -1,6 +1,7 @@
 /**
- * On a home in PostgreSQL, a batch of table commands sends its writes, its outcomes and COMMIT in one message.
- * If the connection is cut during that message, the owner cannot know how much of it the server has run.
+ * Tests a connection failure during a commit. When home is in PostgreSQL, a batch of table commands sends its writes,
+ * its outcomes and COMMIT in one message. If the connection is cut during that message, the owner cannot know how much
+ * of the message the server has executed.
  */
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
@@ -12,7 +13,7 @@ import { AppProcess } from './process.ts'
 import { newPlaces, readServer } from './servers.ts'
 import { temporaryFolder, world } from './world.ts'
 
-/** A message that the relay has held back. The app gets no further response on its connection. */
+/** A message from the app to PostgreSQL that the test's proxy has held back. The app receives no further response on that connection. */
 interface Held {
   /** Offsets at which the message can be cut: before and after each statement, and at the end. */
   readonly cuts: readonly number[]
@@ -22,7 +23,10 @@ interface Held {
   cutApp(): void
 }
 
-/** Returns 0, the offset after each Execute, and the length. A message of the protocol is a letter and its own length. */
+/**
+ * Returns the offsets at which a PostgreSQL request can be cut: 0, the end of each Execute message, and the end of the
+ * request. Each protocol message starts with a type letter, followed by its length.
+ */
 function cutsOf(message: Buffer): number[] {
   const cuts = [0]
   for (let start = 0; start < message.length; ) {
@@ -33,7 +37,7 @@ function cutsOf(message: Buffer): number[] {
   return [...cuts, message.length]
 }
 
-/** Relays connections to the server. `hold` catches the next message that has this text as a whole parameter. */
+/** Starts a TCP proxy to the server. `hold` intercepts the next message that has the given text as a complete parameter value. */
 async function relayTo(port: number): Promise<{ readonly port: number; hold(parameter: string): Promise<Held> }> {
   let wanted: { readonly bytes: Buffer; readonly resolve: (held: Held) => void } | null = null
   const sockets = new Set<Socket>()
@@ -108,7 +112,7 @@ describe.skipIf(missing !== null)(`a connection that is cut during the message w
     const effectsOf = async (id: string): Promise<number> => (await readServer(url, `select from effect where id = '${id}'`)).length
 
     let sent = 0
-    /** Sends one command, lets `cut` treat its message, and checks the result. */
+    /** Submits one command and passes its intercepted commit message to `cut`. Then checks that the command was applied exactly once. */
     const submit = async (cut: (held: Held, id: string, reply: Promise<unknown>) => Promise<void>): Promise<void> => {
       const id = `cut-${sent++}`
       const held = relay.hold(id)
@@ -121,7 +125,7 @@ describe.skipIf(missing !== null)(`a connection that is cut during the message w
       ])
     }
 
-    // The server runs the message up to each statement in turn, and the app hears nothing of it.
+    // Cut the message after each statement in turn. The server executes the statements before the cut, and the app receives no response.
     const committed: boolean[] = []
     for (let isLast = false; !isLast; )
       await submit(async ({ cuts, deliver, cutApp }, id) => {
@@ -130,10 +134,10 @@ describe.skipIf(missing !== null)(`a connection that is cut during the message w
         committed.push((await effectsOf(id)) === 1)
         cutApp()
       })
-    // COMMIT is the last statement of the message that has the writes.
+    // COMMIT must be the last statement of the message that contains the writes, so only the last two cuts commit the batch.
     expect(committed.slice(-3)).toEqual([false, true, true])
 
-    // The message is delayed in the network. It arrives when the owner has found the batch uncommitted, and has begun it again.
+    // Delay the commit message, so that it arrives after the owner has found the batch uncommitted and has started to retry it.
     await submit(async ({ deliver, cutApp }, id) => {
       const retried = relay.hold(id)
       cutApp()
@@ -142,7 +146,7 @@ describe.skipIf(missing !== null)(`a connection that is cut during the message w
       await retry.deliver()
       retry.cutApp()
     })
-    // The message arrives after the owner has applied the command again.
+    // Delay the commit message, so that it arrives after the owner's retry has committed the command.
     await submit(async ({ deliver, cutApp }, _, reply) => {
       cutApp()
       await reply

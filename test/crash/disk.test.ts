@@ -1,4 +1,4 @@
-/** What a machine must allow for tests that fill disks and cut their power. */
+/** Checks how a missing mount permission is reported. The tests that fill a disk or simulate a power cut need that permission. */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -14,7 +14,7 @@ test.each([
   const folder = mkdtempSync(join(tmpdir(), 'headrace-mount-'))
   try {
     writeFileSync(join(folder, 'mount'), '#!/bin/sh\necho "mount: must be superuser" >&2\nexit 1\n', { mode: 0o755 })
-    // The machine may lack these programs, and their absence would be reported first.
+    // Stub these programs. The machine may lack them, and a missing program would be reported before the mount error.
     for (const program of ['mkfs.ext4', 'perl']) writeFileSync(join(folder, program), '#!/bin/sh\n', { mode: 0o755 })
     vi.stubEnv('PATH', `${folder}:${process.env['PATH']}`)
     const expectedMessage = /this needs the right to mount disks: .*docker run --privileged.* \(mount: must be superuser\)/

@@ -1,8 +1,8 @@
 /**
- * Disks of a test's own, that can be filled, and that lose power.
+ * Temporary disks for tests that fill a disk or simulate a power cut.
  *
- * Both need the right to mount. Where it is missing the tests are skipped with
- * the reason in their name; with `CI` set they fail, and say how to give it.
+ * Both kinds of test need permission to mount file systems. Without that permission, the tests are skipped and their
+ * names state the reason. If `CI` is set, they fail instead, and explain how to grant the permission.
  */
 import { execFileSync, spawn } from 'node:child_process'
 import {
@@ -32,12 +32,12 @@ const pageBytes = 4096
 const toMount = 'the right to mount disks: root on Linux; in a container: docker run --privileged --volume /dev:/dev'
 const toTrace = 'the right to trace processes: on Linux; in a container: docker run --cap-add SYS_PTRACE'
 
-/** Null when this machine lets a test mount a small disk in memory; else what is missing. */
+/** Returns the reason why a test cannot mount a small in-memory disk on this machine, or null if it can. */
 export function whyNoSmallDisk(): string | null {
   return attempt(toMount, ['mount:mount'], (atEnd) => void smallDisk(1024 ** 2, atEnd))
 }
 
-/** Null when this machine lets a test cut the power of a disk; else what is missing. */
+/** Returns the reason why a test cannot simulate a power cut on this machine, or null if it can. */
 export function whyNoPowerCut(): string | null {
   return attempt(toMount, ['mount:mount', 'mkfs.ext4:e2fsprogs', 'perl:perl-base'], (atEnd) => {
     const disk = new Disk(atEnd)
@@ -46,12 +46,12 @@ export function whyNoPowerCut(): string | null {
   })
 }
 
-/** Null when a program may be run under strace here; else what is missing. */
+/** Returns the reason why a program cannot run under strace on this machine, or null if it can. */
 export function whyNoStrace(): string | null {
   return attempt(toTrace, ['strace:strace'], () => void execFileSync('strace', ['-f', '-o', '/dev/null', 'true'], { stdio: 'pipe' }))
 }
 
-/** The end of the name of a group of tests. */
+/** Formats the reason for skipping a test as a suffix for the test's name. Returns an empty string if `why` is null. */
 export function skipSuffix(why: string | null): string {
   return why === null ? '' : ` (${why})`
 }
@@ -88,7 +88,7 @@ function run(program: string, ...args: readonly string[]): void {
   execFileSync(program, args, { stdio: 'pipe', env: { ...process.env, PATH: `${process.env['PATH']}:/usr/sbin:/sbin` } })
 }
 
-/** A folder on a disk in memory of so many bytes. */
+/** Mounts an in-memory file system of the given size, and returns its path. */
 export function smallDisk(bytes: number, atEnd: AtEnd): string {
   const folder = mkdtempSync(join(tmpdir(), 'headrace-disk-'))
   atEnd(() => rmSync(folder, { recursive: true, force: true }))
@@ -102,7 +102,7 @@ function hasSpace(folder: string, bytes: number): boolean {
   return bavail * bsize >= bytes
 }
 
-/** Writes the piece; 0 when somebody else has taken the room meanwhile. */
+/** Writes the buffer and returns the number of bytes written. Returns 0 if another process has used up the free space in the meantime. */
 function writeIfSpace(file: number, piece: Buffer): number {
   try {
     return writeSync(file, piece)
@@ -112,7 +112,7 @@ function writeIfSpace(file: number, piece: Buffer): number {
   }
 }
 
-/** Takes the space of a disk but so many bytes. Returns the way back. */
+/** Fills the disk until only `leaveBytes` are free. Returns a function that frees the space again. */
 export function fill(folder: string, leaveBytes: number): () => void {
   const path = join(folder, 'ballast')
   const file = openSync(path, 'w')
@@ -130,7 +130,10 @@ export function fill(folder: string, leaveBytes: number): () => void {
   return () => rmSync(path, { force: true })
 }
 
-/** EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH: from now on nothing reaches the disk, what is in memory neither. */
+/**
+ * A Perl script that simulates a power cut, by calling EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH. After that
+ * call nothing more is written to the disk, not even data that is already in the page cache.
+ */
 const shutdown = `
 use Fcntl;
 sysopen(my $folder, $ARGV[0], O_RDONLY | O_DIRECTORY) or die "open: $!\\n";
@@ -141,7 +144,7 @@ my $flag = pack("L", 2);
 ioctl($folder, 0x8004587d, $flag) or die "ioctl: $!\\n";
 print "cut\\n";`
 
-/** A disk that keeps through a power cut what was synced, and nothing that is sure beyond that. */
+/** An ext4 disk on which a power cut can be simulated. Only data that was synced is guaranteed to survive the cut. */
 export class Disk {
   readonly folder: string
   readonly #image: string
@@ -159,7 +162,7 @@ export class Disk {
     atEnd(() => run('umount', '-l', this.folder))
   }
 
-  /** Resolves to what cuts the power, at once: it is all prepared. */
+  /** Prepares a power cut. Resolves to a function that cuts the power without any further setup delay. */
   async switch(): Promise<() => Promise<void>> {
     const perl = spawn('perl', ['-e', shutdown, this.folder], { stdio: ['pipe', 'pipe', 'inherit'] })
     const outputLines = createInterface({ input: perl.stdout })[Symbol.asyncIterator]()
@@ -173,7 +176,7 @@ export class Disk {
     }
   }
 
-  /** Power comes back: the disk is what it was at the cut. Nothing may use it any more. */
+  /** Remounts the disk in the state that it had at the power cut. No process may still be using the disk when this is called. */
   powerOn(): void {
     run('umount', this.folder)
     this.#mount()

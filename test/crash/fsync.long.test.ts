@@ -1,11 +1,11 @@
 /**
- * An fsync that fails. After it nobody knows what is on the disk, and a second
- * fsync that succeeds would say nothing about it: the kernel has marked the
- * pages clean. So the node stops at once, and the next start recovers.
+ * Tests a failing fsync. After such a failure, the state of the disk is unknown. A second, successful fsync would prove
+ * nothing, because the kernel has already marked the pages as clean. So the node must stop immediately, and recover at
+ * the next start.
  *
- * strace makes the n-th fsync of the storage thread fail, once: a retry would
- * succeed, and is looked for in its record as long as the node runs. (When the
- * process ends gently, SQLite moves what was synced before into its files.)
+ * strace makes only the n-th fsync of the storage thread fail, so a retry would succeed. The tests search the strace
+ * output for such a retry, but only while the node is running. During a graceful shutdown, SQLite checkpoints
+ * previously synced data into its database files.
  */
 import { cpSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -22,10 +22,13 @@ const syncs = 'fdatasync,fsync'
 const shape = { senders: 12, commandsPerSender: 10, enqueued: 0.5, poisoned: 0 }
 const why = whyNoStrace()
 
-/** Runs node under strace, which writes down every fsync, and makes the n-th of a thread fail. */
+/**
+ * Returns the strace command that runs Node.js and logs every fsync to the file `record`. If `failing` is set, a
+ * thread's fsync with that number fails.
+ */
 function watched(record: string, failing?: number): string[] {
   const inject = failing === undefined ? [] : ['-e', `inject=${syncs}:error=EIO:when=${failing}`]
-  // -D: node stays the child of the test, so that a kill is its own.
+  // With -D, Node.js stays the direct child of the test, so a kill signal reaches Node.js instead of strace.
   return ['strace', '-D', '-f', '-qq', '-y', '-o', record, '-e', `trace=${syncs}`, ...inject]
 }
 
@@ -34,7 +37,7 @@ const syncsIn = (record: string): string[] =>
     .split('\n')
     .filter((line) => /f(data)?sync\(/.test(line))
 
-/** The fsyncs that came after the one that failed. */
+/** Returns the fsync calls that strace logged after the failed call. */
 function retriesIn(record: string): string[] {
   const lines = syncsIn(record)
   const failed = lines.findIndex((line) => line.includes('INJECTED'))
@@ -43,9 +46,9 @@ function retriesIn(record: string): string[] {
 }
 
 describe.skipIf(why !== null)(`an fsync that fails${skipSuffix(why)}`, () => {
-  /** A data directory of a node that was stopped. */
+  /** The data directory of a node that was stopped gracefully. */
   let stopped: string
-  /** What a start on it brings to disk, and then five commands, one after the other. */
+  /** The fsync calls of a normal run: `ofStart` for the startup, and `ofCommands` for five sequential commands afterwards. */
   let ofStart: string[]
   let ofCommands: string[]
   const cleanings: (() => void)[] = []
@@ -124,7 +127,7 @@ describe.skipIf(why !== null)(`an fsync that fails${skipSuffix(why)}`, () => {
   })
 
   test('during a start refuses it, and the next one is as good as new', async () => {
-    // SQLite does not look at how the fsync of a folder ends.
+    // Inject failures only into the syncs of files, because SQLite ignores the result of an fsync on a directory.
     const ofFiles = ofStart.flatMap((line, index) => (line.includes('.sqlite') ? [index] : []))
     for (const index of [ofFiles[0], ofFiles[Math.floor(ofFiles.length / 2)], ofFiles.at(-1)]) {
       if (index === undefined) throw new Error('A start makes no fsync.')

@@ -1,4 +1,4 @@
-/** A disk without space left: refusals, nothing half-done, and the node goes on by itself once there is space. */
+/** Tests a full disk. The node must refuse commands, leave nothing partially applied, and resume automatically when space is freed. */
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
@@ -12,12 +12,12 @@ import { findViolations, findLostCommands } from './invariants.ts'
 
 const diskBytes = 48 * 1024 ** 2
 const limits = { HEADRACE_BATCH_RETRIES_MAX: 2 }
-/** How often a command is refused, or a batch tried again, before space is freed. */
+/** The number of command refusals and batch retries that a test waits for before it frees disk space. */
 const meetings = 12
 const why = whyNoSmallDisk()
 
 describe.skipIf(why !== null)(`a full disk${skipSuffix(why)}`, () => {
-  // So many bytes are left that it is now the journal, now one of the files that finds no room.
+  // The free space (`leave`, in KiB) varies, so that sometimes home and sometimes another database file runs out of space first.
   const loads = [
     { leave: 0, batch: 512, enqueued: 0.5, poisoned: 0 },
     { leave: 12, batch: 512, enqueued: 0.5, poisoned: 0.1 },

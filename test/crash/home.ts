@@ -1,4 +1,7 @@
-/** What home remembers, read from its file or its database with SQL of our own; Headrace has no part in it. */
+/**
+ * Reads the state that home has stored, in a SQLite file or in PostgreSQL. The helpers use plain SQL, so they do not
+ * depend on the code under test.
+ */
 import { copyFileSync, existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -6,14 +9,17 @@ import { DatabaseSync } from '@photostructure/sqlite'
 import { type Mark, readServer } from './servers.ts'
 import { type DatabaseName, databaseNames, type Places } from './world.ts'
 
-/** The database that is home: the first that is a file; a file of its own when all are on servers. */
+/**
+ * Returns the name of the home database, which is the first database that is a SQLite file. If all databases are on
+ * servers, home is a separate file named 'home'.
+ */
 export function homeOf(places: Places = {}): DatabaseName | 'home' {
   return databaseNames.find((name) => places[name] === undefined) ?? 'home'
 }
 
 /**
- * Runs a query on a copy of a file of the data directory and of its log: a
- * reader on the files themselves would take part in what is tested.
+ * Runs a query on a copy of a SQLite file in the data directory, including its write-ahead log. Opening the original
+ * file could change the state that is being tested.
  */
 export function readRows<Row>(dataDir: string, name: string, sql: string): Row[] {
   const folder = mkdtempSync(join(tmpdir(), 'headrace-verdict-'))
@@ -32,20 +38,23 @@ export function readRows<Row>(dataDir: string, name: string, sql: string): Row[]
   }
 }
 
-/** The mark of a file; null when no start came so far. */
+/**
+ * Returns the marker row of a SQLite file, which records the file's home, epoch and last batch. Returns null if no
+ * startup has written that row yet.
+ */
 export function markOf(dataDir: string, name: string): Mark | null {
   if (!existsSync(join(dataDir, `${name}.sqlite`)) || !hasTable(dataDir, name, 'headrace_home')) return null
   return readRows<Mark>(dataDir, name, 'select home, epoch, batch from headrace_home')[0] ?? null
 }
 
-/** The url of the PostgreSQL database that is home: that of all databases. Null when home is a file. */
+/** Returns the URL of home if all databases share one PostgreSQL database. Otherwise home is a SQLite file, and the result is null. */
 export function serverHome(places: Places = {}): string | null {
   const urls = new Set(databaseNames.map((name) => places[name]))
   const [url] = urls
   return urls.size === 1 && url?.startsWith('postgres:') === true ? url : null
 }
 
-/** The epoch of the last start; 0 when none came so far. */
+/** Returns the epoch of the most recent startup, or 0 if no startup has recorded an epoch yet. */
 export async function epochOf(dataDir: string, places: Places = {}): Promise<number> {
   const url = serverHome(places)
   if (url === null) return markOf(dataDir, homeOf(places))?.epoch ?? 0
@@ -59,7 +68,10 @@ export interface OutcomeRow {
   readonly body: string
 }
 
-/** Outcomes that home keeps: several stand in one row, as [id, status, digest, body, …]; an id alone was forgotten. */
+/**
+ * Returns the outcomes stored in home. In SQLite, one row holds several outcomes, each as
+ * `[id, status, digest, body, …]`. An entry with only an id means that the outcome was deleted.
+ */
 export async function outcomesIn(dataDir: string, places: Places = {}): Promise<OutcomeRow[]> {
   const url = serverHome(places)
   if (url !== null)
@@ -78,7 +90,7 @@ export async function outcomesIn(dataDir: string, places: Places = {}): Promise<
   return [...found.values()].flat()
 }
 
-/** Commands that wait in home. */
+/** Returns the commands that are stored in home and have no outcome yet. */
 export async function waitingIn(dataDir: string, places: Places = {}): Promise<{ readonly id: string; readonly parked: number }[]> {
   const url = serverHome(places)
   if (url !== null) return readServer(url, 'select id, parked::int as parked from headrace.headrace_command')

@@ -1,9 +1,9 @@
 /**
- * What must hold after everything was answered and the node has stopped, read
- * from the SQLite files with SQL of our own, and from the servers with the
- * clients of their engines; Headrace has no part in it.
+ * Checks the invariants that must hold after every command has an outcome and the node has stopped. The checks read the
+ * SQLite files with plain SQL, and the database servers with their own clients, so they do not depend on the code under
+ * test.
  *
- * Each finding starts with the invariant that it breaks.
+ * Each reported violation starts with the number and name of its invariant.
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -27,9 +27,8 @@ interface Effect {
 }
 
 /**
- * What was acknowledged and is not in home, between two processes: the
- * next one is sent everything again that has no outcome, so later nobody sees
- * that it was lost.
+ * Reports the acknowledged commands that are missing from home. Call this after one process has exited and before the
+ * next one starts. The test resends all commands without an outcome to the next process, which would hide the loss.
  */
 export async function findLostCommands(dataDir: string, sent: readonly SentCommand[], places: Places = {}): Promise<string[]> {
   const acknowledged = sent.filter(({ durable, body }) => durable || body !== null)
@@ -44,7 +43,7 @@ export async function findLostCommands(dataDir: string, sent: readonly SentComma
     )
 }
 
-/** Commands that wait in the queue of a file of its own, if there is one. */
+/** Returns the ids of the commands that are waiting in the separate SQLite queue file, if that file exists. */
 function inQueue(dataDir: string): string[] {
   if (!existsSync(join(dataDir, 'queue.sqlite'))) return []
   return readRows<{ headers: string }>(dataDir, 'queue', "select headers from message where name = 'apply'").map(({ headers }) => {
@@ -64,7 +63,7 @@ interface WalletRow {
   readonly balance: number
 }
 
-/** Everything that is broken; empty when all is well. `places`: of the databases on servers. */
+/** Returns all invariant violations, or an empty list if there are none. `places` has the URLs of the databases that are on servers. */
 export async function findViolations(dataDir: string, sent: readonly SentCommand[], places: Places = {}): Promise<string[]> {
   const read = async <Row>(name: DatabaseName, sql: string): Promise<Row[]> => {
     const url = places[name]
@@ -179,7 +178,10 @@ function orderPerKey(effects: readonly Effect[]): string[] {
   return found
 }
 
-/** After a gentle stop nothing waits, nothing is to be redone, and no file is ahead of home or under a later epoch. */
+/**
+ * Checks the state after a graceful shutdown. No command may be waiting, no redo may be left, and no file may have a
+ * later batch or epoch than home.
+ */
 async function nothingLeftBehind(dataDir: string, places: Places): Promise<string[]> {
   const found: string[] = []
   for (const { id, parked } of await waitingIn(dataDir, places))

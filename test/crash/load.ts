@@ -1,10 +1,9 @@
 /**
- * What the crash tests send, and the memory of what was said about it.
+ * Generates the commands that the crash tests send, and records the replies to them.
  *
- * Each sender sends one command after the other, and the next one only once
- * the last is acknowledged: by its outcome, or, when enqueued, by "it would
- * survive a crash". When the process dies, whatever has no outcome is sent
- * again to the next one under the same id, as a client would.
+ * Each sender sends its next command only after the previous command is acknowledged. A command is acknowledged by its
+ * outcome or, if it was enqueued, by the confirmation that it is durable. When the process dies, every command without
+ * an outcome is resent to the next process with the same id, as a real client would do.
  */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -18,19 +17,28 @@ import { world } from './world.ts'
 export interface LoadShape {
   readonly senders: number
   readonly commandsPerSender: number
-  /** Share of commands that are enqueued; the rest wait for their outcome. */
+  /**
+   * The fraction of commands that are enqueued, so that the sender waits only until they are durable. For all other
+   * commands, the sender waits for the outcome.
+   */
   readonly enqueued: number
-  /** Share of commands whose handler throws until the app is healed. */
+  /** The fraction of commands that are poisoned, which means that their handler throws until `heal` is called. */
   readonly poisoned: number
-  /** Share of commands that declare `tables`. Only a batch without other commands sends its writes with the commit. Default: a third. */
+  /**
+   * The fraction of commands that declare `tables`. A batch sends its writes together with the commit only if it
+   * contains no other kind of command. Default: one third.
+   */
   readonly tables?: number
 }
 
-/** What the node may say instead of an outcome, when something befalls its disk. Without, every error is a finding. */
+/**
+ * The error codes that the node may return instead of an outcome while a fault is injected. Any other error is reported
+ * as an invariant violation.
+ */
 export interface Refusals {
-  /** The client sends the same again a little later, to the same process. */
+  /** After this error, the client waits briefly and resends the command to the same process. */
   readonly later?: ErrorCode
-  /** The client sends the same again to the next process. */
+  /** After this error, the client resends the command to the process that starts next. */
   readonly next?: ErrorCode
 }
 
@@ -41,13 +49,13 @@ export interface SentCommand {
   readonly number: number
   readonly enqueued: boolean
   readonly poisoned: boolean
-  /** The process said that it would survive a crash. */
+  /** True if the process confirmed that the command is persisted and would survive a crash. */
   durable: boolean
-  /** The outcome as first heard. */
+  /** The first outcome that was received for the command, or null if none has arrived. */
   body: string | null
-  /** Outcomes heard later that are not the first, byte for byte. */
+  /** Outcomes that were received later and are not byte-for-byte identical to the first outcome. */
   readonly others: string[]
-  /** Errors in place of an outcome. */
+  /** Unexpected errors that were received instead of an outcome. */
   readonly errors: string[]
   redriven: boolean
 }
@@ -57,24 +65,27 @@ interface Sender {
   next: number
 }
 
-/** How long a round waits for outcomes before it looks again, in milliseconds. */
+/** The polling interval while waiting for outcomes, in milliseconds. */
 const roundMs = 20
-/** Longest time without any answer while some are due, in milliseconds: a busy machine is slow, and never silent. */
+/**
+ * The longest time without any reply while replies are pending, in milliseconds. A busy machine replies slowly, but it
+ * never stops replying for this long.
+ */
 const silentMsMax = 20_000
-/** How long a client waits after a refusal before it sends again, in milliseconds. */
+/** How long a client waits after a refusal before it resends the command, in milliseconds. */
 const resendDelayMs = 20
 
 export class Load {
   readonly sent: readonly SentCommand[]
-  /** Promises of the node that were seen broken while it ran. */
+  /** The invariant violations that were observed while the node was running. */
   readonly broken: string[] = []
-  /** How often a command was refused for now. */
+  /** The number of times that a command was refused with a transient error. */
   refused = 0
   readonly #refusals: Refusals
   readonly #senders: readonly Sender[]
-  /** Keys that a poisoned command blocks. */
+  /** The keys that a poisoned command (a command whose handler always throws) will block. */
   readonly #blocked: ReadonlySet<string>
-  /** Commands that have an answer under way from the current process. */
+  /** The commands whose reply from the current process is still pending. */
   #open = new Map<SentCommand, Promise<void>>()
   #lastReplyAt = 0
 
@@ -82,7 +93,7 @@ export class Load {
     this.#refusals = refusals
     const drawn = Array.from({ length: shape.senders }, (_, index) => commandsOf(random.fork(`sender ${index}`), `s${index}`, shape))
     this.#blocked = new Set(drawn.flat().flatMap(({ poisoned, submission, key }) => (poisoned && blocks(submission.command) ? [key] : [])))
-    // Nobody waits for the outcome of a command whose key is blocked until the end.
+    // Enqueue the commands of blocked keys, so that no sender waits for their outcomes. These keys stay blocked until the end of the test.
     this.#senders = drawn.map((commands) => ({
       commands: commands.map((sent) => (this.#blocked.has(sent.key) ? { ...sent, enqueued: true } : sent)),
       next: 0,
@@ -90,12 +101,12 @@ export class Load {
     this.sent = this.#senders.flatMap(({ commands }) => commands)
   }
 
-  /** How many have an outcome, or were said to be safe. */
+  /** The number of commands that have an outcome or were confirmed as durable. */
   get acknowledged(): number {
     return this.sent.filter(({ body, durable }) => body !== null || durable).length
   }
 
-  /** Sends until all senders are through, or the process is gone. */
+  /** Sends commands until all senders have finished or the process has exited. */
   async drive(process: AppProcess): Promise<void> {
     this.#open = new Map()
     for (const { commands, next } of this.#senders) {
@@ -105,9 +116,11 @@ export class Load {
   }
 
   /**
-   * Brings everything to its end: waits for all keys that nothing blocks, then
-   * heals the app, redrives what blocks, asks for every outcome once more and
-   * drops some of the dead letters. Returns early when the process is gone.
+   * Completes all commands. Returns early if the process exits. The steps are:
+   * 1. Wait for the outcomes of all keys that are not blocked.
+   * 2. Call `heal`, so that the poisoned handlers stop throwing, and redrive the dead letters that block a key.
+   * 3. Resend every command, to receive its outcome once more.
+   * 4. Drop some of the dead letters.
    */
   async finish(process: AppProcess, dataDir: string): Promise<void> {
     await this.#healthyKeysAreDone(process)
@@ -158,7 +171,7 @@ export class Load {
     else if (sent.body !== reply.outcome) sent.others.push(reply.outcome)
   }
 
-  /** Who is refused for now is told that nothing of it was kept. */
+  /** Counts a transient refusal, and checks that the node has stored nothing of the refused command. */
   #recordRefusal(
     { submission: { id }, durable }: SentCommand,
     { error, known }: { readonly error: string; readonly known?: string },
@@ -202,7 +215,7 @@ export class Load {
       for (const { id, position } of blocking) {
         const sent = byId.get(id)
         if (sent === undefined) throw new Error(`The dead letter ${id} was never sent`)
-        // It is dead already, but the word of that may still be on its way.
+        // The command is already a dead letter, but the reply with its failed outcome may still be in flight.
         await this.#open.get(sent)
         sent.redriven = true
         sent.body = null
@@ -217,7 +230,7 @@ export class Load {
     return ((await this.#nullIfExited(process, process.request({ do: 'dead' }))) ?? []) as DeadLetter[]
   }
 
-  /** Null when the process ended meanwhile; any other failure is thrown. */
+  /** Returns the result of the request, or null if the request failed after the process exited. Any other failure is rethrown. */
   async #nullIfExited(process: AppProcess, request: Promise<unknown>): Promise<unknown> {
     try {
       return await request
@@ -228,7 +241,7 @@ export class Load {
   }
 }
 
-/** From now on poisoned commands succeed. */
+/** Creates a flag file that makes the handlers of poisoned commands stop throwing. */
 export function heal(dataDir: string): void {
   writeFileSync(join(dataDir, 'healed'), '')
 }

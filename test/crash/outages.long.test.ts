@@ -1,7 +1,7 @@
 /**
- * Databases on servers that die, stop, hang, or throw everybody out while the
- * node works: the node goes on by itself, nothing is lost, doubled or half
- * written, and whatever was in doubt has ended within seconds after they are back.
+ * Tests database servers that crash, shut down, freeze or close all connections while the node is under load. The node
+ * must recover automatically, and no command may be lost, duplicated or partially applied. All in-doubt transactions
+ * must be resolved within seconds after the servers are available again.
  */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest'
 import { pause } from '../../src/std/async/backoff.ts'
@@ -31,13 +31,13 @@ const sets = {
   'one a file, two in MariaDB': { of: { orders: 'mariadb', stock: 'mariadb' } },
 } as const satisfies Record<string, DatabaseSet>
 
-/** How long everything in doubt may take to end once the databases are back, in milliseconds. */
+/** The time allowed for resolving all in-doubt transactions after the databases are available again, in milliseconds. */
 const resolvedMsMax = 30_000
 const pollIntervalMs = 20
-/** The longest moment between what starts a blow and its fall, in milliseconds: it may meet any part of a batch. */
+/** The maximum random delay before a fault is injected, in milliseconds. The delay lets the fault hit any phase of a batch. */
 const afterMsMax = 20
 
-/** What befalls a server; it answers again when this resolves. */
+/** The faults that can be injected into a database server. Each function resolves when the server is available again. */
 const serverFaults = {
   'killed with SIGKILL': async (server, _url, random) => {
     await server.kill('SIGKILL')
@@ -66,7 +66,7 @@ const serverFaults = {
       url,
       'select id from information_schema.processlist where db = database() and id <> connection_id()',
     )
-    // One that has gone by itself meanwhile cannot be ended.
+    // Ignore errors, because a connection may have closed by itself since it was listed.
     for (const { id } of connections) await readServer(url, `kill connection ${id}`).catch(() => undefined)
   },
 } as const satisfies Record<string, (server: Servers[Engine], url: string, random: Random, engine: Engine) => Promise<void>>
@@ -86,21 +86,27 @@ const nonHomeFaults = [frozen, ...otherFaults.filter(({ isHome }) => !isHome).ma
 const homeFaults = otherFaults.filter(({ isHome }) => isHome).map(({ fault }) => fault)
 
 interface ScheduledFault {
-  /** So many more commands are acknowledged before it falls: it meets the node at work. */
+  /** The number of additional commands that must be acknowledged before the fault is injected, so that the fault occurs under load. */
   readonly after: number
   readonly engine: Engine
   readonly fault: FaultName
 }
 
-/** Tries that outlast every trouble: nothing is refused for want of them, and nothing may be lost. */
+/**
+ * Allows enough retries to outlast every injected fault, so no command is refused because its retries ran out. No
+ * command may be lost either.
+ */
 const generousRetries = {
   HEADRACE_BATCH_RETRIES_MAX: 100,
   HEADRACE_RETRY_MAX_MS: 200,
   HEADRACE_BATCH_COMMANDS_MAX: 4,
-  // An outage lasts longer than this, and must not count as a failure of the handler.
+  // An outage lasts longer than this timeout, but must not count as a failure of the handler.
   HEADRACE_HANDLER_TIMEOUT_MS: 500,
 }
-/** Commands for a database that is away are refused when they stand in the way of commands for others, and are sent again. */
+/**
+ * The node refuses commands for an unavailable database when they would delay commands for other databases. The test
+ * then resends the refused commands.
+ */
 const unavailableRefusals = { later: 'engine-unavailable' } as const
 const long: LoadShape = { senders: 8, commandsPerSender: 40, enqueued: 0.3, poisoned: 0 }
 
@@ -110,12 +116,12 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
     servers = await startServers()
   })
   afterAll(() => stopServers(servers))
-  // A story that failed may have left one down.
+  // Restart any server that a failed test has left stopped.
   afterEach(async () => {
     for (const server of Object.values(servers)) await readServer(server.url, 'select 1').catch(() => server.restart({ hard: true }))
   })
 
-  /** Deals the blows one after the other, and holds the node to going on after each. */
+  /** Returns a function that injects the scheduled faults one at a time, and checks that the node makes progress after each fault. */
   const faultInjector =
     (places: Places, schedule: readonly ScheduledFault[], random: Random): NonNullable<ProcessPlan['injectFaults']> =>
     async (process, load) => {
@@ -127,7 +133,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
             () => true,
             () => false,
           )
-        // It was killed on the way: the one that follows is dealt the rest.
+        // The process was killed before this fault could be injected. Faults continue in the next process.
         if (!met) return
         await pause(random.int(afterMsMax))
         await serverFaults[fault](servers[engine], urlOf(places, engine), random, engine)
@@ -163,7 +169,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
       const places = await newPlaces(servers, { of: { stock: 'postgres', orders: 'postgres', wallet: 'postgres' }, shared: true })
       const schedule: ScheduledFault[] = [20, 60].map((after) => ({ after, engine: 'postgres', fault }))
       const processes = [{ injectFaults: faultInjector(places, schedule, createRandom(faultNames.indexOf(fault) + 1)) }]
-      // Nearly half of the batches have only table commands, and send their writes with the commit.
+      // With this fraction, nearly half of the batches contain only table commands, and send their writes together with the commit.
       const shape = { ...long, tables: 0.8 }
       assertInvariants(
         await runScenario({ dataDir: temporaryFolder(onTestFinished), places, seed: 1, shape, limits: generousRetries, processes }),
@@ -182,7 +188,8 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
       await servers.postgres.restart()
       await expectProgress(places, load, process, 'home was away')
     }
-    // Nothing of it waits in home: whoever asks for the outcome of that meanwhile hears that home is away.
+    // Enqueue no commands, so that none are waiting in home. A request for the outcome of such a command would fail while home is
+    // unavailable.
     const shape = { ...long, enqueued: 0 }
     assertInvariants(
       await runScenario({
@@ -213,7 +220,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
       dataDir: temporaryFolder(onTestFinished),
       places,
       seed: 1,
-      // Those that are on disk wait there, however long it takes.
+      // Enqueue no commands, because a persisted command is never refused. It waits on disk for as long as the outage lasts.
       shape: { ...long, enqueued: 0 },
       limits: { HEADRACE_BATCH_COMMANDS_MAX: 4 },
       refusals: { later: 'engine-unavailable' },
@@ -324,7 +331,10 @@ function urlOf(places: Places, engine: Engine): string {
   return url
 }
 
-/** What is prepared now has ended within seconds, and so has somebody's command. Throws when not. */
+/**
+ * Waits until the currently prepared transactions are resolved and at least one more command is acknowledged. Throws if
+ * this takes longer than `resolvedMsMax`.
+ */
 async function expectProgress(places: Places, load: Load, process: AppProcess, what: string): Promise<void> {
   const until = performance.now() + resolvedMsMax
   const before = load.acknowledged

@@ -1,4 +1,7 @@
-/** The crash suite finds the faults it is for: each is planted into a copy of the build, and the shortest story that shows it is told. */
+/**
+ * Checks that the crash tests detect the bugs that they are meant to detect. Each bug is planted in a copy of the
+ * build, which then runs the shortest scenario that exposes the bug.
+ */
 import { unlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, onTestFinished, test } from 'vitest'
@@ -19,7 +22,7 @@ interface Fault {
   readonly shape: LoadShape
   readonly limits?: Readonly<Record<string, number>>
   readonly crashAt: CrashPlace
-  /** What the verdict must say. */
+  /** The pattern that one of the reported invariant violations must match. */
   readonly finding: RegExp
 }
 
@@ -32,7 +35,7 @@ const faults: readonly Fault[] = [
   },
   {
     fault: 'a command is said to be safe before home keeps it',
-    // More than fits in memory, so that nothing but the append brings it to disk.
+    // Send more commands than fit in memory, so that they can reach the disk only by being appended to the queue in home.
     shape: { senders: 40, commandsPerSender: 3, enqueued: 1, poisoned: 0 },
     limits: { HEADRACE_MEMORY_COMMANDS_MAX: 16, HEADRACE_BATCH_COMMANDS_MAX: 4 },
     crashAt: { name: 'append.before-commit', visit: 2 },
@@ -115,7 +118,7 @@ describe('two owners are seen when', () => {
     unlinkSync(join(dataDir, 'orders.sqlite.lock'))
     const newer = await AppProcess.ready({ dataDir, dist })
     onTestFinished(async () => void (await newer.kill()))
-    // Of a sound build this is refused: see takeover.test.ts.
+    // A build without the planted bug refuses this command. See `takeover.long.test.ts`.
     expect(await older.submit(buy('late'))).toHaveProperty('outcome')
     expect(readRows(dataDir, 'orders', 'select id from effect order by seq')).toEqual([{ id: 'before' }, { id: 'late' }])
   })

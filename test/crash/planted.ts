@@ -1,12 +1,15 @@
-/** The faults that tests with real processes must find. Tests plant a fault by its name, so this list is complete. */
+/**
+ * The bugs that are deliberately planted in a copy of the build, to check that the tests with real processes detect
+ * them. Tests plant a bug by its name, so this list is complete.
+ */
 import { type Edit, plantedBuild } from '../support/planted-build.ts'
 import { builtDist, temporaryFolder } from './world.ts'
 
-/** How long a premature acknowledgement precedes the commit. */
+/** How long before the commit a planted bug sends its premature acknowledgement, in milliseconds. */
 const earlyMs = 30
 
 export const crashFaults = {
-  // One node with SQLite files: test/crash/planted.long.test.ts
+  // Bugs for one node with SQLite files, used by test/crash/planted.long.test.ts.
   'an outcome is told before home has committed': [
     [
       'owner/batch/batch.js',
@@ -49,7 +52,7 @@ export const crashFaults = {
   'the epoch is not checked': [['home/sqlite/file-marker.js', 'where one = 1 and epoch = ? and batch = ?', 'where one = 1 and ? + ? > 0']],
   'home commits without fsync': [['home/sqlite/file.js', "synchronous: 'full'", "synchronous: 'off'"]],
 
-  // Databases on servers: test/crash/servers-planted.long.test.ts
+  // Bugs for databases on servers, used by test/crash/servers-planted.long.test.ts.
   'a branch is prepared without its marker': [
     [
       'databases/postgres/branch.js',
@@ -81,17 +84,18 @@ export const crashFaults = {
   ],
   'a start does not raise the epochs': [['home/servers/recovery.js', 'withRetry(() => participant.raiseEpochs([epoch], true))', 'epoch']],
 
-  // Commands that come through a queue: test/crash/queue.long.test.ts
+  // Bugs for commands that arrive through a queue, used by test/crash/queue.long.test.ts.
   'a message is acknowledged before its commit': [
     [
       'owner/command-queue/partition.js',
       'const admitting = this.#context.admit(message, delivery);',
-      // The acknowledgement is waited for: one that is only asked for may come after the commit, and then nothing is wrong.
+      // Wait for the acknowledgement to complete. If it were only started, it could complete after the commit, and the bug would
+      // have no effect.
       'const admitting = session.lease.acknowledge(message.position).then(() => this.#context.admit(message, delivery));',
     ],
   ],
 
-  // Several nodes: test/cluster/planted.long.test.ts
+  // Bugs for several nodes, used by test/cluster/planted.long.test.ts.
   'a node answers from its cache without asking what is old': [
     ['cluster/cache-freshness.js', 'return this.isOwnershipCertain && isSameServer ?', 'return this !== null ?'],
   ],
@@ -102,7 +106,10 @@ export const crashFaults = {
 
 export type FaultName = keyof typeof crashFaults
 
-/** Returns the `dist` of a temporary copy of the build that has the fault. With null, the copy is unchanged. */
+/**
+ * Creates a temporary copy of the build that contains the named bug, and returns the path of its `dist` folder. If
+ * `fault` is null, the copy is unchanged.
+ */
 export function planted(fault: FaultName | null, atEnd: (clean: () => void) => void): string {
   return plantedBuild(temporaryFolder(atEnd), fault === null ? [] : crashFaults[fault], builtDist)
 }

@@ -1,6 +1,6 @@
 /**
- * Kills the process at every named crash point, in every way of using the path
- * that visits it, and lets another one carry on.
+ * Kills the process at every named crash point, under each workload that reaches the point. A new process must then
+ * recover and finish the work.
  */
 import { describe, expect, test } from 'vitest'
 import type { CrashPointName } from '../../src/std/crash-point.ts'
@@ -18,15 +18,18 @@ interface Mode {
 const tiny = { HEADRACE_MEMORY_COMMANDS_MAX: 16, HEADRACE_BATCH_COMMANDS_MAX: 4 }
 
 const modes = {
-  /** Every caller waits for its outcome; commands go from memory straight to their batch. */
+  /** Every caller waits for its outcome. Commands go directly from memory into a batch. */
   direct: { shape: { senders: 16, commandsPerSender: 12, enqueued: 0, poisoned: 0 }, limits: {} },
-  /** Every command is on disk before it is acknowledged. */
+  /** Every command is persisted before it is acknowledged. */
   enqueued: { shape: { senders: 16, commandsPerSender: 12, enqueued: 1, poisoned: 0 }, limits: {} },
-  /** Far more waits than fits in memory: the queue on disk is read back in small pieces. */
+  /** Far more commands are waiting than fit in memory, so the queue on disk is read back in small chunks. */
   spilled: { shape: { senders: 48, commandsPerSender: 5, enqueued: 0.7, poisoned: 0 }, limits: tiny },
-  /** Some commands fail: their keys wait, are skipped or blocked, and are redriven. */
+  /**
+   * Some commands fail. Their keys wait during the retries. Each failed command is then skipped, or blocks its key
+   * until it is redriven.
+   */
   poisoned: { shape: { senders: 24, commandsPerSender: 8, enqueued: 1, poisoned: 0.12 }, limits: tiny },
-  /** One command a batch, so that the files are brought to disk on the way. */
+  /** Each batch has one command, so there are enough batches to trigger a sync of the database files during the test. */
   single: {
     shape: { senders: 16, commandsPerSender: 36, enqueued: 0.2, poisoned: 0 },
     limits: { HEADRACE_BATCH_COMMANDS_MAX: 1 },
@@ -35,9 +38,13 @@ const modes = {
 
 type ModeName = keyof typeof modes
 
-/** Which visits of a point end the process, by mode. */
+/**
+ * For each crash point and workload mode, the visit numbers at which the process is killed. Visit 1 is the first time
+ * that the process reaches the point.
+ */
 const places: Record<CrashPointName, Partial<Record<ModeName, readonly number[]>>> = {
-  // What is in a batch before it is appended needs no append: only a window that spills makes many of them for sure.
+  // A command that enters a batch before it is appended to the queue on disk needs no append. So many appends are guaranteed only
+  // if the waiting commands overflow the memory limit.
   'append.before-commit': { enqueued: [1], spilled: [1, 2, 9], poisoned: [4] },
   'append.after-commit': { enqueued: [1], spilled: [1, 2, 9], poisoned: [4] },
   'apply.before-load': { direct: [1, 5], spilled: [17], poisoned: [30] },
@@ -48,9 +55,9 @@ const places: Record<CrashPointName, Partial<Record<ModeName, readonly number[]>
   'commit.between-files': { direct: [1, 2, 6], enqueued: [4], spilled: [21], poisoned: [15, 33] },
   'commit.after-files': { direct: [1, 5], enqueued: [3], spilled: [17], poisoned: [20] },
   'acknowledge.before': { direct: [1, 5], enqueued: [3], spilled: [17], poisoned: [20, 50], single: [200] },
-  // The first is met on the way, or else when the process stops.
+  // The first checkpoint happens under load, or at the latest when the process stops.
   'checkpoint.before-drop': { direct: [1], single: [1] },
-  // Met by the process that follows one that died half-way, once for each of the two files beside home.
+  // The redo points are reached during recovery from a crash in the middle of a commit, once for each of the two files other than home.
   'redo.before-apply': { direct: [1, 2] },
   'redo.between-files': { direct: [1] },
   'redo.after-apply': { direct: [1, 2] },
@@ -64,11 +71,11 @@ test('every crash point has its place here', () => {
   for (const name of crashPointNames) expect(cases.filter((each) => each.name === name).length, name).toBeGreaterThan(0)
 })
 
-/** At this point, one file has the batch and another file does not. */
+/** The case that runs on every commit. At its crash point, one file contains the batch and another file does not. */
 const fixed = cases.filter(({ name, visit, mode }) => name === 'commit.between-files' && visit === 2 && mode === 'direct')
 const othersAt = (point: CrashPointName) => cases.filter((each) => each.name === point && !fixed.includes(each))
 
-/** No point is left out of a run. */
+/** The sample includes at least one case for every crash point. */
 const selectedCases = [...fixed, ...crashPointNames.flatMap((point) => sampled(othersAt(point), 1))]
 
 describe.concurrent('a process killed at a crash point loses, doubles and halves nothing', () => {
@@ -78,7 +85,10 @@ describe.concurrent('a process killed at a crash point loses, doubles and halves
   })
 })
 
-/** Points of recovery are met only behind a death between the journal and the files. */
+/**
+ * Returns the sequence of crashes that reaches a crash point. A recovery point is reached only after an earlier process
+ * died between the commit of home and the commits of the other files.
+ */
 function plansToReach(name: CrashPointName, visit: number): ProcessPlan[] {
   const here = { crashAt: { name, visit } }
   return name.startsWith('redo.') ? [{ crashAt: { name: 'commit.after-decision', visit: 3 } }, here] : [here]

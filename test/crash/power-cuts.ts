@@ -1,4 +1,4 @@
-/** Lives of a node whose disk loses power under it. */
+/** Builds crash scenarios in which the disk of a running node loses power. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { pause } from '../../src/std/async/backoff.ts'
@@ -7,12 +7,13 @@ import type { AppProcess } from './process.ts'
 import type { ProcessPlan, Scenario } from './scenario.ts'
 
 /**
- * When the power fails: after a number of acknowledgements, or during the first start. `startingMs` counts from the
- * creation of the data directory, so that the cut meets the node at its files, however slowly the node loads.
+ * Specifies when the power fails: after a number of acknowledgements, or during the first startup. `startingMs` counts
+ * from the creation of the data directory, so the power fails while the node is setting up its files, however slowly
+ * the node loads.
  */
 export type Cut = { readonly killAtAcknowledged: number } | { readonly startingMs: number }
 
-/** A node on a disk that loses power, once in each life. */
+/** Returns a scenario that starts one process for each entry of `cuts`, and ends each of these processes with a power cut. */
 export function powerCuts(seed: number, disk: Disk, cuts: readonly Cut[]): Pick<Scenario, 'dataDir' | 'seed' | 'processes' | 'refusals'> {
   const dataDir = join(disk.folder, 'data')
   const processes = cuts.map(
@@ -21,7 +22,8 @@ export function powerCuts(seed: number, disk: Disk, cuts: readonly Cut[]): Pick<
       killer: async (process) => {
         const cutPower = await disk.switch()
         if ('startingMs' in cut) await intoStart(process, dataDir, cut.startingMs)
-        // While ext4 shuts down, a sync that is under way may succeed although its metadata is lost: nobody hears of it.
+        // Ignore all further replies. While ext4 shuts down, an in-flight sync may succeed although its metadata is lost. After a
+        // real power cut, no client would receive that acknowledgement.
         process.ignoreOutput()
         await cutPower()
         await process.kill()
@@ -32,7 +34,10 @@ export function powerCuts(seed: number, disk: Disk, cuts: readonly Cut[]): Pick<
   return { dataDir, seed, processes, refusals: { next: 'storage-failed' } }
 }
 
-/** Waits no longer than the start takes. On a fast machine, the node could otherwise finish all its work before the cut. */
+/**
+ * Waits until `ms` after the data directory appears, but at most until the startup has finished. On a fast machine, the
+ * node could otherwise finish all its work before the power cut.
+ */
 async function intoStart(process: AppProcess, dataDir: string, ms: number): Promise<void> {
   while (!existsSync(dataDir) && process.exit === null) await pause(1)
   await Promise.race([pause(ms), process.started])

@@ -1,7 +1,6 @@
 /**
- * Cuts the power of the disk under a running node: what was synced is there
- * afterwards, and of the rest perhaps something. A killed process proves none
- * of that, since the kernel keeps what it wrote.
+ * Simulates a power cut on the disk of a running node. Synced data survives the cut, and unsynced data may or may not
+ * survive. Killing the process cannot test this, because the kernel still has all data that the process wrote.
  */
 import { describe, expect, test } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
@@ -12,7 +11,10 @@ import { powerCuts } from './power-cuts.ts'
 import { assertInvariants, runScenario } from './scenario.ts'
 
 const cutsPerStory = 3
-/** The first cut comes while the node creates its files. The other cuts come while it applies commands. */
+/**
+ * The latest time of the first power cut, which occurs while the node creates its files. The other cuts occur while the
+ * node applies commands.
+ */
 const startingMsMax = 100
 const acknowledgedMax = 120
 const stories = repeatCount({ some: 2, all: 10 })

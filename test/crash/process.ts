@@ -1,8 +1,7 @@
 /**
- * A real process with the app of child.mjs in it: started, asked, and killed.
+ * Starts the app in `child.mjs` as a real process, sends requests to the process, and kills it.
  *
- * Everything the process said before its end is known when `ended` resolves, so
- * that nothing it acknowledged is missed.
+ * `ended` resolves only after all output of the process has been read, so no acknowledgement is missed.
  */
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
@@ -13,9 +12,12 @@ import { builtDist, type Places, world } from './world.ts'
 
 const childFile = fileURLToPath(new URL('child.mjs', import.meta.url))
 
-/** Longest time without any answer of the process while some are due, in milliseconds; past it the test fails instead of hanging. */
+/**
+ * The longest time without any reply from the process while requests are pending, in milliseconds. After this time, the
+ * test fails instead of hanging.
+ */
 const silentMsMax = 30_000
-/** How much of the process's standard error is kept for messages. */
+/** The number of bytes from the end of the process's stderr that are retained for error messages. */
 const stderrBytesMax = 16 * 1024
 
 export interface CrashPlace {
@@ -26,14 +28,17 @@ export interface CrashPlace {
 export interface ProcessOptions {
   readonly dataDir: string
   readonly dist?: string
-  /** Databases on servers. Default: none. */
+  /** The URLs of the databases that are on servers. By default, all databases are SQLite files. */
   readonly places?: Places
-  /** The queue on a server, or the file, that commands go through, and the app whose they are. Default: none. */
+  /**
+   * The queue that commands pass through. `url` is a server URL or the path of a SQLite file, and `app` is the name of
+   * the app. Default: no queue.
+   */
   readonly queue?: { readonly url: string; readonly app: string } | undefined
   readonly crashAt?: CrashPlace
-  /** Limits of the app, by the names of their environment variables. */
+  /** The limits of the app, keyed by the names of their environment variables. */
   readonly limits?: Readonly<Record<string, number>>
-  /** A program that runs node, with its arguments: strace. */
+  /** A wrapper program that runs Node.js, such as strace, followed by the wrapper's arguments. */
   readonly under?: readonly string[]
 }
 
@@ -42,13 +47,13 @@ export interface Refusal {
   readonly message: string
 }
 
-/** What the process answered to one request; 'lost' when it ended first. */
+/** The reply of the process to one request, or 'lost' if the process exited before it replied. */
 export type Reply =
   | { readonly outcome: string }
   | {
       readonly error: string
       readonly message: string
-      /** What the node says of the command when asked for its outcome after the refusal. */
+      /** The state that the node reports for the command when its outcome is queried after the refusal. */
       readonly known?: string
     }
   | { readonly answer: unknown }
@@ -71,14 +76,17 @@ export interface Submission {
 }
 
 export class AppProcess {
-  /** 'ready', the refusal to start, or how it ended before it could say. */
+  /**
+   * Resolves to 'ready', to the error with which the startup was refused, or to the exit status if the process exited
+   * before it reported either.
+   */
   readonly started: Promise<'ready' | Refusal | ProcessExit>
   readonly ended: Promise<ProcessExit>
   readonly #process: ChildProcessWithoutNullStreams
   readonly #pending = new Map<number, Pending>()
-  /** How often a batch was tried again because of the storage. */
+  /** The number of times that a batch was retried because of a storage error. */
   retries = 0
-  /** Begins anew with every request and every answer. */
+  /** Fails all pending requests if the process stops replying. Every request and every reply restarts this timer. */
   readonly #replyTimeout = setTimeout(() => {
     for (const { reply } of this.#pending.values()) reply.reject(new Error(`No answer for ${silentMsMax} ms. ${this.#stderr}`))
     this.#pending.clear()
@@ -104,7 +112,7 @@ export class AppProcess {
     this.#process.stderr.on('data', (text: Buffer) => {
       this.#stderr = (this.#stderr + text.toString()).slice(-stderrBytesMax)
     })
-    // The process may be gone while a request is on its way to it.
+    // Ignore write errors, because the process may exit while a request is being sent.
     this.#process.stdin.on('error', () => undefined)
     createInterface({ input: this.#process.stdout }).on('line', (text) =>
       this.#handleLine(JSON.parse(text) as Record<string, unknown>, started),
@@ -120,7 +128,7 @@ export class AppProcess {
     })
   }
 
-  /** Starts a process and waits until it is ready. Throws when it is not. */
+  /** Starts a process and waits until it is ready. Throws if the startup fails. */
   static async ready(options: ProcessOptions): Promise<AppProcess> {
     const started = new AppProcess(options)
     const startResult = await started.started
@@ -128,7 +136,7 @@ export class AppProcess {
     return started
   }
 
-  /** Starts a process that must refuse to start, and returns its words. */
+  /** Starts a process whose startup must be refused, and returns the error code and message. */
   static async refused(options: ProcessOptions): Promise<Refusal> {
     const started = new AppProcess(options)
     const startResult = await started.started
@@ -152,12 +160,15 @@ export class AppProcess {
     return this.#process.pid ?? 0
   }
 
-  /** The outcome of a command, or why there is none. */
+  /** Submits a command. Resolves to its outcome, to an error, or to 'lost' if the process exits first. */
   submit(submission: Submission): Promise<Reply> {
     return this.#send({ do: 'submit', ...submission })
   }
 
-  /** `durable` resolves true when the process said that the command is safe, false when it never did. */
+  /**
+   * Enqueues a command. `durable` resolves to true when the process confirms that the command is persisted, or to false
+   * if the request ends without that confirmation.
+   */
   enqueue(submission: Submission): { readonly durable: Promise<boolean>; readonly reply: Promise<Reply> } {
     const durable = deferred<boolean>()
     const reply = this.#send({ do: 'enqueue', ...submission }, () => durable.resolve(true))
@@ -171,12 +182,12 @@ export class AppProcess {
     throw new Error(`'${request.do}' was not done: ${JSON.stringify(reply)} ${this.#stderr}`)
   }
 
-  /** Resolves once it is so, asked whenever the process has said something. Throws when it ends before. */
+  /** Resolves when `condition` is true. The condition is checked whenever the process writes a line. Throws if the process exits first. */
   async until(condition: () => boolean): Promise<void> {
     while (!condition()) {
       if (this.#exit !== null) throw new Error(`The process ended first: ${JSON.stringify(this.#exit)} ${this.#stderr}`)
       await Promise.race([this.#nextLine.promise, this.ended])
-      // Those who were answered take note of it first.
+      // Let the callers that received a reply record it before the condition is checked again.
       await new Promise(setImmediate)
     }
   }
@@ -191,12 +202,12 @@ export class AppProcess {
     return this.ended
   }
 
-  /** Hears nothing that the process says from now on, as when the machine that it runs on is gone. */
+  /** Discards all further output of the process, as if its machine had lost power. */
   ignoreOutput(): void {
     this.#isIgnoringOutput = true
   }
 
-  /** Stops the process where it stands, and lets it go on. */
+  /** Pauses the process with SIGSTOP, or resumes it with SIGCONT. */
   signal(name: 'SIGSTOP' | 'SIGCONT'): void {
     this.#process.kill(name)
   }
@@ -206,7 +217,7 @@ export class AppProcess {
     const n = this.#next++
     const pending = { reply: deferred<Reply>(), onDurable }
     this.#pending.set(n, pending)
-    // What is asked in one turn arrives in one piece, so that the first batch of a load is the same each time.
+    // Send all requests from one turn of the event loop in a single write, so that the first batch of a workload is the same in every run.
     const { stdin } = this.#process
     stdin.cork()
     stdin.write(`${JSON.stringify({ n, ...request })}\n`)
@@ -242,7 +253,7 @@ function environmentOf({ crashAt, limits = {} }: ProcessOptions): NodeJS.Process
     HEADRACE_RETRY_MAX_MS: 40,
     HEADRACE_QUEUE_PARTITIONS: 16,
     HEADRACE_EXPECTED_WAIT_MS_MAX: 86_400_000,
-    // On a busy machine, the first handler of a new process can exceed the default, and a healthy command would fail.
+    // On a busy machine, the first handler of a new process can exceed the default timeout, and a valid command would fail.
     HEADRACE_HANDLER_TIMEOUT_MS: 10_000,
     ...limits,
   }

@@ -1,7 +1,7 @@
 /**
- * The stories of points.long.test.ts with a queue that commands go through: a file of
- * its own at every point, PostgreSQL and RabbitMQ at some. And the faults that
- * these stories are for, planted into a copy of the build.
+ * Runs the crash scenarios of `points.long.test.ts` with commands that pass through a queue. A SQLite queue file is
+ * tested at every listed crash point, and PostgreSQL and RabbitMQ at some of them. Also checks that these scenarios
+ * detect bugs that are planted in a copy of the build.
  */
 import { join } from 'node:path'
 import { beforeAll, describe, expect, test } from 'vitest'
@@ -38,7 +38,7 @@ const points: readonly Point[] = [
 ]
 const modeNames = Object.keys(modes) as ModeName[]
 
-/** A dead node leaves its partitions taken for this long. */
+/** Use a short lease, because a killed node holds its queue partitions until their leases expire. */
 const brief = { HEADRACE_QUEUE_LEASE_TTL_MS: 500, HEADRACE_QUEUE_PARTITIONS: 4 }
 
 const scenario = (mode: ModeName, deaths: readonly CrashPlace[]) => ({
@@ -71,7 +71,8 @@ describe.concurrent('a process killed at a crash point loses, doubles and halves
         url = await newUrl()
       })
 
-      // The first point lies between the commit and the acknowledgement, so the server delivers an applied command again.
+      // 'queue.before-acknowledge' lies between the commit and the acknowledgement, so the queue server redelivers a command that
+      // was already applied.
       test.for(['queue.before-acknowledge', ...sampled(['queue.delivered', 'commit.after-decision'] as const, 1)] as const)(
         '%s',
         async (name, { onTestFinished }) => {

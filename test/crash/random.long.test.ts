@@ -1,10 +1,9 @@
 /**
- * Kills the process at random times and places, again and again, on one data
- * directory. The seed decides what is sent, with which limits, and when each
- * process is to die; how far it comes by then is up to the machine, so a seed
- * gives the same story again, though not the same instant.
+ * Repeatedly kills the process at random times and crash points, always on the same data directory. The seed determines
+ * the commands, the limits, and when each process is killed. How far a process gets by then depends on the machine, so
+ * a seed reproduces the scenario, but not its exact timing.
  *
- * HEADRACE_SOAK_SECONDS=n continues with further seeds for that long.
+ * Set HEADRACE_SOAK_SECONDS=n to continue with further seeds for n seconds.
  */
 import { expect, onTestFinished, test } from 'vitest'
 import { crashPointNames } from '../../src/std/crash-point.ts'
@@ -16,7 +15,10 @@ import { temporaryFolder } from './world.ts'
 
 const stories = repeatCount({ some: 2, all: 4 })
 const processesPerScenario = 7
-/** Past the start of the process, so that some die on the way up and most at work. */
+/**
+ * The maximum delay before a process is killed. The delay exceeds the startup time, so some processes die during
+ * startup and most die under load.
+ */
 const killMsMax = 700
 const visitsMax = 60
 
@@ -61,7 +63,7 @@ function storyOf(random: Random): Omit<Scenario, 'dataDir' | 'seed'> {
 function randomPlan(random: Random): ProcessPlan {
   const killAfterMs = random.int(killMsMax)
   if (random.chance(0.5)) return { killAfterMs }
-  // Small visits are the likelier ones to be met.
+  // Prefer low visit numbers, because the process is more likely to reach a crash point a few times than many times.
   return {
     crashAt: { name: random.pick(crashPointNames), visit: 1 + Math.floor(visitsMax * random.next() ** 3) },
     maySurvive: true,

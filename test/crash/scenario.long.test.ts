@@ -1,4 +1,4 @@
-/** What a story makes of a process that ends by itself. */
+/** Tests how `runScenario` treats a process that exits by itself before it is killed. */
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
@@ -7,7 +7,7 @@ import { temporaryFolder } from './world.ts'
 
 test('a start that loses its disk, and ends before it is killed, need not have raised the epoch', async () => {
   const dataDir = join(temporaryFolder(onTestFinished), 'data')
-  // No folder can be made there.
+  // Put a file at this path, so that the data directory cannot be created.
   writeFileSync(dataDir, '')
   const result = await runScenario({
     dataDir,

@@ -1,8 +1,8 @@
 /**
- * A story: a process that dies, others that follow it, and a verdict.
+ * Runs a crash scenario: starts a sequence of processes on the same data, and then checks the invariants.
  *
- * Every process but the last has a way to die. Whatever was not answered is
- * sent again to the next one; the last one answers all and stops gently.
+ * Every process except the last has a plan that specifies how it dies. Commands without an outcome are resent to the
+ * next process. The last process completes all commands and shuts down gracefully.
  */
 import { createRandom } from '../../src/std/random.ts'
 import { Load, type LoadShape, type Refusals } from './load.ts'
@@ -12,27 +12,27 @@ import { findViolations, findLostCommands } from './invariants.ts'
 import type { Places } from './world.ts'
 
 export interface ProcessPlan {
-  /** Where it dies; without, it lives until `killAfterMs`, or until everything is answered. */
+  /** The crash point at which the process dies. If omitted, the process runs until `killAfterMs`, or until all commands have an outcome. */
   readonly crashAt?: CrashPlace
-  /** Killed so many milliseconds after its start, if it lives so long. */
+  /** Kills the process this many milliseconds after its start, if it is still running. */
   readonly killAfterMs?: number
-  /** Killed once so many more commands are acknowledged than before it, if it comes so far. */
+  /** Kills the process once this many additional commands have been acknowledged since its start, if it gets that far. */
   readonly killAtAcknowledged?: number
-  /** What kills it then; by default SIGKILL alone. */
+  /** The function that kills the process. The default only sends SIGKILL. */
   readonly killer?: (process: AppProcess) => Promise<void>
-  /** It may end without ever coming to `crashAt`. */
+  /** True if the process is allowed to exit without reaching `crashAt`. */
   readonly maySurvive?: boolean
-  /** What befalls its databases while it works; it must hold again when this resolves. */
+  /** Injects faults into the databases while the process is under load. The databases must be available again when the promise resolves. */
   readonly injectFaults?: (process: AppProcess, load: Load) => Promise<void>
-  /** What befalls the data directory once the process has ended. */
+  /** Called after the process has exited, to modify or restore the data directory. */
   readonly afterwards?: (dataDir: string) => void
 }
 
 export interface Scenario {
   readonly dataDir: string
-  /** Databases on servers. Default: none. */
+  /** The URLs of the databases that are on servers. By default, all databases are SQLite files. */
   readonly places?: Places
-  /** As `ProcessOptions` takes it. */
+  /** The queue that commands pass through. See `ProcessOptions`. */
   readonly queue?: ProcessOptions['queue']
   readonly seed: number
   readonly shape: LoadShape
@@ -43,13 +43,13 @@ export interface Scenario {
 }
 
 export interface ScenarioResult {
-  /** Promises that were broken, by invariant; empty when all is well. */
+  /** The invariant violations, each starting with the number of its invariant. Empty if all invariants held. */
   readonly broken: readonly string[]
   readonly load: Load
   readonly ends: readonly ProcessExit[]
 }
 
-/** Tells the story. Throws when a process did not die where it was to die: then nothing was tested. */
+/** Runs the scenario. Throws if a process did not die at its planned crash point, because the scenario then tested nothing. */
 export async function runScenario(scenario: Scenario): Promise<ScenarioResult> {
   const load = new Load(createRandom(scenario.seed), scenario.shape, scenario.refusals)
   const broken: string[] = []
@@ -62,11 +62,12 @@ export async function runScenario(scenario: Scenario): Promise<ScenarioResult> {
       if (typeof end === 'string') return { broken: [end, ...broken, ...load.broken], load, ends }
       ends.push(end)
       plan.afterwards?.(scenario.dataDir)
-      // What a server holds is not looked into; a file of the data directory is.
+      // Skip the check for lost commands if the queue is on a server. The check can inspect only a queue file in the data directory.
       if (scenario.queue === undefined || scenario.queue.url.startsWith(scenario.dataDir))
         broken.push(...(await findLostCommands(scenario.dataDir, load.sent, scenario.places)))
       const next = await epochOf(scenario.dataDir, scenario.places)
-      // Only a gentle stop proves that the start came so far: one that has lost its disk ends by itself, too.
+      // Require a higher epoch only after a graceful shutdown, which proves that the startup completed. A process that has lost
+      // its disk also exits by itself, but may not have raised the epoch.
       if (next < epoch || (next === epoch && end.code === 0))
         broken.push(`4 only the owner commits: the epoch was ${epoch}, and after another start it is ${next}`)
       epoch = next
@@ -77,11 +78,14 @@ export async function runScenario(scenario: Scenario): Promise<ScenarioResult> {
   return { broken: [...broken, ...load.broken, ...(await findViolations(scenario.dataDir, load.sent, scenario.places))], load, ends }
 }
 
-/** How the process ended; a text when it refused to start. */
+/** Runs one process of the scenario and returns its exit status. Returns a violation message instead if the startup was refused. */
 async function runProcess(scenario: Scenario, plan: ProcessPlan, process: AppProcess, load: Load): Promise<ProcessExit | string> {
   let killed: Promise<unknown> | undefined
   const kill = async (): Promise<unknown> => plan.killer?.(process) ?? process.kill()
-  /** What kills it may take its disk first: then it may end by itself, in any way. */
+  /**
+   * True once a custom `killer` has been called. Such a function may cut the disk's power first, so the process may
+   * exit by itself with any status.
+   */
   const isKilled = (): boolean => plan.killer !== undefined && killed !== undefined
   const killing =
     plan.killAfterMs === undefined
@@ -130,7 +134,7 @@ async function runProcess(scenario: Scenario, plan: ProcessPlan, process: AppPro
   }
 }
 
-/** Throws with every promise that was broken, the first ones in full. */
+/** Throws if any invariant was violated. The message has the number of violations, and lists the first 12. */
 export function assertInvariants({ broken }: ScenarioResult): void {
   if (broken.length > 0) throw new Error(`${broken.length} findings:\n${broken.slice(0, 12).join('\n')}`)
 }

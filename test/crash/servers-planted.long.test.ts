@@ -1,7 +1,7 @@
 /**
- * The stories over servers find the faults they are for: each is planted into a
- * copy of the build. Those that no story can see, since something else still
- * holds, are planted by name in src/home/servers/two-phase-batch.test.ts instead.
+ * Checks that the crash scenarios with database servers detect the bugs that they are meant to detect. Each bug is
+ * planted in a copy of the build. Some bugs are invisible to every scenario, because another safeguard masks them.
+ * `src/home/servers/two-phase-batch.test.ts` plants those bugs by name instead.
  */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { sampled } from '../support/sample.ts'
@@ -14,7 +14,7 @@ import { temporaryFolder } from './world.ts'
 interface Fault {
   readonly fault: FaultName
   readonly crashAt: CrashPlace
-  /** What the verdict must say. */
+  /** The pattern that one of the reported invariant violations must match. */
   readonly finding: RegExp
 }
 

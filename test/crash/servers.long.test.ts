@@ -1,7 +1,7 @@
 /**
- * The stories of points.long.test.ts with databases on servers: the process is killed
- * at every point of a transaction, and the one that follows at every point of
- * recovery, over every kind of set of databases.
+ * Runs the crash scenarios of `points.long.test.ts` with databases on servers, for each kind of database combination.
+ * The process is killed at every crash point of a transaction, and the next process is killed at every crash point of
+ * recovery.
  */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { type TransactionCrashPointName, transactionCrashPointNames } from '../../src/std/crash-point.ts'
@@ -33,16 +33,19 @@ interface Mode {
 const modes = {
   /** Every caller waits for its outcome. */
   direct: { shape: { senders: 8, commandsPerSender: 8, enqueued: 0, poisoned: 0 }, limits: {} },
-  /** Every command is on disk before it is acknowledged. */
+  /** Every command is persisted before it is acknowledged. */
   enqueued: { shape: { senders: 8, commandsPerSender: 8, enqueued: 1, poisoned: 0 }, limits: { HEADRACE_BATCH_COMMANDS_MAX: 8 } },
-  /** Some commands fail: their keys wait, are skipped or blocked, and are redriven. */
+  /**
+   * Some commands fail. Their keys wait during the retries. Each failed command is then skipped, or blocks its key
+   * until it is redriven.
+   */
   poisoned: { shape: { senders: 8, commandsPerSender: 6, enqueued: 0.5, poisoned: 0.12 }, limits: { HEADRACE_BATCH_COMMANDS_MAX: 4 } },
-  /** Only table commands, of which some fail. On a home in PostgreSQL, their writes go with the commit. */
+  /** All commands are table commands, and some of them fail. When home is in PostgreSQL, their writes are sent together with the commit. */
   tables: {
     shape: { senders: 8, commandsPerSender: 6, enqueued: 0.5, poisoned: 0.12, tables: 1 },
     limits: { HEADRACE_BATCH_COMMANDS_MAX: 4 },
   },
-  /** One command a batch: the load lasts for several rounds of what is done now and then. */
+  /** Each batch has one command, so the workload lasts for several rounds of the periodic cleanup. */
   single: {
     shape: { senders: 8, commandsPerSender: 24, enqueued: 0, poisoned: 0 },
     limits: { HEADRACE_BATCH_COMMANDS_MAX: 1 },
@@ -56,7 +59,7 @@ interface Case {
   readonly title: string
   readonly set: SetName
   readonly mode: ModeName
-  /** Where each of the processes is killed; the last one is not. */
+  /** The crash point at which each successive process is killed. One more process then runs without being killed. */
   readonly deaths: readonly CrashPlace[]
 }
 
@@ -64,14 +67,17 @@ const ofTransactions = transactionCrashPointNames.filter((name) => name.startsWi
 const ofRecovery = transactionCrashPointNames.filter((name) => name.startsWith('recovery.'))
 const ofCommit = ['commit.inside-decision', 'commit.after-decision', 'acknowledge.before'] as const
 
-/** What a death leaves for recovery to visit: prepared without a decision, or decided. */
+/**
+ * For each crash point, the recovery crash points that the next process can reach. These depend on whether the crash
+ * left the prepared branches with or without a decision.
+ */
 const leaves: Partial<Record<Point, readonly TransactionCrashPointName[]>> = {
   'transaction.before-decision': ofRecovery,
   'transaction.after-decision': ['recovery.after-decide', 'recovery.between-branches'],
   'commit.after-decision': ['recovery.after-decide', 'recovery.between-branches'],
 }
 
-/** Of a home on the server, where nothing is prepared. */
+/** The crash points that apply when home is the PostgreSQL database itself. No transaction is prepared in that setup. */
 const ofServerHome = [
   'append.before-commit',
   'append.after-commit',
@@ -83,12 +89,15 @@ const homeSet = 'all in one PostgreSQL database, which is home'
 
 const spread = ['direct', 'enqueued', 'poisoned'] as const
 
-/** For each set each point: killed there at the first visit, the one that follows in its recovery, and the next at the third visit. */
+/**
+ * Has a case for each database combination and crash point. The first process is killed when it first reaches the
+ * point, the second during recovery, and the third when it reaches the point for the third time.
+ */
 const allCases: readonly Case[] = (Object.keys(sets) as SetName[]).flatMap((set, index) => {
   if (set === homeSet)
     return ofServerHome.flatMap((name) => {
       const deaths = [1, 1, 5].map((visit) => ({ name, visit }))
-      // An append is the same for every form of command.
+      // Skip the append points for table commands, because appending works the same for every form of command.
       return [caseOf(set, 'poisoned', deaths), ...(name.startsWith('append.') ? [] : [caseOf(set, 'tables', deaths)])]
     })
   const points: readonly Point[] = [...ofTransactions, ...ofCommit]
@@ -106,7 +115,10 @@ const allCases: readonly Case[] = (Object.keys(sets) as SetName[]).flatMap((set,
   ]
 })
 
-/** At this point, one database has committed the batch and another database has only prepared it. */
+/**
+ * Selects the case that runs on every commit. At its crash point, one database has committed the batch and another
+ * database has only prepared it.
+ */
 const isFixed = ({ set, deaths }: Case): boolean =>
   set === 'one in PostgreSQL, one a file, one in MariaDB' && deaths[0]?.name === 'transaction.between-commits'
 const others = allCases.filter((each) => !isFixed(each))

@@ -1,7 +1,7 @@
 /**
- * The little world of the crash tests on servers: new databases for each story,
- * and what must not be left in them when it is over. Read with the clients of
- * the engines; Headrace only makes its tables.
+ * Helpers for the crash tests on database servers. They create new databases for each scenario, and check for leftover
+ * transaction state afterwards. The databases are read with each engine's own client. Headrace is used only to create
+ * the tables.
  */
 import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
@@ -21,7 +21,10 @@ export interface Mark {
 
 export type Engine = 'postgres' | 'mariadb'
 
-/** Where each database is; those that are not named are files. Those of one engine are one database when `shared`. */
+/**
+ * Maps each database to the engine of its server. Databases that are not listed are SQLite files. If `shared` is true,
+ * all databases of one engine are the same physical database.
+ */
 export interface DatabaseSet {
   readonly of: Readonly<Partial<Record<DatabaseName, Engine>>>
   readonly shared?: boolean
@@ -31,7 +34,7 @@ export type Servers = Readonly<Record<Engine, Server>>
 
 export const serversMissing = serverMissing('postgres') ?? serverMissing('mariadb')
 
-/** Connections for many stories at once. */
+/** The connection limit of each server, high enough for many concurrent scenarios. */
 const connectionsMax = 400
 const preparedMax = 200
 
@@ -47,14 +50,14 @@ export async function stopServers(servers: Servers | undefined): Promise<void> {
   await Promise.all(Object.values(servers ?? {}).map((server: Server) => server.stop()))
 }
 
-/** How long a client of the tests waits for a connection, in milliseconds. */
+/** The connection timeout of the tests' own database clients, in milliseconds. */
 const connectMsMax = 20_000
 
-/** Runs one statement with the client of the engine. */
+/** Runs one statement with the engine's own client, and returns the rows. */
 export async function readServer<Row>(url: string, sql: string): Promise<Row[]> {
   if (url.startsWith('postgres:')) {
     const client = new pg.Client({ connectionString: url, connectionTimeoutMillis: connectMsMax })
-    // Its server may be killed under it.
+    // Ignore connection errors, because a test may kill the server while this client is connected.
     client.on('error', () => undefined)
     await client.connect()
     try {
@@ -74,7 +77,7 @@ export async function readServer<Row>(url: string, sql: string): Promise<Row[]> 
 
 let number = 0
 
-/** New databases with their tables and their first rows. */
+/** Creates new databases with their tables and initial rows, and returns their URLs. */
 export async function newPlaces(servers: Partial<Servers>, { of, shared = false }: DatabaseSet): Promise<Places> {
   const story = `story_${process.pid}_${number++}`
   const places: Partial<Record<DatabaseName, string>> = {}
@@ -95,7 +98,7 @@ export async function newPlaces(servers: Partial<Servers>, { of, shared = false 
   return places
 }
 
-/** A handle as the app of child.mjs has it; with the schema of its tables when it is to make them. */
+/** Returns a database handle like the one in `child.mjs`. If `make` is true, the handle includes the schema that creates the tables. */
 function handleOf(name: DatabaseName, url: string, make: boolean): ParticipantHandle {
   const engine: Engine = url.startsWith('postgres:') ? 'postgres' : 'mariadb'
   const options = { url, ...(make ? { schema: schemas[name][engine] } : {}) }
@@ -106,7 +109,7 @@ const text = 'varchar(60) collate utf8mb4_bin'
 const rowsOf = (table: string, names: readonly string[], value: number): string =>
   `insert into ${table} values ${names.map((name) => `('${name}', ${value})`).join(', ')};`
 
-/** As in child.mjs, in the words of each engine. */
+/** The same tables as in `child.mjs`, in the SQL dialect of each engine. */
 const schemas: Readonly<Record<DatabaseName, Readonly<Record<Engine, string>>>> = {
   stock: {
     postgres: `
@@ -140,7 +143,7 @@ const schemas: Readonly<Record<DatabaseName, Readonly<Record<Engine, string>>>> 
   },
 }
 
-/** Gids that are prepared in one database, or, on MariaDB, on its whole server. */
+/** Returns the ids of the deployment's prepared transactions. The scope is one database on PostgreSQL, and the whole server on MariaDB. */
 export async function preparedIn(url: string, deployment: string): Promise<string[]> {
   const rows = url.startsWith('postgres:')
     ? await readServer<{ gid: string }>(url, 'select gid from pg_prepared_xacts where database = current_database()')
@@ -150,17 +153,23 @@ export async function preparedIn(url: string, deployment: string): Promise<strin
   return rows.map(({ gid }) => gid).filter((gid) => gid.startsWith(`${deployment}_`))
 }
 
-/** Markers that a process may leave which died while it dropped them: one call of it. */
+/** The number of branch markers that a process may leave behind if it dies while deleting them. This is the size of one delete call. */
 const leftPerDeath = 500
 
-/** Without one row of this kind for each database: by these, the next start knows that nothing is lost. */
+/**
+ * Returns the rows without one row of the given kind per database. That row is expected to remain, because the next
+ * startup uses it to verify that no batch was lost.
+ */
 function withoutOneRowEach<Row extends { readonly gid: string }>(kind: string, rows: readonly Row[]): Row[] {
   const ofKind = rows.filter(({ gid }) => gid.startsWith(`${kind}_`))
   const allowed = [...new Map(ofKind.map((row) => [row.gid.replace(/[^_]+$/, ''), row])).values()]
   return rows.filter((row) => !allowed.includes(row))
 }
 
-/** After a gentle stop nothing is in doubt, and nothing is kept about what has ended. */
+/**
+ * Reports leftover transaction state after a graceful shutdown. No transaction may be in doubt, and the markers and
+ * decisions of finished transactions must have been deleted.
+ */
 export async function leftOnServers(
   places: Places,
   mark: Mark | null,
@@ -186,7 +195,7 @@ export async function leftOnServers(
       if (!gid.startsWith('claim_')) broken(`${where} has a decision, though home decides: ${gid}`)
     const partitions = await readServer<{ epoch: number | string }>(
       url,
-      // In MySQL each handle has rows of its own.
+      // In MySQL, each database handle has separate epoch rows, under the deployment's name plus a suffix.
       `select epoch from ${ownTable(url, 'epoch')} where deployment = '${deployment}' or deployment like '${deployment}/%'`,
     )
     for (const each of partitions)
@@ -197,5 +206,8 @@ export async function leftOnServers(
   return found
 }
 
-/** A table of Headrace where a migration makes it. */
+/**
+ * Returns the name of one of Headrace's own tables. On PostgreSQL, the name includes the schema in which the migration
+ * creates the table.
+ */
 export const ownTable = (url: string, name: string): string => `${url.startsWith('postgres:') ? 'headrace.' : ''}headrace_${name}`

@@ -1,4 +1,4 @@
-/** One process owns a data directory, and only the owner commits (DESIGN, section 4, invariant 4). */
+/** Checks that only one process owns a data directory, and that only the owner commits (invariant 4 in ARCHITECTURE.md). */
 import { unlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterEach, describe, expect, onTestFinished, test } from 'vitest'
@@ -62,7 +62,10 @@ describe('a data directory in use', () => {
 })
 
 describe('an owner that lost its lock without knowing it', () => {
-  /** The lock file is gone, so that a second process gets in beside the first. */
+  /**
+   * Starts two owners on one data directory. The lock file is deleted, so that the second process can start while the
+   * first is still running.
+   */
   async function twoOwners(): Promise<{ dataDir: string; older: AppProcess; newer: AppProcess }> {
     const dataDir = temporaryFolder(onTestFinished)
     const older = await ready({ dataDir, limits: { HEADRACE_MEMORY_COMMANDS_MAX: memoryCommandsMax, HEADRACE_BATCH_COMMANDS_MAX: 1 } })
@@ -74,7 +77,7 @@ describe('an owner that lost its lock without knowing it', () => {
   const writeCases: readonly { readonly what: string; readonly act: (older: AppProcess) => Promise<Reply> }[] = [
     { what: 'a batch', act: (older) => older.submit(buy('late')) },
     { what: 'an outcome without changes', act: (older) => older.submit(buy('late', 1_000)) },
-    // Nobody waits in memory, since there is no room: the last one can only be appended.
+    // Send more commands than fit in memory, so that the last command must be appended to the queue on disk.
     {
       what: 'an append to the queue',
       act: async (older) =>

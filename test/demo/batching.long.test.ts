@@ -1,4 +1,7 @@
-/** People copy the examples, so no command of an example may fall back to round trips of its own. */
+/**
+ * Checks that every command of the examples is fully batched. Users copy the examples, so no command may fall back to
+ * separate database round trips.
+ */
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { App } from '../../src/index.ts'
 import { CostAccounting } from '../../src/owner/costs/accounting.ts'
@@ -10,7 +13,7 @@ type Call = readonly [command: string, input: object, user?: string]
 
 const users = Array.from({ length: 12 }, (_, n) => `user${n}`)
 
-/** For each app, one random call of each command. `item` is the SKU, post, room or match. */
+/** For each app, a function that generates one call of each command with random input. `item` is the SKU, post, chat room or match. */
 const workloads: Record<string, (random: Random, item: string, user: string) => readonly Call[]> = {
   'examples/flash-sale': (random, sku, buyer) => [
     ['stock.put', { sku, price: random.between(1, 9), remaining: random.int(6) }],

@@ -1,4 +1,7 @@
-/** The chat, with everybody writing and reading at once; then its database is compared with what they were told. */
+/**
+ * Runs the chat example with many users who post and read concurrently. Then compares the database with the responses
+ * that the users received.
+ */
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { postgresQueue } from '../../src/entries/postgres.ts'
@@ -27,7 +30,7 @@ describe.each(placesOf('chat'))('the chat on $engine, with $nodes node(s)$becaus
       for (const person of people)
         expect(await chat.send(person, 'room.join', `join-${room}`, { room })).toMatchObject({ status: 'committed' })
 
-    // Each writes one message after the other, and now and then reads up to one that is there.
+    // Each user posts messages one at a time, and occasionally marks a chat room as read up to a random existing message.
     const posted: Message[] = []
     const seen = new Map<string, number>()
     const see = (person: string, { room, number }: Message): void =>
@@ -47,7 +50,7 @@ describe.each(placesOf('chat'))('the chat on $engine, with $nodes node(s)$becaus
       }),
     )
 
-    // All have their answers, and then somebody has the last word: an answer that is kept too long shows.
+    // Fill the query cache, and then post one more message to each chat room. A stale cached result would fail the checks below.
     for (const person of people) await chat.query(person, 'rooms.unread')
     for (const room of rooms) {
       await chat.query('person-0', 'room.messages', { room })
@@ -82,7 +85,7 @@ describe.each(placesOf('chat'))('the chat on $engine, with $nodes node(s)$becaus
       )
     }
 
-    // Whoever sends messages to phones gets each one, in the order of its room.
+    // A consumer that pushes messages to phones must receive every message, in order within each chat room.
     const queue = createQueue({
       engine: chat.place.startsWith('postgres')
         ? postgresQueue({ url: chat.place })

@@ -1,4 +1,4 @@
-/** The flags of the flash sale that the demo refuses, and databases that the user provides. */
+/** Tests the flash sale demo with invalid flags, and with a database that the user provides. */
 import { describe, expect, it } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { onlyDocument } from '../cli/headrace.ts'

@@ -1,4 +1,4 @@
-/** The flash sale of apps with a fault, and what it leaves to be tried by hand. */
+/** Tests the flash sale demo: it must detect bugs in an app, clean up on exit, and leave a server running for manual requests. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
@@ -11,12 +11,12 @@ import { type Sale, sell } from './sale.ts'
 const folder = temporaryFolder()
 afterAll(() => folder.drop())
 
-/** The app of the example with one place changed. */
+/** Writes a copy of the example app in which `from` is replaced with `to`, and returns the path of the copy. */
 function brokenApp(name: string, from: string, to: string): string {
   const text = readFileSync(flashSale, 'utf8')
   if (!text.includes(from)) throw new Error(`the example has no ${from}`)
   const file = join(folder.path, `${name}.ts`)
-  // The file lies elsewhere: it takes its imports from where the example does.
+  // The copy is in another folder, so rewrite its imports to the files that the example imports.
   writeFileSync(
     file,
     text
@@ -108,7 +108,7 @@ describe('headrace demo flash-sale', () => {
   })
 })
 
-/** Runs a line as a shell does, and reads its JSON. */
+/** Runs a curl command line in a shell, and parses its output as JSON. */
 async function run(line: string): Promise<unknown> {
   const shell = spawn('sh', ['-c', `${line.trim()} -s`], { stdio: ['ignore', 'pipe', 'inherit'] })
   let text = ''

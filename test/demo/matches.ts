@@ -1,4 +1,7 @@
-/** The game, with the ten players of each match reporting at once; then its database is compared with what was played. */
+/**
+ * Runs the game example, in which the ten players of each match report the result concurrently. Then compares the
+ * database with the matches that were played.
+ */
 import { describe, expect, it } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
 import { testSeed as seed } from '../../src/testing/seed.ts'
@@ -12,9 +15,9 @@ export function playOn(...places: readonly Place[]): void {
     it.skipIf(place.because !== '')('rewards the ten players of each match once, though all of them report it at once', async () => {
       const random = createRandom(seed)
       const game = await startExample('match', 'game', place)
-      // Answered now, so that an answer that is kept too long shows at the end.
+      // Cache the empty leaderboard, so that a stale cached result would fail the check at the end.
       expect(await game.query('anybody', 'leaderboard')).toEqual([])
-      /** What everybody must have at the end. */
+      /** The points that each player must have at the end. */
       const points = new Map<string, number>()
       const played = Array.from({ length: matches }, (_, n) => {
         const ten = random.shuffle(players).slice(0, 10)
@@ -30,7 +33,8 @@ export function playOn(...places: readonly Place[]): void {
           expect(await game.send(ten[0] as string, 'match.start', match, teams)).toMatchObject({ code: 'caller-refused' })
           expect(await game.send('matchmaker', 'match.start', match, teams)).toMatchObject({ status: 'committed' })
           expect(await game.send('matchmaker', 'match.start', `${match}-again`, teams)).toMatchObject({ code: 'started-already' })
-          // Two of them lie, and everybody says it twice.
+          // Two of the ten players report the wrong winner. Every player reports twice with different ids, and also resends the
+          // first report.
           const report = (id: string) =>
             ten.map((player, seat) =>
               game.send(player, 'match.report', `${match}-${id}`, { match, winner: seat % 5 === 0 ? loser : winner }),

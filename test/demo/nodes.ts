@@ -1,6 +1,6 @@
 /**
- * An example on its nodes: one on a SQLite file, or any number on one PostgreSQL
- * database. Its rows are read back by the test itself, past Headrace.
+ * Starts an example app, either as one node on a SQLite file, or as any number of nodes on one PostgreSQL database.
+ * Tests read the rows directly from the database, without going through Headrace.
  */
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -16,7 +16,7 @@ import { newDatabase } from '../support/shared-servers.ts'
 export interface Place {
   readonly engine: 'SQLite' | 'PostgreSQL'
   readonly nodes: number
-  /** Why it cannot be tried here; empty when it can. */
+  /** The reason why this setup cannot run on this machine, or an empty string if it can. */
   readonly because: string
 }
 
@@ -24,7 +24,10 @@ const missing = serverMissing('postgres')
 
 const onThreeNodes = sampled(['chat', 'match'] as const, 1)
 
-/** Each example runs on SQLite on every commit. The examples on three nodes are sampled. */
+/**
+ * Returns the setups on which an example is tested. Every example runs on SQLite on every commit. Only a sample of the
+ * examples also runs on three nodes with PostgreSQL.
+ */
 export function placesOf(example: 'chat' | 'match'): Place[] {
   const places: Place[] = [{ engine: 'SQLite', nodes: 1, because: '' }]
   if (onThreeNodes.includes(example)) places.push({ engine: 'PostgreSQL', nodes: 3, because: skipSuffix(missing) })
@@ -32,16 +35,16 @@ export function placesOf(example: 'chat' | 'match'): Place[] {
 }
 
 export interface Example {
-  /** Where its queues are: the url of the database, or the folder of the files. */
+  /** The location of the app's queues: the URL of the PostgreSQL database, or the folder with the SQLite files. */
   readonly place: string
-  /** Sends a command for somebody, each time to the next node. */
+  /** Sends a command as the given user. Successive calls go to the nodes in round-robin order. */
   send(user: string, command: string, id: string, input: unknown): Promise<Record<string, unknown>>
-  /** Asks every node, which must all answer alike. */
+  /** Runs the query on every node, checks that all results are equal, and returns the result. */
   query(user: string, query: string, parameters?: Readonly<Record<string, string>>): Promise<unknown>
   rows(sql: string): Promise<Record<string, unknown>[]>
 }
 
-/** Starts `examples/NAME`, whose database has the name `database`; it ends with the test. */
+/** Starts the app in `examples/<name>`, whose database is named `database`. The nodes are stopped when the test finishes. */
 export async function startExample(name: string, database: string, { engine, nodes }: Place): Promise<Example> {
   const app = fileURLToPath(new URL(`../../examples/${name}/app.ts`, import.meta.url))
   const folder = temporaryFolder()

@@ -1,4 +1,4 @@
-/** Runs the flash sale of `headrace demo`, and reads its verdict. */
+/** Runs `headrace demo flash-sale`, and parses its final report. */
 import { expect } from 'vitest'
 import { type CliResult, headrace, onlyDocument } from '../cli/headrace.ts'
 
@@ -25,7 +25,7 @@ export interface Sale {
 export const sell = (...more: string[]): Promise<CliResult> =>
   headrace(['demo', 'flash-sale', '--orders', '2000', '--buyers', '100', '--seed', '7', '--once', '--json', ...more])
 
-/** Sells while the server is killed: everything must add up. */
+/** Runs the flash sale while its server is killed repeatedly, and expects all consistency checks to pass. */
 export async function sellWhileKilled(orders: number, kills: number): Promise<void> {
   const ended = await sell('--orders', String(orders), '--kill', String(kills), '--connections', '32')
   const sale = onlyDocument<Sale>(ended)

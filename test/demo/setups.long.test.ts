@@ -1,4 +1,7 @@
-/** The flash sale with queues, database servers and several nodes. The app and the verdict are the same, whatever is killed. */
+/**
+ * Runs the flash sale demo with queues, database servers and several nodes. Every setup runs the same app and must pass
+ * the same consistency checks, whichever process is killed.
+ */
 import { describe, expect, it } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { onlyDocument } from '../cli/headrace.ts'
@@ -10,9 +13,9 @@ interface Setup {
   readonly title: string
   readonly flags: string
   readonly needs: readonly Parameters<typeof serverMissing>[0][]
-  /** Figures of the verdict that show that the faults have happened. */
+  /** The expected counters in the demo's report, which prove that the faults were injected. */
   readonly figures: Readonly<Record<string, number>>
-  /** A check that the verdict must include. */
+  /** The name of a check that the demo's report must include. */
   readonly check?: string
 }
 
@@ -67,7 +70,7 @@ const others: readonly Setup[] = [
   rollingRestart('nginx'),
 ]
 
-// A server that was killed starts slowly on a busy machine.
+// Use a long timeout, because a killed server restarts slowly on a busy machine.
 describe('the flash sale adds up', { timeout: 300_000 }, () => {
   for (const { title, flags, needs, figures, check } of [fixed, ...sampled(others, 1)]) {
     const missing = needs.map(serverMissing).find((why) => why !== null) ?? null

@@ -1,6 +1,6 @@
 /**
- * What the sale shows of its stock comes from the cache, while orders take from
- * it: never more than was left when the last order was acknowledged.
+ * Checks that the cached stock of the flash sale is never stale while orders reduce the stock. A query must never show
+ * more units than were left after the last acknowledged order.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -24,7 +24,7 @@ afterEach(async () => {
   for (const close of closers.splice(0)) await close()
 })
 
-/** The sale, with its stock set; `order` is what an order is made of. */
+/** Starts the flash sale app, and sets its initial stock and wallets. `order` is the command that places an order. */
 async function openSale(order: typeof buy): Promise<App> {
   const dataDir = mkdtempSync(path.join(tmpdir(), 'headrace-shown-'))
   const home = order.options.tables?.['stock']?.database
@@ -41,22 +41,22 @@ async function openSale(order: typeof buy): Promise<App> {
 
 interface Seen {
   readonly reads: number
-  /** Reads that showed more than was left at the last order that had been acknowledged when they began. */
+  /** The stale reads. Each showed more units than were left after the orders that had been acknowledged when the read began. */
   readonly tooMuch: readonly string[]
-  /** What each SKU shows at the end, and what is left of it by the orders. */
+  /** For each SKU, the stock that a final query shows, and the stock that should be left according to the orders. */
   readonly ends: readonly (readonly [shown: number, left: number])[]
 }
 
-/** Orders and reads side by side, until the orders are through. */
+/** Places orders and queries the stock concurrently, until all orders have completed. */
 async function sell(app: App, order: typeof buy, seed: number): Promise<Seen> {
   const random = createRandom(seed)
-  /** Units of orders that were answered, by SKU. */
+  /** The number of units in acknowledged orders, by SKU. */
   const acknowledged = new Map(skus.map((sku) => [sku, 0]))
   const tooMuch: string[] = []
   let reads = 0
   let issued = 0
   let over = false
-  // Half of everything is about the first.
+  // Pick the SKU 'hot' for half of the requests, and a random SKU for the other half.
   const pick = (): string => (random.int(2) === 0 ? 'hot' : (skus[random.int(skus.length)] as string))
   const buying = async (): Promise<void> => {
     while (issued < orders) {
@@ -64,7 +64,7 @@ async function sell(app: App, order: typeof buy, seed: number): Promise<Seen> {
       const [sku, quantity] = [pick(), 1 + random.int(3)]
       const outcome = await app.submit(order, { sku, buyer: `b${random.int(buyers)}`, quantity })
       if (outcome.status === 'committed') acknowledged.set(sku, (acknowledged.get(sku) ?? 0) + quantity)
-      // Now and then a caller pauses, so that batches differ in size.
+      // Pause the caller occasionally, so that the batches differ in size.
       if (random.int(4) === 0) await new Promise(setImmediate)
     }
   }

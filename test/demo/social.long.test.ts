@@ -53,7 +53,7 @@ describe('likes and comments', () => {
   it('keep the counters equal to what was said, when many do all of it at once on a post that goes viral', async () => {
     const random = createRandom(seed)
     const users = Array.from({ length: 20 }, (_, n) => `user-${n}`)
-    // Each user waits for an answer before the next move: what they last did is known.
+    // Each user waits for a response before sending the next command, so the test knows whether the user currently likes the post.
     const liked = new Map<string, boolean>()
     let comments = 0
     await Promise.all(

@@ -1,4 +1,4 @@
-/** The example in which who is calling decides whose money moves, served as its README says. */
+/** Tests the wallet example, started as its README describes. In this example, the caller's identity determines which wallet is debited. */
 import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,7 +9,7 @@ const folder = temporaryFolder()
 const readme = readFileSync(join(wallet, '../README.md'), 'utf8').split('\n')
 let node: Node
 
-/** Runs the lines of the README that match, and then a line of ours. */
+/** Runs the README's lines that match `lines` in a shell, followed by the command `last`. Returns the output. */
 const shell = (lines: RegExp, last: string): string =>
   execFileSync('sh', ['-ec', [...readme.filter((line) => lines.test(line)), last].join('\n')], {
     cwd: folder.path,
@@ -32,7 +32,7 @@ const left = async (user: string): Promise<unknown> => (await fetch(`${node.url}
 it('lets everybody spend their own money, and nobody that of others', async () => {
   for (const [id, to] of ['ann', 'bob'].entries())
     expect(await post(node.url, 'money.pay-in', `in-${id}`, { to, cents: 500 }, as('bank'))).toMatchObject({ status: 200 })
-  // The same id and input, from two callers: two commands.
+  // All three requests use the same id. Ids are scoped to the caller, so only Ann's second request counts as a reused id.
   const sent = await Promise.all([
     post(node.url, 'money.send', '1', { to: 'bank', cents: 1 }, as('ann')),
     post(node.url, 'money.send', '1', { to: 'bob', cents: 200 }, as('ann')),

@@ -1,5 +1,5 @@
 /**
- * Does what the README of examples/beside says, with the real Prisma. Its schema engine is a download from outside of npm,
+ * Follows the README of `examples/beside`, using the real Prisma. Prisma downloads its schema engine from outside npm,
  * so the test runs the SQL of the migrations itself.
  */
 import { execFile } from 'node:child_process'
@@ -43,7 +43,7 @@ async function applyMigrations(): Promise<void> {
   for (const name of names.toSorted()) await database.query(readFileSync(path.join(folder, name, 'migration.sql'), 'utf8'))
 }
 
-/** As `npm start` does, without npm between the test and the signals. */
+/** Runs the command of `npm start` directly, so that signals from the test reach the app instead of npm. */
 async function start(orders: 'old' | 'new'): Promise<Shop> {
   expect(starts).toMatch(new RegExp(`^ORDERS=${orders} PORT=\\d+ npm start$`, 'm'))
   const { scripts } = JSON.parse(readFileSync(path.join(example, 'package.json'), 'utf8')) as { scripts: { start: string } }
@@ -84,7 +84,7 @@ describe.skipIf(missing !== null)(`the shop with Prisma ${missing ?? ''}`.trim()
     database = new pg.Pool({ connectionString: url })
     environment = {
       DATABASE_URL: url,
-      // Prisma downloads nothing and reports nothing, and npm does not build the linked Headrace anew.
+      // Prevent Prisma from downloading anything or sending telemetry, and prevent npm from rebuilding the linked Headrace package.
       PRISMA_SCHEMA_ENGINE_BINARY: '/bin/false',
       CHECKPOINT_DISABLE: '1',
       npm_config_ignore_scripts: 'true',
@@ -175,7 +175,7 @@ describe.skipIf(missing !== null)(`the shop with Prisma ${missing ?? ''}`.trim()
     expect(await old.ended).toMatchObject({ code: 0 })
   })
 
-  // Here, because Prisma is installed.
+  // This test is in this file because it needs the Prisma installation from the setup above.
   test('publishes in transactions of Prisma, TypeORM, Sequelize and Knex, and refuses their clients outside of one', async () => {
     const odd = 'it\'s $1 $$ ? \\? :name "x" \n 😀'
     environment['ODD'] = odd

@@ -1,4 +1,4 @@
-/** The files for Docker, Kubernetes, AWS and Envoy fit what nodes do. */
+/** Checks that the deployment files for Docker, Kubernetes, AWS and Envoy match the ports, health routes and timeouts of a node. */
 import { readFileSync } from 'node:fs'
 import path from 'node:path'
 import { describe, expect, test } from 'vitest'

@@ -1,4 +1,4 @@
-/** The commands of the Dockerfile, one by one in an empty folder, make an app that runs. */
+/** Runs the commands of the Dockerfile one by one in an empty folder, and checks that the resulting app runs. */
 import { execFile } from 'node:child_process'
 import { copyFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
@@ -19,7 +19,7 @@ const environment = Object.fromEntries(
 const folder = temporaryFolder()
 afterAll(() => folder.drop())
 
-/** Packages are installed, in milliseconds. */
+/** The timeout of the test, in milliseconds. It is long because the test installs packages. */
 const timeoutMs = 600_000
 
 test(
@@ -29,14 +29,14 @@ test(
     for (const made of [author, image]) mkdirSync(made)
     const run = (command: string, cwd: string): Promise<unknown> =>
       promisify(execFile)('sh', ['-ec', command], { cwd, env: { ...installingEnvironment(), ...environment } })
-    // What the author of the app has beside the Dockerfile.
+    // Create the build context, which is the set of files that an app's author has next to the Dockerfile.
     await run(`npm pack --ignore-scripts --pack-destination ${author}`, root)
     writeFileSync(path.join(author, 'package.json'), '{ "type": "module" }')
     await run('npm install --package-lock-only --no-audit --no-fund ./headrace-*.tgz zod', author)
     copyFileSync(path.join(root, 'examples/social/app.ts'), path.join(author, 'app.ts'))
 
     for (const { instruction, text } of lines) {
-      // The user 'node' is one of the image.
+      // The user 'node' exists only in the Docker image, so use the current user instead.
       if (instruction === 'RUN') await run(text.replace('chown node', `chown ${process.getuid?.()}`), image)
       if (instruction !== 'COPY') continue
       const files = text === '. .' ? ['app.ts'] : text.split(' ').slice(0, -1)

@@ -1,6 +1,6 @@
 /**
- * A stranger's first minutes: packs and installs the package, and does what the README says, word by word.
- * Then the same in JavaScript, on PostgreSQL, and beside an old Fastify.
+ * Tests the first steps of a new user: packs and installs the package, and follows the README exactly. Then repeats the
+ * steps in JavaScript and on PostgreSQL, and tests the plugin with an old version of Fastify.
  */
 import { readFileSync, symlinkSync } from 'node:fs'
 import path from 'node:path'

@@ -1,4 +1,4 @@
-/** The package as it comes from a git URL: npm has to build it. */
+/** Tests installing the package from a git URL, which requires npm to build the package. */
 import { expect, test } from 'vitest'
 import { fromGit, InstalledApp, installMsMax } from './installed-app.ts'
 
@@ -9,10 +9,10 @@ test(
     onTestFinished(() => installed.drop())
     await installed.expectAllToRun()
 
-    // The clone itself was never built, as a copy is whose package manager has skipped the script.
+    // The clone was never built, so it behaves like an installation whose package manager skipped the build script.
     await expect(installed.shell('node bin/headrace.js --version', installed.clone)).rejects.toThrow('Headrace is not built')
 
-    // Bun runs the script where the package is installed.
+    // Simulate Bun, which runs the build script in the folder where the package is installed.
     await installed.shell(
       'rm -r ../app/node_modules/headrace/* && git archive HEAD | tar -x -C ../app/node_modules/headrace',
       installed.clone,

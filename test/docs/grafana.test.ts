@@ -1,4 +1,4 @@
-/** The dashboard that docs/operate/monitoring.md offers, against the metrics of a served app. */
+/** Checks the Grafana dashboard from docs/operate/monitoring.md against the metrics of a running app. */
 import { spawnSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
@@ -31,7 +31,7 @@ test('every metric of the dashboard is at /metrics, with the labels by which it 
   afterTest(() => server.close())
   expect((await post(`${server.url}/commands/some.command`, {}, { 'idempotency-key': '1' })).status).toBe(200)
   expect((await call(`${server.url}/queries/some.query`)).status).toBe(200)
-  // A forecast has a series only when a limit is in sight.
+  // Add a sample for `headrace_limit_reached_in_seconds`, because this forecast has a series only while a limit is being approached.
   const text = (await call(`${server.url}/metrics`)).text.replace(/^# TYPE (headrace_limit_reached_in_seconds) .*/m, '$1{limit="disk"} 1')
   const series = text.split('\n').filter((line) => !line.startsWith('#'))
 
@@ -42,7 +42,7 @@ test('every metric of the dashboard is at /metrics, with the labels by which it 
       const grouped = [...expr.matchAll(/\bby \(([^)]+)\)/g)].flatMap(([, list = '']) => list.split(', '))
       const matched = [...expr.matchAll(/(\w+)[!=]=?~?"/g)].map(([, label = '']) => label)
       const inLegend = [...legendFormat.matchAll(/\{\{(\w+)\}\}/g)].map(([, label = '']) => label)
-      // Prometheus adds `instance` to all that it finds on a node.
+      // Ignore the label `instance`, because Prometheus adds it to every series that it scrapes from a node.
       const labels = new Set([...grouped, ...matched, ...inLegend].filter((label) => label !== 'instance'))
       return names
         .filter(
@@ -59,7 +59,8 @@ const why = serverMissing('prometheus')
 
 test.skipIf(why !== null)(`the dashboard says no while a node is dead, and only then${skipSuffix(why)}`, () => {
   const expr = panels.find(({ title }) => title === 'Accepts commands')?.targets[0]?.expr.replaceAll('$instance', '.*')
-  // A value for each minute: b is dead in the second, and not ready in the fourth; at last Prometheus knows of no node.
+  // Each series has one value per minute. Node b is down in the second minute, and not ready in the fourth. In the last minute,
+  // Prometheus has no data for any node.
   const series = {
     'up{job="shop",instance="a"}': '1 1 1 1 1 stale',
     'up{job="shop",instance="b"}': '1 0 1 1 1 stale',

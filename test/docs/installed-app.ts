@@ -1,4 +1,7 @@
-/** A project in which the commands of the README have run, as they are printed, beside a clone of the working tree. */
+/**
+ * Sets up a temporary project by running the README's commands exactly as printed. The project is created next to a
+ * clone of the working tree.
+ */
 import { execFile } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
@@ -19,14 +22,14 @@ const printed = requests.split('\n').flatMap((line) => (line.startsWith('# ') ? 
 
 export const app = programsOf(sectionOf('Your first app')).find(({ file }) => file === 'app.ts')?.text ?? ''
 
-/** Longest time for a test that installs packages, in milliseconds. */
+/** The timeout of a test that installs packages, in milliseconds. */
 export const installMsMax = 900_000
 
 export class InstalledApp {
   readonly #temporary = temporaryFolder()
   readonly clone = path.join(this.#temporary.path, 'headrace')
   readonly folder = path.join(this.#temporary.path, 'app')
-  /** What npm said. */
+  /** The output of the npm commands that installed the package. */
   installOutput = ''
 
   static async open(install: string): Promise<InstalledApp> {
@@ -38,7 +41,10 @@ export class InstalledApp {
     return installed
   }
 
-  /** It has no build. It borrows our packages, which git does not see. */
+  /**
+   * Copies the working tree into a new git repository, without a build. The clone links to this repository's
+   * `node_modules`, and that link is not committed.
+   */
   async #makeClone(): Promise<void> {
     const listed = await this.shell('git ls-files -z --cached --others --exclude-standard', root)
     for (const file of listed.split('\0').filter((each) => each !== '' && existsSync(path.join(root, each))))
@@ -53,9 +59,12 @@ export class InstalledApp {
     writeFileSync(path.join(this.folder, file), text)
   }
 
-  /** All that the commands have printed. Rejects with it when one fails. */
+  /**
+   * Runs shell commands, and returns their combined stdout and stderr. If a command fails, rejects with an error that
+   * contains the output.
+   */
   async shell(commands: string, cwd = this.folder): Promise<string> {
-    // Without what `npm test` tells its scripts of this repository.
+    // Remove the environment variables in which `npm test` describes this repository to its scripts.
     const own = Object.keys(process.env).filter((name) => /^npm_(?:package|lifecycle|command|config_local_prefix)/.test(name))
     const env = { ...installingEnvironment(), ...Object.fromEntries(own.map((name) => [name, undefined])), PWD: cwd }
     const { stdout } = await promisify(execFile)('sh', ['-ec', `exec 2>&1\n${commands}`], { cwd, env }).catch(
@@ -66,12 +75,15 @@ export class InstalledApp {
     return stdout
   }
 
-  /** What our compiler says, faults too. */
+  /**
+   * Runs this repository's TypeScript compiler and returns its output. Compile errors are part of the output, and do
+   * not cause a rejection.
+   */
   tsc(...args: readonly string[]): Promise<string> {
     return this.shell(`'${path.join(root, 'node_modules/typescript-7/bin/tsc')}' ${args.join(' ')} || true`)
   }
 
-  /** The requests of the README get from the app in a file what is printed there. */
+  /** Starts the app in `file`, sends the README's requests, and expects the responses that the README shows. */
   async expectResponses(file: string): Promise<void> {
     expect(start).toBe('npx headrace start app.ts\n')
     expect(printed).toHaveLength(2)
@@ -90,7 +102,10 @@ export class InstalledApp {
     }
   }
 
-  /** The first app in both languages, the demo, and each part alone. */
+  /**
+   * Checks that the README's first app runs in TypeScript and in JavaScript, that the demo runs, and that each
+   * component, such as locks or the cache, works standalone.
+   */
   async expectAllToRun(): Promise<void> {
     await this.expectResponses('app.ts')
     this.write('app.js', app.replaceAll(/(?<=\btable)<.*?>/g, ''))

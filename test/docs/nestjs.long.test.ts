@@ -1,4 +1,4 @@
-/** Does what docs/integrate/nestjs.md says, in a project that the real Nest CLI makes, with the package as it would be published. */
+/** Follows docs/integrate/nestjs.md in a project that the real Nest CLI creates, using the package as it would be published. */
 import { execFile } from 'node:child_process'
 import { copyFileSync, mkdirSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
@@ -10,7 +10,7 @@ import { installingEnvironment } from '../support/certificate-authorities.ts'
 import { root } from '../structure/tree.ts'
 
 const cliVersion = '11.0.24'
-/** Longest time of one step, in milliseconds. It ends what hangs; a busy machine stays far below it. */
+/** The timeout of one step, in milliseconds. It only terminates a step that hangs. Even a busy machine needs far less time. */
 const stepMsMax = 600_000
 
 const page = readFileSync(path.join(root, 'docs/integrate/nestjs.md'), 'utf8')
@@ -23,9 +23,9 @@ const [build = '', serve = ''] = start.split('\n')
 const temporary = temporaryFolder()
 const project = path.join(temporary.path, 'polls')
 
-/** What a command of the shell has said. Throws when it fails. */
+/** Runs a shell command and returns its output. Throws if the command fails. */
 async function sh(command: string, cwd = project): Promise<string> {
-  // Jest's cache goes with the folder.
+  // Set TMPDIR, so that Jest's cache is deleted together with the test's temporary folder.
   const env = { ...installingEnvironment(), TMPDIR: temporary.path, npm_config_audit: 'false', npm_config_fund: 'false' }
   const { stdout, stderr } = await promisify(execFile)('sh', ['-ec', command], { cwd, env, timeout: stepMsMax }).catch(
     (error: Error & { stdout: string }) => Promise.reject(new Error(error.message + error.stdout)),
@@ -33,13 +33,16 @@ async function sh(command: string, cwd = project): Promise<string> {
   return stdout + stderr
 }
 
-/** The path of the package as it would be published. */
+/** Packs the package as it would be published, and returns the path of the tarball. */
 async function pack(): Promise<string> {
   const output = await sh('npm pack --ignore-scripts --silent --pack-destination "$TMPDIR"', root)
   return path.join(temporary.path, output.trim())
 }
 
-/** Each block of TypeScript is a file, which its first line names. The main file for Fastify lies beside the other: one build makes both. */
+/**
+ * Writes each TypeScript block of the page to the file named in the block's first line. The Fastify version of
+ * `main.ts` gets another name, so that one build compiles both versions.
+ */
 function writeFiles(): void {
   for (const block of blocksOf(onExpress + onFastify.replace('// src/main.ts', '// src/on-fastify.ts'), 'ts'))
     writeFileSync(path.join(project, /^\/\/ (\S+)\n/.exec(block)?.[1] ?? ''), block)
@@ -50,7 +53,7 @@ function changeJson(file: string, change: (document: Record<string, object>) => 
   writeFileSync(path.join(project, file), JSON.stringify(change(document)))
 }
 
-/** The commands of the page, with one installation in the place of four, and without the linter. */
+/** Runs the page's commands that create the project. The four installations are combined into one, and the linter is left out. */
 async function makeProject(): Promise<void> {
   const [nestNew = '', enter, ...installs] = [...create.split('\n'), addFastify]
   expect([nestNew.split(' ', 2), enter]).toEqual([['npx', `@nestjs/cli@${Number.parseInt(cliVersion, 10)}`], 'cd polls'])
@@ -66,7 +69,7 @@ async function makeProject(): Promise<void> {
   await sh(`npm install "${await pack()}" ${installs.map((line) => line.replace(/^npm install /, '')).join(' ')}`)
 }
 
-/** The clients of all engines, for the entries that load them. */
+/** Links the client libraries of all engines into the project, because some entry points of the package load them. */
 function linkPeers(): void {
   const { peerDependencies } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as { peerDependencies: object }
   for (const name of Object.keys(peerDependencies)) {
@@ -76,7 +79,7 @@ function linkPeers(): void {
   }
 }
 
-/** Starts a main file of the build, and expects the answers of the page. `more` asks what else there is. */
+/** Starts a built main file, and expects the responses that the page shows. `more` can run additional checks against the running server. */
 async function expectResponses(main: string, more: (url: string) => Promise<void> = async () => {}): Promise<void> {
   rmSync(path.join(project, 'data'), { recursive: true, force: true })
   const port = await freePort()
@@ -84,7 +87,7 @@ async function expectResponses(main: string, more: (url: string) => Promise<void
   try {
     await server.line(/successfully started/)
     const url = `http://localhost:${port}`
-    // Nest says that it has started before it listens.
+    // Poll the server, because Nest logs that it has started before it listens on its port.
     await expect.poll(async () => (await fetch(url)).text()).toBe('Hello World!')
     const printed = requests.split('\n').flatMap((line) => (line.startsWith('# ') ? [line.slice(2)] : []))
     expect((await sh(requests.replaceAll('http://localhost:3000', url))).trimEnd().split('\n')).toEqual(printed)
@@ -114,7 +117,7 @@ describe('a project of the Nest CLI', { timeout: 2 * stepMsMax }, () => {
     ['npm run test:e2e', 1],
   ])('passes %s, and Jest ends by itself', async (command, files) => {
     expect(tests.split('\n')).toContain(command)
-    // In one process: Jest kills a worker that something keeps alive.
+    // Run Jest in one process. Jest would kill a worker process that does not exit, which would hide an open handle.
     const output = await sh(`exec ${command} -- --runInBand --no-colors --testTimeout ${stepMsMax}`)
     expect(output).toContain(`Test Suites: ${files} passed, ${files} total`)
   })

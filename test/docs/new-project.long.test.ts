@@ -1,4 +1,4 @@
-/** `headrace new`: the project runs as its README says. */
+/** Checks that a project created by `headrace new` runs as its README describes. */
 import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'

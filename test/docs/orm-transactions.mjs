@@ -1,4 +1,7 @@
-/** Publishes through Prisma, TypeORM, Sequelize and Knex, and prints what came of it. It runs in a copy of examples/beside. */
+/**
+ * Publishes messages in transactions of Prisma, TypeORM, Sequelize and Knex, and prints the results. This script runs
+ * in a copy of `examples/beside`.
+ */
 import { postgresQueue } from 'headrace/postgres'
 import { createQueue } from 'headrace/queue'
 import createKnex from 'knex'
@@ -21,7 +24,7 @@ const odd = process.env.ODD
 const queue = createQueue({ engine: postgresQueue({ url, headraceSchema: 'orms' }) })
 const codeOf = (call) => call.catch((error) => error.code)
 const results = {}
-// A low bound takes another statement.
+// Test both a low and a high `messagesMax`, because the queue publishes with a different SQL statement when the limit is low.
 for (const [name, { begin, slips }] of Object.entries(clients))
   for (const messagesMax of [100, 1_000_000]) {
     const topic = `${name}-${messagesMax}`

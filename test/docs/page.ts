@@ -1,18 +1,18 @@
 /**
- * The TypeScript of a page, as programs that run.
+ * Extracts the TypeScript code of a documentation page as runnable programs.
  *
- * - All ```ts blocks of a page are one program, from top to bottom: a later
- *   block uses what an earlier one made, and may repeat its imports.
- * - A block that begins with a comment that is a file name (`// app.ts`) is a
- *   file of its own, which the others can import.
- * - `console.log(…) // text` says what is printed.
+ * - All ```ts blocks of a page form one program, from top to bottom. A later block can use the declarations of an
+ *   earlier block, and may repeat its imports.
+ * - A block that begins with a file name in a comment (`// app.ts`) is a separate file, which the other blocks can
+ *   import.
+ * - In `console.log(…) // text`, the comment is the expected output.
  *
- * Lines keep their numbers, so that an error names the line of the page.
+ * Line numbers are preserved, so an error refers to the correct line of the page.
  */
 export interface Program {
   readonly file: string
   readonly text: string
-  /** The lines that the page says it prints. */
+  /** The lines that the program is expected to print, according to the page. */
   readonly prints: readonly string[]
 }
 
@@ -43,7 +43,10 @@ export function programsOf(markdown: string): Program[] {
   }))
 }
 
-/** Blocks repeat imports for readers who begin there; a program may have each name once. */
+/**
+ * Removes repeated imports. Code blocks repeat imports for people who start reading in the middle of a page, but a
+ * program may import each name only once.
+ */
 function withoutRepeatedImports(lines: readonly string[]): string[] {
   const seen = new Set<string>()
   return lines.map((line) => {

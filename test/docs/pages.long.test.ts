@@ -1,4 +1,4 @@
-/** What a page shows compiles in a new project, runs, and prints what the page says. */
+/** Checks that the code on each documentation page compiles in a new project, runs, and prints the output that the page shows. */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import path from 'node:path'
 import {
@@ -13,7 +13,10 @@ import { type Node, startNode } from '../cli/headrace.ts'
 import { newDatabase, newVirtualHost } from '../support/shared-servers.ts'
 import { type CompiledPage, compile, run } from './run.ts'
 
-/** Each page, with the environment variables in which its programs look for servers; 'app' is the app.ts of the page. */
+/**
+ * For each page, the environment variables that its programs need, and the kind of server whose URL each variable
+ * holds. The kind 'app' is a node that runs the page's `app.ts`.
+ */
 const pages: Readonly<Record<string, Readonly<Record<string, ServerKind | 'etcd' | 'app'>>>> = {
   'README.md': {},
   'docs/start/project.md': { DATABASE_URL: 'postgres' },
@@ -41,7 +44,10 @@ afterAll(async () => {
   await Promise.all(started.map((server) => server.stop()))
 })
 
-/** The address of a server, or of a place on a shared one, that nobody else uses. */
+/**
+ * Returns a URL that no other test uses. The URL refers either to a new server, or to a new database or virtual host on
+ * a shared server.
+ */
 async function addressOf(kind: ServerKind | 'etcd' | 'app', folder: string): Promise<string> {
   if (kind === 'app') {
     const node = await startNode(path.join(folder, 'app.ts'), path.join(folder, 'data'))

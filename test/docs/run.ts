@@ -1,4 +1,4 @@
-/** Compiles the programs of pages, as a new TypeScript project does, and runs them on the build. */
+/** Compiles the code of documentation pages with the settings of a new TypeScript project, and runs that code against the built package. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -8,7 +8,7 @@ import ts from 'typescript'
 import { root } from '../structure/tree.ts'
 import { type Program, programsOf } from './page.ts'
 
-/** What `tsc --init` writes, with the types of Node as it advises. */
+/** The compiler options that `tsc --init` generates, plus the Node.js types that it recommends. */
 export const newProjectOptions: ts.CompilerOptions = {
   module: ts.ModuleKind.NodeNext,
   target: ts.ScriptTarget.ES2023,
@@ -31,7 +31,7 @@ export interface CompiledPage {
   readonly folder: string
 }
 
-/** One compiler for all pages: most of its time goes to the types that they share. */
+/** Compiles all pages as one TypeScript program, because most of the compile time is spent on the types that the pages share. */
 export function compile(pages: readonly string[]): Map<string, CompiledPage> {
   const compiled = new Map(pages.map((page) => [page, write(page)] as const))
   const files = [...compiled.values()].flatMap(({ folder, programs }) => programs.map(({ file }) => path.join(folder, file)))
@@ -51,7 +51,10 @@ export function compile(pages: readonly string[]): Map<string, CompiledPage> {
   )
 }
 
-/** Inside of the repository, so that `headrace` and its peers are found by their names. */
+/**
+ * Writes the programs of a page to a folder inside the repository, so that `headrace` and its peer dependencies can be
+ * imported by name.
+ */
 function write(page: string): Omit<CompiledPage, 'errors'> {
   const folder = path.join(root, '.cache/docs', path.basename(page, '.md'))
   rmSync(folder, { recursive: true, force: true })
@@ -67,13 +70,14 @@ function formatDiagnostic(page: string, { file, start, messageText }: ts.Diagnos
 }
 
 /**
- * Runs one program of a page and returns what it printed. It is over when it ran to its end and printed
- * as many lines as the page says; what still listens then is ended.
+ * Runs one program of a page, and returns the lines that it printed. The program is finished when it has reached its
+ * last line and has printed as many lines as the page shows. The process is then terminated, even if a server is still
+ * listening.
  */
 export async function run(folder: string, program: Program, environment: Readonly<Record<string, string>>): Promise<string[]> {
   const child = spawn(process.execPath, [program.file.replace(/\.ts$/, '.js')], {
     cwd: folder,
-    // Whatever listens takes a free port.
+    // Port 0 makes any server in the program listen on a free port.
     env: { ...process.env, PORT: '0', OPERATIONS_PORT: '0', ...environment },
     stdio: ['ignore', 'pipe', 'pipe'],
     timeout: runMsMax,

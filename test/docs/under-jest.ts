@@ -1,6 +1,7 @@
 /**
- * Tests that Jest runs, in the project of `nestjs.long.test.ts`. Jest runs code in a realm of its own: errors and
- * objects that come from Node or from SQLite are no instances of the classes that Headrace sees there.
+ * Tests that run under Jest, in the project that `nestjs.long.test.ts` creates. Jest runs code in a separate JavaScript
+ * realm. There, errors and objects that come from Node.js or SQLite are not instances of the global classes that
+ * Headrace sees.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -17,7 +18,7 @@ import { createTestApp, type TestApp } from 'headrace/testing'
 import { createHttpClient, createOrchestrator, defineSaga, httpStep, StepRefused } from 'headrace/transaction'
 import { z } from 'zod'
 
-// The globals of Jest, which are those of Vitest as far as this file goes.
+// Declare Jest's globals with Vitest's types, which are the same for everything that this file uses.
 declare const { afterEach, beforeEach, expect, test }: typeof import('vitest')
 
 const schema =
@@ -47,7 +48,7 @@ let folder: string
 let app: TestApp
 const opened: { close(): unknown }[] = []
 
-/** Also when the test fails: Jest does not end while anything is open. */
+/** Closes the resource after the test, even if the test fails. Jest does not exit while a resource is open. */
 function closedAfter<T extends { close(): unknown }>(thing: T): T {
   opened.unshift(thing)
   return thing

@@ -10,7 +10,7 @@ import { headrace, onlyDocument, post, spawnHeadrace, startNode } from '../cli/h
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { asRoot, isRoot, modeOf, modesIn, nobody, notPrivateIn, useUmask } from './modes.ts'
 
-/** With a query, so that a reader loads it too. */
+/** Writes a test app and returns its path. The app has a query, so that the reader process also loads it. */
 function appFile(more = ''): string {
   const file = join(temporaryFolder(), 'app.ts')
   writeFileSync(
@@ -27,7 +27,10 @@ function appFile(more = ''): string {
   return file
 }
 
-/** Where the processes of a node meet: the folder of the signs that its first process has open. */
+/**
+ * Returns the folder that the processes of a node use to communicate. The folder is found through the batch heartbeat
+ * file, which the node's main process has open.
+ */
 function meetingFolder(pid: number | undefined): string {
   const file = readdirSync(`/proc/${pid}/fd`)
     .map((number) => `/proc/${pid}/fd/${number}`)
@@ -49,7 +52,7 @@ describe('whatever Headrace makes', () => {
       code: 0,
       stderr: expect.not.stringContaining('chmod'),
     })
-    // A backup of an earlier version, or one that was unpacked.
+    // Simulate a backup file that other users can read, as created by an earlier version or unpacked from an archive.
     const copy = at('backups', 'monday', 'stock.sqlite')
     expect(modeOf(copy)).toBe('600')
     chmodSync(copy, 0o644)
@@ -91,7 +94,7 @@ describe('whatever Headrace makes', () => {
         { owner: '600', reader: '600', batch: '600', check: '600', queries: '600' },
       ])
     }
-    // jiti writes the compiled code, with modes of its own: the folder keeps it private.
+    // jiti sets its own file modes on the compiled code, so only the mode of the folder keeps that code private.
     const cache = `headrace-compiled-${process.geteuid?.()}`
     expect([readdirSync(temporary), modeOf(join(temporary, cache))]).toEqual([[cache], '700'])
     expect(readdirSync(join(temporary, cache))).toHaveLength(1)
@@ -127,7 +130,7 @@ describe('whatever Headrace makes', () => {
 describe('the operator', () => {
   it.runIf(isRoot)(asRoot('is told to run a command as the user who owns the files'), () => {
     const data = temporaryFolder()
-    // It becomes the other user when it is loaded, wherever the package lies.
+    // The program switches to the other user only after its import, because that user may be unable to read the package's folder.
     const program = `const { requireReadableData } = await import(${JSON.stringify(new URL('../../dist/cli/shell/file-permissions.js', import.meta.url).href)})
       process.setuid(${nobody})
       try { requireReadableData(process.argv[1]) } catch ({ code, message }) { console.log(code, message) }`

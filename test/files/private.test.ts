@@ -43,7 +43,7 @@ async function run(dataDir?: string): Promise<void> {
   await app.stop()
 }
 
-/** A data directory with the modes that an earlier version gave it under umask 022. */
+/** Creates a data directory that other users can read, with the modes that an earlier version set under umask 022. */
 async function leftOpen(data = join(temporaryFolder(), 'data')): Promise<string> {
   await run(data)
   chmodSync(data, 0o755)
@@ -58,14 +58,14 @@ function inNewFolder(): string {
   return process.cwd()
 }
 
-/** A folder that another user can reach, and has. */
+/** Creates a temporary folder that the given user owns and can access. */
 function folderOf(user: number): string {
   const folder = temporaryFolder()
   chownSync(folder, user, user)
   return folder
 }
 
-/** Locks whose client listens for its turn. */
+/** Acquires a lock with a wait time, which makes the lock client listen on a wake-up socket in the folder `<file>-wake`. */
 async function waiting(file: string): Promise<void> {
   const locks = createLocks(sqliteLocks({ file }))
   afterTest(() => locks.close())
@@ -270,7 +270,7 @@ describe.runIf(isRoot)(asRoot('beside other users'), () => {
     chmodSync(file, 0o640)
     publishFile(file, 'second')
     expect([modeOf(file), statSync(file).gid]).toEqual(['640', 33])
-    // This user cannot give it to that group.
+    // This user is not allowed to assign the new file to group 33, so the file must fall back to mode 644.
     await asUser(nobody, nobody, () => publishFile(file, 'third'))
     expect([modeOf(file), readFileSync(file, 'utf8'), existsSync(`${file}.new`)]).toEqual(['644', 'third', false])
   })

@@ -1,4 +1,7 @@
-/** Collects the files of `cases.ts` without running them, and checks that no case is missing, sampled or skipped. */
+/**
+ * Lists the tests in the files that `cases.ts` refers to, without running them. Checks that no test in `cases.ts` is
+ * missing, skipped, or run only as part of a sample.
+ */
 import { execFile } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import path from 'node:path'
@@ -16,7 +19,7 @@ import { brokerSkipSuffix } from '../support/java-brokers.ts'
 import { type FixedCase, fixedCases, type Requirement } from './cases.ts'
 
 const kafkaSkipped = await brokerSkipSuffix(javaMissing(kafkaArtifacts) ?? programMissing('kcat'), kafkaArtifacts)
-/** The tests of Kafka run on the Node.js that `npm run test:kafka` uses. */
+/** The Kafka tests run with the same Node.js binary that `npm run test:kafka` uses. */
 const kafkaNode = kafkaSkipped === '' ? nodeForKafka() : null
 
 const isMet: Readonly<Record<Requirement, boolean>> = {
@@ -30,7 +33,10 @@ const isMet: Readonly<Record<Requirement, boolean>> = {
   'strace': whyNoStrace() === null,
 }
 
-/** Returns the cases that a run without sampled cases would not execute. `vitest list` omits skipped tests. */
+/**
+ * Returns the cases that would not run if all sampled tests were left out. Skipped cases are included, because
+ * `vitest list` omits skipped tests.
+ */
 async function notCollected(node: string, cases: readonly FixedCase[]): Promise<FixedCase[]> {
   const list = path.join(temporaryFolder(), 'list.json')
   const files = new Set(cases.map(({ file }) => file))

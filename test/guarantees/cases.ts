@@ -1,19 +1,20 @@
 /**
- * The tests that prove each row of docs/concepts/guarantees.md on every commit. A test in this table must not be sampled.
- * `page.test.ts` compares the table with the page, and `cases.long.test.ts` checks that each test exists and runs.
+ * Lists the tests that prove each guarantee in docs/concepts/guarantees.md. These tests must run on every commit, so
+ * they must not be part of a sample. `page.test.ts` compares this list with the page, and `cases.long.test.ts` checks
+ * that each test exists and runs.
  */
 
-/** What a test needs besides Node.js. Without it, the test is skipped. */
+/** A server or capability that a test needs besides Node.js. If the requirement is not met, the test is skipped. */
 export type Requirement = 'postgres' | 'mariadb' | 'rabbitmq' | 'kafka' | 'rocketmq' | 'small disk' | 'power cut' | 'strace'
 
 export interface FixedCase {
   readonly file: string
-  /** The names of the test's groups and its own name, joined with ' > '. */
+  /** The names of the test's `describe` blocks and of the test itself, joined with ' > '. */
   readonly name: string
   readonly needs?: readonly Requirement[]
 }
 
-/** The keys are the texts of the page's first column, in the page's order. */
+/** The tests for each guarantee. The keys are the texts in the first column of the guarantees page, in the same order as on the page. */
 export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   'The node is killed at any moment.': [
     {

@@ -1,12 +1,14 @@
 /**
- * A process that works on a home as an owner does, until it is killed, and says
- * what is safe: 'decided N' once a batch with the command N has committed, and
- * 'kept N' once home keeps it. Every third command is kept first, and decided later.
- * On PostgreSQL, every other batch sends its writes with the commit, as a batch of table commands does.
+ * A child process that writes to home as an owner does, until the process is killed. It prints a line for each durable
+ * write: 'decided N' once a batch with command N has committed, and 'kept N' once home has stored command N as a
+ * waiting command.
+ *
+ * Every third command is stored first and applied later. On PostgreSQL, every other batch sends its writes together
+ * with the commit, as a batch of table commands does.
  */
 import { writeSync } from 'node:fs'
 
-// `dataDir` is a folder, or the url of a PostgreSQL database that is home.
+// `dataDir` is either a folder or the URL of a PostgreSQL database that is used as home.
 const { dist, dataDir, names, schema, until } = JSON.parse(process.argv[2])
 const { openHome } = await import(`${dist}/home/open.js`)
 const { sqlite } = await import(`${dist}/entries/sqlite.js`)

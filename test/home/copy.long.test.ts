@@ -1,4 +1,7 @@
-/** How a backup and a restore reach the disk: in small pieces beside an app, and before they say that they are done. */
+/**
+ * Tests how a backup and a restore write to disk. A backup of a running app writes in small chunks, and both commands
+ * sync their files before they report success.
+ */
 import { execFile } from 'node:child_process'
 import { cpSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -15,7 +18,7 @@ describe.skipIf(why !== null)(`a power cut${skipSuffix(why)}`, () => {
   test('takes neither a backup nor a restore', async ({ onTestFinished }) => {
     const disk = new Disk(onTestFinished)
     const [copy, restored] = [join(disk.folder, 'backup'), join(disk.folder, 'data')]
-    /** Runs the command in a process of its own, which leaves no file of the disk open, and cuts the power when it is done. */
+    /** Runs the CLI command in a separate process, so that no file on the disk stays open. Cuts the power when the command has finished. */
     const thenCut = async (...command: string[]): Promise<void> => {
       const powerOff = await disk.switch()
       const { code, stderr } = await headrace(command)
@@ -28,7 +31,7 @@ describe.skipIf(why !== null)(`a power cut${skipSuffix(why)}`, () => {
     await put(home, names, 1)
     await thenCut('backup', copy, '--data', dataDir)
 
-    // Over newer files with logs, which must not come back.
+    // Restore over newer database files that have write-ahead logs. The newer data must not reappear after the power cut.
     for (const number of [2, 3]) await put(home, names, number)
     cpSync(dataDir, restored, { recursive: true, filter: (path) => !path.endsWith('.lock') })
     await thenCut('restore', copy, '--data', restored, '--replace')
@@ -42,7 +45,8 @@ describe.skipIf(why !== null)(`a power cut${skipSuffix(why)}`, () => {
 const whyNoTrace = whyNoStrace()
 
 describe.skipIf(whyNoTrace !== null)(`a backup beside an app${skipSuffix(whyNoTrace)}`, () => {
-  // The file is read, and its copy is written; that is summed through the cache if it can stay there for the check.
+  // Two passes always bypass the page cache: reading the file and writing its copy. Computing the checksum of the copy is a third
+  // such pass, unless the copy fits in the cache, where the integrity check can reuse it.
   test.for([
     { freeBytes: 1e9, inContainer: 1e9, passes: 2 },
     { freeBytes: 1e7, inContainer: 1e9, passes: 3 },
@@ -66,7 +70,7 @@ describe.skipIf(whyNoTrace !== null)(`a backup beside an app${skipSuffix(whyNoTr
       const uncached = calls.filter((call) => /O_DIRECT\b/.test(call))
       expect(uncached).toHaveLength(passes)
       const steps = calls.filter((call) => /left\.sqlite>, .*, 262144, \d+\) += 262144$/.test(call))
-      // A file system may refuse that.
+      // Some file systems refuse `O_DIRECT` with EINVAL.
       if (!uncached.join().includes('EINVAL')) expect(steps.length).toBeGreaterThanOrEqual(passes * Math.floor(8e6 / 262_144))
       expect(calls).toContainEqual(expect.stringMatching(/setpriority\(PRIO_PROCESS, 0, 1\d/))
       expect((await run('sha256sum', ['-c', 'SHA256SUMS'], { cwd: copy })).stdout).toBe('left.sqlite: OK\n')

@@ -1,4 +1,4 @@
-/** A backup that is killed has made none, and a restore leaves the old files or the new ones. */
+/** Tests that a killed backup leaves no backup, and that a killed restore leaves either all old files or all new files. */
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -11,7 +11,7 @@ const names = ['left', 'right'] as const
 const old = ['id-1']
 const all = ['id-1', 'id-2']
 
-/** An app with two commands, and a backup of the time when it had one. */
+/** Creates an app that has applied two commands, and a backup that was taken after the first command. */
 async function backedUp(): Promise<{ readonly dataDir: string; readonly copy: string }> {
   const dataDir = newFolder()
   const copy = join(newFolder(), 'backup')

@@ -1,4 +1,7 @@
-/** Whatever moment its process is killed at, or its disk loses power at: home keeps what it said, and nothing is half-done. */
+/**
+ * Tests that home keeps every acknowledged write and applies no batch partially, whenever its process is killed or its
+ * disk loses power.
+ */
 import { spawn } from 'node:child_process'
 import { cpSync } from 'node:fs'
 import { createInterface } from 'node:readline'
@@ -30,7 +33,7 @@ const postgresSchema = `
   create or replace trigger see after insert on item for each row execute function see();`
 const child = fileURLToPath(new URL('child.mjs', import.meta.url))
 
-/** What the processes on one data directory have said is safe. */
+/** The numbers of the commands that the child processes on one data directory have reported as durable. */
 interface Acknowledged {
   readonly decided: Set<number>
   readonly kept: Set<number>
@@ -39,13 +42,13 @@ interface Acknowledged {
 interface Run {
   readonly crashAt?: string
   readonly until?: number
-  /** Ends the process after so many lines. */
+  /** The number of output lines after which the process is killed. */
   readonly afterLines?: number
-  /** Cuts the power of the disk first. */
+  /** Cuts the power to the disk. It is called before the process is killed. */
   readonly powerOff?: () => Promise<void>
 }
 
-/** Runs the process until it ends. True when it closed its home. */
+/** Runs the child process until it exits. Returns true if the process closed home cleanly. */
 async function run(dataDir: string, names: readonly string[], acknowledged: Acknowledged, options: Run): Promise<boolean> {
   const { crashAt, until = 10_000, afterLines = Number.POSITIVE_INFINITY, powerOff } = options
   const running = spawn(process.execPath, [child, JSON.stringify({ dist: builtDist, dataDir, names, schema, until })], {
@@ -61,7 +64,8 @@ async function run(dataDir: string, names: readonly string[], acknowledged: Ackn
   let closed = false
   let cut: Promise<void> | null = null
   for await (const line of createInterface({ input: running.stdout })) {
-    // While ext4 shuts down, a sync that is under way may succeed although its metadata is lost: nobody hears of it.
+    // Ignore the output once the power cut has started. While ext4 shuts down, a sync in progress may succeed although its
+    // metadata is lost. After a real power cut, no client would receive that acknowledgement.
     if (cut !== null) continue
     const [what, number] = line.split(' ')
     if (what === 'decided' || what === 'kept') acknowledged[what].add(Number(number))
@@ -77,7 +81,7 @@ async function run(dataDir: string, names: readonly string[], acknowledged: Ackn
   return closed
 }
 
-/** Opens home as the next owner does, and finds what is wrong with it. */
+/** Opens home as the next owner would, and returns a list of all lost or inconsistent data. */
 async function findings(dataDir: string, names: readonly string[], { decided, kept }: Acknowledged): Promise<string[]> {
   const options = {
     app: 'crash',
@@ -121,7 +125,7 @@ async function findings(dataDir: string, names: readonly string[], { decided, ke
 const noneAcknowledged = (): Acknowledged => ({ decided: new Set(), kept: new Set() })
 const sets = [['left'], ['left', 'middle', 'right']] as const
 
-/** An empty home in PostgreSQL. */
+/** Creates an empty PostgreSQL database to use as home, and returns its URL. */
 async function newPostgres(): Promise<string> {
   const url = await newDatabase('postgres')
   const participant = await postgres('left', { url, schema: postgresSchema }).connect()
@@ -173,7 +177,8 @@ describe.each(sets.map((names) => ({ names })))('home in $names', ({ names }) =>
   test.for(sampled(ofWork, 2))('keeps its word when its process is killed at %s', async (place, { onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
     const acknowledged = noneAcknowledged()
-    // Files are brought to disk once, at the end, unless there is much to redo.
+    // The database files are synced only once, at the close, unless the redo log grows large. So the process reaches
+    // `checkpoint.before-drop` only once.
     for (const visit of place === 'checkpoint.before-drop' ? [1, 1] : [1, 5]) {
       const closed = await run(dataDir, names, acknowledged, { crashAt: `${place}:${visit}`, until: acknowledged.decided.size + 60 })
       expect(closed).toBe(false)
@@ -214,7 +219,8 @@ describe.skipIf(why !== null)(`a power cut${skipSuffix(why)}`, () => {
       const powerOff = await disk.switch()
       await run(disk.folder, names, acknowledged, { afterLines: random.between(2, 150), powerOff })
       disk.powerOn()
-      // The driver closes a file when its statements are collected, and the disk could not be taken off before.
+      // Check a copy of the files. The SQLite driver closes a file only when its statements are garbage-collected, and the disk
+      // cannot be unmounted while a file is open.
       const copy = temporaryFolder(onTestFinished)
       cpSync(disk.folder, copy, { recursive: true })
       expect(await findings(copy, names, acknowledged), `with HEADRACE_SEED=${seed}, cut ${cut + 1}`).toEqual([])

@@ -1,4 +1,7 @@
-/** A home in PostgreSQL whose server has no disk space left: what is answered is there, and it goes on once there is space. */
+/**
+ * Tests a home in PostgreSQL whose server runs out of disk space. Every acknowledged write must be stored, and writes
+ * must resume once space is available.
+ */
 import { tmpdir } from 'node:os'
 import { describe, expect, test, vi } from 'vitest'
 import { entryOf, outcomeOf, recordOf } from '../../src/home/test-support/harness.ts'
@@ -45,7 +48,7 @@ describe.skipIf(why !== null)(`a server with a small disk${skipSuffix(why)}`, ()
     const free = fill(server.directory, 0)
     for (let refused = 0; refused < 5; ) if (!(await put())) refused += 1
     free()
-    // It may have given up without room for its log.
+    // Restart the server, because it may have shut down when it had no space for its write-ahead log.
     await server.kill('SIGKILL')
     await server.restart()
     await expect.poll(put, { timeout: 20_000 }).toBe(true)

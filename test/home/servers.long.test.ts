@@ -1,4 +1,7 @@
-/** Home keeps its promises with databases on a real PostgreSQL and a real MariaDB beside it, and with a file of the app as well. */
+/**
+ * Runs the conformance suite of home for an app with databases on real PostgreSQL and MariaDB servers, both with and
+ * without an additional SQLite file.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -22,7 +25,7 @@ const schema = `
 const missing = serverMissing('postgres') ?? serverMissing('mariadb')
 
 describe.skipIf(missing !== null)(`over servers${missing === null ? '' : ` (${missing})`}`, () => {
-  /** New databases with Headrace's tables and those of the suite. */
+  /** Creates new databases that contain Headrace's tables and the tables of the test suite. */
   async function newDatabases(): Promise<ParticipantHandle[]> {
     const databases = [
       postgres('left', { url: await newDatabase('postgres'), schema }),
@@ -36,7 +39,7 @@ describe.skipIf(missing !== null)(`over servers${missing === null ? '' : ` (${mi
     return databases
   }
 
-  /** `file`: the name of a SQLite file of the app, which is home then; null for an app without one. */
+  /** `file` is the name of the app's SQLite database, which is then used as home. It is null if the app has no SQLite database. */
   const withServers = (file: string | null): HomeHarness => ({
     databases: ['left', 'right', ...(file === null ? [] : [file])],
     async create() {

@@ -1,4 +1,7 @@
-/** What strangers send: each gets a stable code, a message that says what to do, and nothing is taken. */
+/**
+ * Tests invalid requests from untrusted clients. Each request gets a stable error code and a message that says what to
+ * do, and no command is accepted.
+ */
 import { gzipSync } from 'node:zlib'
 import { request } from 'node:http'
 import { describe, expect, test } from 'vitest'
@@ -71,7 +74,7 @@ describe('a body', () => {
 
   test('that is compressed is refused by its name', async () => {
     const { url } = await startShop()
-    // Compressed bodies as well, whether they are one command or many.
+    // A compressed body is refused both for a single command and for a bulk request.
     for (const type of ['application/json', 'application/x-ndjson']) {
       const headers = { ...key, 'content-type': type, 'content-encoding': 'gzip' }
       const body = gzipSync('{"id":"1","input":{"sku":"a"}}')
@@ -206,7 +209,7 @@ test('garbage behind whole requests on one connection is refused after their ans
   send('echo.any', 'second', 2)
   client.send('garbage\r\n\r\n')
   await gates.reached('g')
-  // Node complains again of what comes behind.
+  // Node.js emits another 'clientError' event for each further piece of data.
   client.send('more of it\r\n\r\n')
   await call(`${url}/livez`)
   expect(client.received).toBe('')

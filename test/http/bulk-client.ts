@@ -1,4 +1,4 @@
-/** Sends bulk requests, and serves a shop that tells what it was asked to take. */
+/** Test helpers that send bulk requests, and that serve a shop app which records the commands submitted to it. */
 import type { App } from '../../src/index.ts'
 import type { Link } from '../../src/link/contract.ts'
 import type { CreateServerOptions } from '../../src/edge/index.ts'
@@ -37,7 +37,7 @@ export async function gaugeOf(url: string, name: string): Promise<number> {
   return Number(new RegExp(`^${name} (\\d+)$`, 'm').exec(text)?.[1])
 }
 
-/** Serves a shop that counts what its link is asked to take. */
+/** Serves the shop app, and records in `taken` the id of every command that is submitted to the app. */
 export async function countingShop(
   options: {
     readonly app?: Parameters<typeof shop>[0]

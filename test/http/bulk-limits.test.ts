@@ -1,4 +1,4 @@
-/** POST /commands/:name with application/x-ndjson: what bounds it, and how it ends early. */
+/** Tests the limits of bulk requests (POST /commands/:name with application/x-ndjson), and the cases in which such a request ends early. */
 import { describe, expect, test, vi } from 'vitest'
 import type { Caller } from '../../src/link/contract.ts'
 import { pause } from '../../src/std/async/backoff.ts'
@@ -44,7 +44,7 @@ describe('back-pressure', () => {
     const client = await rawClient(url)
     client.socket.pause()
     client.send(postHead('/commands/echo.any', { ...ndjson, 'transfer-encoding': 'chunked' }))
-    // More than the buffers of the system hold.
+    // These lines contain more data than the socket buffers of the operating system can hold.
     const lines = 1_500
     for (let n = 0; n < lines; n++) client.send(chunk(`{"id":"k${n}","input":"${'x'.repeat(20_000)}"}\n`))
     await client.closed
@@ -133,7 +133,7 @@ describe('limits of size and time', () => {
     client.send(postHead('/commands/echo.any', { ...ndjson, 'transfer-encoding': 'chunked' }))
     client.send(chunk('{"id":"a","input":1}\n'))
     await client.until(/"id":"a"/)
-    // An ordinary request that began later is given up, so the bulk request is past the limit too.
+    // Wait until an ordinary request that started later has timed out. The bulk request is then older than the timeout too.
     slow.send(postHead('/commands/echo.any', { 'content-type': 'application/json', 'content-length': '9', 'idempotency-key': 'k' }))
     await slow.until(/request-timeout/)
     client.send(chunk('{"id":"b","input":2}\n'))
@@ -208,7 +208,7 @@ describe('limits of size and time', () => {
     const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + 50_000)
     afterTest(() => clock.mockRestore())
     await persistRequested.promise
-    // Longer than between two looks at the lines.
+    // Wait longer than the interval at which the server checks the deadlines of the lines.
     await pause(350)
     caller.kept()
     expect((await pendingResponse).lines).toMatchObject([{ id: 'a', status: 'pending' }])

@@ -1,4 +1,4 @@
-/** POST /commands/:name with application/x-ndjson: what is answered. */
+/** Tests the responses to bulk requests (POST /commands/:name with application/x-ndjson). */
 import { describe, expect, test } from 'vitest'
 import { HeadraceError } from '../../src/index.ts'
 import { bulk, countingShop, ndjson } from './bulk-client.ts'

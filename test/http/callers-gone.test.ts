@@ -25,7 +25,7 @@ describe.each([
       whole(ndjson, lines),
       `${postHead('/commands/echo.any', { ...ndjson, 'content-length': '1000' })}{"id":"c","input":3}\n`,
       whole({ 'content-type': 'application/json', 'idempotency-key': 'd' }, '4'),
-      // A repeat waits for the command that is stored under its id.
+      // This request repeats the id 'a', so it waits for the command that is already stored under that id.
       whole({ 'content-type': 'application/json', 'idempotency-key': 'a' }, '1'),
     ]
     const clients = await Promise.all(requests.map(() => rawClient(url)))

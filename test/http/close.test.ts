@@ -1,4 +1,4 @@
-/** The life of a server: start, graceful close, and what it does when it cannot. */
+/** Tests the lifecycle of the HTTP server: startup, graceful shutdown, and failures during both. */
 import { createServer as createTcpServer } from 'node:net'
 import { once } from 'node:events'
 import { describe, expect, test, vi } from 'vitest'
@@ -29,7 +29,7 @@ describe('closing', () => {
 
   test('refuses at once what comes after it began, and says it on /readyz', async () => {
     const { url, server, gates } = await startShop()
-    // Both connections have begun a request, so they are not idle.
+    // Both connections start a request, so that the server does not close them as idle.
     const command = await rawClient(url)
     const ready = await rawClient(url)
     const body = '{"gate":"late"}'
@@ -125,7 +125,7 @@ describe('closing', () => {
     client.send('GET /queries/stock.left?sku=a HTTP/1.1\r\nhost: a\r\n\r\n')
     await once(client.socket, 'data')
     client.socket.pause().on('end', () => client.socket.end())
-    // However busy the machine is, the client is in time.
+    // Freeze the clock, so that the client cannot time out on a busy machine.
     const clock = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
     afterTest(() => clock.mockRestore())
     const closing = server.close()

@@ -1,4 +1,4 @@
-/** A line for each command in the log, for whoever asks for the level 'debug'. */
+/** Tests that the server logs one line for each command when the log level is 'debug'. */
 import { fastify as createFastify } from 'fastify'
 import { expect, test } from 'vitest'
 import { createConsoleLog } from '../../src/cli/start/console-log.ts'

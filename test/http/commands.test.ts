@@ -1,4 +1,4 @@
-/** POST /commands/:name with one document. */
+/** Tests POST /commands/:name with a single JSON document as the body. */
 import { describe, expect, test } from 'vitest'
 import { blockEcho, call, post, shop, startShop } from './fixture.ts'
 import { afterTest, Gates, temporaryFolder } from '../support/apps.ts'
@@ -83,7 +83,7 @@ describe('a repeated Idempotency-Key', () => {
     const waiting = post(`${url}/commands/gate.pass`, { gate: 'g' }, { 'idempotency-key': 'k1' })
     await gates.reached('g')
     const inFlight = post(`${url}/commands/gate.pass`, { gate: 'other' }, { 'idempotency-key': 'k1' })
-    // A whole round trip later it waits behind the first one.
+    // After one full round trip to the server, the second request is queued behind the first request.
     await call(`${url}/livez`)
     gates.open('g')
     await waiting
@@ -194,7 +194,7 @@ describe('Prefer', () => {
       },
     )
     await persistRequested
-    // A whole round trip later, there is still no answer.
+    // The request still has no response after one full round trip to the server.
     await call(`${server.url}/livez`)
     expect(hasResponded).toBe(false)
     releaseNotice()

@@ -1,4 +1,7 @@
-/** A real app on real SQLite files in a temporary folder, served on a free port of the loopback address. */
+/**
+ * The shop app that the HTTP tests use. It runs on real SQLite files in a temporary folder, and is served on a free
+ * port of the loopback address.
+ */
 import { z } from 'zod'
 import { sqlite } from '../../src/entries/sqlite.ts'
 import { type App, type AppOptions, accept, command, defineApp, type IdentifyOptions, query, type Rates, reject } from '../../src/index.ts'
@@ -120,7 +123,10 @@ export async function startShop({
   return { app, server, url: server.url, gates }
 }
 
-/** Blocks the key of `echo.any` by a dead letter until the returned function is called: commands sent meanwhile are kept, and have no outcome. */
+/**
+ * Blocks the key of `echo.any` with a dead letter until the returned function is called. Commands that are sent in the
+ * meantime are stored, but get no outcome.
+ */
 export async function blockEcho({ url, app }: Pick<Shop, 'url' | 'app'>): Promise<() => Promise<void>> {
   const { json } = await post(`${url}/commands/echo.jam`, 1, { 'idempotency-key': 'jam' })
   return () => app.deadLetters.drop(Number(json['position']))

@@ -1,4 +1,7 @@
-/** Who is calling: told by the app, the same on every route, and never by the client. */
+/**
+ * Tests how callers are identified. The app determines the identity, in the same way on every route. A client can never
+ * choose its own identity.
+ */
 import { connect } from 'node:net'
 import { fastify as createFastify } from 'fastify'
 import { describe, expect, test } from 'vitest'
@@ -16,7 +19,10 @@ import { serve } from './path-selection.ts'
 
 const user = z.object({ id: z.string(), admin: z.boolean().default(false) })
 
-/** Knows callers by a token; some tokens are answered as no app should. */
+/**
+ * Identifies a caller by the token in the Authorization header. Some tokens deliberately make this check throw, hang or
+ * return an invalid result.
+ */
 const check: IdentifyOptions['check'] = ({ headers: { authorization: token } }) => {
   if (token === undefined) return null
   if (token === 'banned') return reject('banned', 'You have posted too much.')
@@ -74,7 +80,10 @@ function notes(identify: Partial<IdentifyOptions> = {}, limits: AppOptions = {})
   })
 }
 
-/** In the process of the server, or behind a link, as `headrace start` has it. */
+/**
+ * The two ways to serve an app: in the server's own process, or in a separate process that the server reaches over a
+ * link, as with `headrace start`.
+ */
 const places = {
   'an app in the process of the server': async (app: App): Promise<string> => {
     const server = await serve(app, { port: 0, logLevel: 'silent' })
@@ -88,7 +97,10 @@ const places = {
   },
 }
 
-/** An edge whose app is in another process, which it reaches once `open` is called. */
+/**
+ * Starts an edge that reaches the app over a socket, as if the app were in another process. The app is unreachable
+ * until `open` is called.
+ */
 async function edgeOf(app: App, options: CreateServerOptions = {}): Promise<{ url: string; open: () => Promise<void> }> {
   afterTest(() => app.stop())
   await app.start()
@@ -118,7 +130,7 @@ async function edgeOf(app: App, options: CreateServerOptions = {}): Promise<{ ur
 const lines = (url: string, name: string, body: string, headers: Record<string, string>): Promise<TestResponse> =>
   call(`${url}/commands/${name}`, { method: 'POST', headers: { 'content-type': 'application/x-ndjson', ...headers }, body })
 
-/** The same question on every route that knows its caller. */
+/** Sends a request with the same headers to every route that identifies its caller. */
 const callAllRoutes = (url: string, headers: Record<string, string>): Promise<TestResponse[]> =>
   Promise.all([
     post(`${url}/commands/who.sends`, 1, { 'idempotency-key': 'k', ...headers }),
@@ -153,7 +165,7 @@ describe.each(Object.entries(places))('%s', (_place, start) => {
       expect((await see('ann')).text).toContain('"author":"ann"')
       expect((await see('eve')).json).toMatchObject({ status: 404, code: 'outcome-missing' })
     }
-    // Cached, for each caller alone, and dropped by what the caller does.
+    // The query result is cached separately for each caller, and is invalidated by that caller's commands.
     const mine = async (authorization: string): Promise<string> =>
       (await call(`${url}/queries/note.mine`, { headers: { authorization } })).text
     expect([await mine('ann'), await mine('eve')]).toEqual(['1', '0'])
@@ -189,7 +201,7 @@ describe.each(Object.entries(places))('%s', (_place, start) => {
     const wipe = (authorization: string, input: unknown): Promise<TestResponse> =>
       post(`${url}/commands/note.wipe`, input, { 'idempotency-key': authorization, authorization })
     expect((await wipe('root', { all: true })).json).toMatchObject({ status: 'committed' })
-    // Nor is anybody else told what would be wrong with the input.
+    // A caller without permission does not learn that the input is invalid either.
     expect((await wipe('ann', {})).json).toMatchObject({ status: 403, code: 'caller-refused' })
     expect((await wipe('guest', {})).json).toMatchObject({ status: 401, code: 'caller-unknown' })
     expect((await call(`${url}/queries/note.mine`, { headers: { authorization: 'guest' } })).json).toMatchObject({ code: 'caller-unknown' })
@@ -273,7 +285,7 @@ test('in a server of the user, check sees the request, with what hooks have put 
   await server.register(headrace, { app, prefix: '/hr' })
   const url = `${await server.listen({ host: '127.0.0.1', port: 0 })}/hr`
   afterTest(() => server.close())
-  // No header tells them apart: nothing may be kept from one request to the next.
+  // The app declares no header that distinguishes these callers, so an identity must not be cached between requests.
   for (const id of ['ann', 'bob'])
     expect((await call(`${url}/queries/who.asks`, { headers: { 'x-session': id } })).json).toEqual({ tenant: id, caller: { id } })
   for (const { json } of await callAllRoutes(url, {})) expect(json).toMatchObject({ code: 'caller-unknown' })

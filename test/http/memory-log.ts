@@ -1,4 +1,4 @@
-/** A logger that keeps its lines, for tests that read them. */
+/** A logger that stores its lines in memory, so that tests can read them. */
 import type { FastifyBaseLogger } from 'fastify'
 
 export interface LogLine {
@@ -23,7 +23,7 @@ export function memoryLog(): { log: FastifyBaseLogger; lines: LogLine[] } {
   return { log, lines }
 }
 
-/** Where a server said that it listens. */
+/** Returns the URL that a server logged when it started to listen. */
 export function listeningUrl(lines: readonly LogLine[]): string {
   const url = lines.map(({ message }) => /http:\/\/\S+/.exec(message)?.[0]).find((found) => found !== undefined)
   if (url === undefined) throw new Error('The server never said where it listens.')

@@ -1,4 +1,4 @@
-/** GET /openapi.json: valid OpenAPI 3.1 that says what the server does. */
+/** Tests that GET /openapi.json returns a valid OpenAPI 3.1 document that matches the behaviour of the server. */
 import { Validator } from '@seriousme/openapi-schema-validator'
 import { describe, expect, test } from 'vitest'
 import { z } from 'zod'
@@ -21,7 +21,7 @@ interface Description {
   readonly components: { readonly schemas: Record<string, Record<string, unknown>> }
 }
 
-/** Everything that a reference of the document names. */
+/** Returns the value in `document` that the `$ref` string points to, or undefined if there is no such value. */
 function resolve(document: unknown, ref: string): unknown {
   return ref
     .slice(2)

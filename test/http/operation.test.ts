@@ -1,4 +1,4 @@
-/** Queries, health, metrics, and what a node tells of itself. */
+/** Tests the routes for queries, health checks and metrics, and the root route that lists the commands and queries of a node. */
 import { describe, expect, test } from 'vitest'
 import { deferred } from '../../src/std/async/deferred.ts'
 import { call, post, shop, startShop } from './fixture.ts'

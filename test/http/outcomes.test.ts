@@ -1,4 +1,4 @@
-/** GET /outcomes/:command/:id, once and by server-sent events. */
+/** Tests GET /outcomes/:command/:id, both as a plain request and as a stream of server-sent events. */
 import { fastify as createFastify } from 'fastify'
 import { describe, expect, test } from 'vitest'
 import { headrace } from '../../src/edge/index.ts'

@@ -1,4 +1,4 @@
-/** What clients meet who send more than an app takes. */
+/** Tests the responses that clients get when they exceed the rate limits or the capacity of an app. */
 import { describe, expect, test, vi } from 'vitest'
 import { afterTest, collectEvents } from '../support/apps.ts'
 import { call, post, startShop } from './fixture.ts'
@@ -20,7 +20,7 @@ describe('a tenant over its rate', () => {
   })
 
   test('gets the same answer from the edge alone during a flood, and the edge asks the owner only now and then', async () => {
-    // The edge may ask again after a time, and here none passes.
+    // Freeze the clock, because the edge forwards more requests to the owner as time passes.
     vi.useFakeTimers({ toFake: ['performance'] })
     afterTest(() => vi.useRealTimers())
     const { url } = await startShop({ app: { rates } })
@@ -66,7 +66,7 @@ describe('a tenant over its rate', () => {
 })
 
 test('invalid requests get their own error after an overload, and leave the credit of the edge to valid ones', async () => {
-  // No credit comes back by itself while the clock stands.
+  // Freeze the clock, so that the edge's throttle does not regain credit over time.
   vi.useFakeTimers({ toFake: ['performance'] })
   afterTest(() => vi.useRealTimers())
   const { url, gates } = await startShop({ app: { inFlightMax: 1 } })

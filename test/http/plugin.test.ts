@@ -1,4 +1,4 @@
-/** The app inside a server that the user already has. */
+/** Tests the Fastify plugin, which serves an app inside the user's existing server. */
 import { PassThrough } from 'node:stream'
 import { fastify as createFastify, type FastifyInstance } from 'fastify'
 import { describe, expect, test } from 'vitest'
@@ -23,7 +23,7 @@ async function startedShop(): Promise<App> {
   return app
 }
 
-/** A server of the user with a life of its own: routes, parsers, hooks, error and not-found answers. */
+/** Starts a user's server with the plugin. The server has its own routes, body parsers, hooks, error handler and not-found handler. */
 async function userServer(options: Partial<HeadraceOptions> & { readonly app: App }): Promise<{ url: string; server: FastifyInstance }> {
   const server = createFastify()
   server.removeAllContentTypeParsers()
@@ -217,7 +217,7 @@ test.each(['Fastify', 'NestJS'])('closeOnSignals ends %s without the plugin, tho
   const nest = { close: () => server.close(), getHttpServer: () => server.server }
   afterTest(closeOnSignals(kind === 'Fastify' ? server : nest, ended.resolve))
   const url = await server.listen({ host: '127.0.0.1', port: 0 })
-  // It never says a word, as one that a browser has opened ahead.
+  // This connection never sends any data, like a connection that a browser has opened in advance.
   await rawClient(url)
   const client = await rawClient(url)
   client.send('GET /slow HTTP/1.1\r\nhost: a\r\n\r\n')

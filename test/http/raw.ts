@@ -1,4 +1,4 @@
-/** A client that writes bytes of its own choice: for what no well-behaved client sends. */
+/** A TCP client that writes arbitrary bytes, to test requests that a well-behaved HTTP client would never send. */
 import { connect, type Socket } from 'node:net'
 import { deferred } from '../../src/std/async/deferred.ts'
 import { afterTest } from '../support/apps.ts'
@@ -30,7 +30,7 @@ export class RawClient {
     this.socket.write(text)
   }
 
-  /** Resolves when what was received matches; rejects when the connection ends before. */
+  /** Resolves when the received text matches `pattern`. Rejects if the connection closes first. */
   async until(pattern: RegExp): Promise<string> {
     while (!pattern.test(this.received)) {
       if (this.socket.destroyed) throw new Error(`The connection ended before ${pattern}; received: ${JSON.stringify(this.received)}`)
@@ -54,14 +54,14 @@ export function rawClient(url: string): Promise<RawClient> {
   })
 }
 
-/** The head of a POST request that goes on. */
+/** Returns the request line and the headers of a POST request. The caller sends the body. */
 export function postHead(path: string, headers: Readonly<Record<string, string>>): string {
   return `POST ${path} HTTP/1.1\r\nhost: localhost\r\n${Object.entries(headers)
     .map(([name, value]) => `${name}: ${value}\r\n`)
     .join('')}\r\n`
 }
 
-/** One piece of a body in chunked transfer coding. */
+/** Encodes `text` as one chunk of a body in chunked transfer coding. */
 export function chunk(text: string): string {
   return `${Buffer.byteLength(text).toString(16)}\r\n${text}\r\n`
 }

@@ -1,4 +1,4 @@
-/** Header fields that a client and its proxy both send. */
+/** Tests headers that occur twice in a request, for example because both a client and its proxy add them. */
 import { expect, test } from 'vitest'
 import { call, post, startShop } from './fixture.ts'
 import { postHead, rawClient } from './raw.ts'

@@ -1,4 +1,7 @@
-/** Bodies and bulk files as editors, shells and other programs save them: the result of the clean one, or the reason. */
+/**
+ * Tests request bodies and bulk files in the encodings and formats that editors, shells and other programs produce.
+ * Each variant must get either the same result as the plain UTF-8 version, or an error that explains the problem.
+ */
 import { gzipSync } from 'node:zlib'
 import { once } from 'node:events'
 import { describe, expect, test } from 'vitest'

@@ -1,4 +1,7 @@
-/** What a stranger can make a node read, and what one tenant can take from another. */
+/**
+ * Tests how much data an unauthenticated client can make a node read, and that one tenant cannot use up the resources
+ * of another tenant.
+ */
 import { fastify as createFastify, type FastifyInstance, type FastifyRequest } from 'fastify'
 import { setTimeout as pause } from 'node:timers/promises'
 import { describe, expect, test } from 'vitest'
@@ -37,7 +40,7 @@ async function plugged(options: Partial<HeadraceOptions> = {}, prepare: (server:
   return server.listen({ host: '127.0.0.1', port: 0 })
 }
 
-/** The status of the answer to a request whose body never comes to its end. */
+/** Sends a request whose body is never completed, and returns the status code of the response. */
 async function statusBeforeBody(url: string, path: string, headers: Record<string, string> = {}): Promise<number> {
   const client = await rawClient(url)
   client.send(`${postHead(path, { 'content-type': 'application/json', 'content-length': '1000000', ...headers })}"${'x'.repeat(1_000)}`)
@@ -174,7 +177,7 @@ describe('a tenant that has every place', { timeout: 60_000 }, () => {
     expect((await open('ann', 'c')).received).toMatch(/^HTTP\/1.1 429 /)
     expect((await open('bob', 'a')).received).toMatch(/^HTTP\/1.1 200 /)
     expect(await newest.until(/\r\n0\r\n\r\n$/)).toMatch(/"code":"streams-full","retryAfter":1,"line":2\}/)
-    // A client that sends on is not cut off: it could lose the answers that it has not read.
+    // The server does not disconnect a client that keeps sending, because the client could lose responses that it has not read yet.
     const more = chunk(`${' '.repeat(1_000_000)}\n`)
     for (let sent = 0; sent < 10; sent++) expect(await new Promise((resolve) => newest.socket.write(more, resolve))).toBeFalsy()
     newest.socket.destroy()

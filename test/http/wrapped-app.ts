@@ -1,4 +1,4 @@
-/** The real app with a fault or a delay put in at one place of its link. */
+/** Wraps a real app so that a test can inject a fault or a delay into one method of its link. */
 import type { App } from '../../src/index.ts'
 import type { Link } from '../../src/link/contract.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
@@ -8,7 +8,7 @@ export function withLink(app: App, changes: Partial<Link>): App {
   return withMembers(app, { link })
 }
 
-/** The app with members of the test's own. */
+/** Returns a proxy of the app in which `members` replace the app's own members. */
 export function withMembers(app: App, members: Partial<App>): App {
   return new Proxy(app, {
     get(target, name) {
@@ -19,7 +19,7 @@ export function withMembers(app: App, members: Partial<App>): App {
   })
 }
 
-/** Callers hear that their command is kept only when the test lets them. */
+/** Wraps the app so that callers are notified that their command is persisted only after the test has called `releaseNotice`. */
 export function delayPersistNotice(app: App): { wrapped: App; persistRequested: Promise<void>; releaseNotice: () => void } {
   const requested = deferred<void>()
   const gate = deferred<void>()

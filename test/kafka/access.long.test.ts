@@ -1,4 +1,4 @@
-/** Passwords, TLS, and the rights of an ordinary user. */
+/** Tests access to Kafka with passwords and TLS, and the privileges that an ordinary Kafka user needs. */
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -11,7 +11,7 @@ import { errorOf, collectEvents } from '../support/apps.ts'
 import { waitUntilPublished, expectOnceInOrder, KafkaFixture, skipped, steps, useKafka } from './harness.ts'
 
 const password = 'p@ss/w?rd'
-/** Of the protocol. */
+/** The numeric codes that the Kafka protocol uses in access control lists. */
 const types = { topic: 2, transactionalId: 5 }
 const operations = { Read: 3, Write: 4, Create: 5, DescribeConfigs: 10 }
 const [literal, allow] = [3, 3]
@@ -64,7 +64,7 @@ describe.skipIf(skipped)(`a user of Kafka${skipped}`, () => {
   }
 
   type Privilege = readonly [keyof typeof operations, keyof typeof types, string]
-  /** As docs/engines/kafka.md lists them. */
+  /** Returns the privileges that an app needs, as listed in docs/engines/kafka.md. */
   const privilegesOf = ({ name, commands, events }: KafkaFixture): Privilege[] => [
     ['Write', 'topic', events],
     ['Read', 'topic', `${name}.receipts`],
@@ -90,7 +90,7 @@ describe.skipIf(skipped)(`a user of Kafka${skipped}`, () => {
       await grant(privilegesOf(scene))
       const notices = collectEvents('headrace:notice')
       const app = await scene.start({ emits: true, log: { url: urls[mechanism]() } })
-      // With PLAIN, longer than the broker lets a login last.
+      // With the PLAIN mechanism, this loop runs longer than the broker's session lifetime, so the client must authenticate again.
       for (let from = 0; from < 100; from += 10) {
         await scene.send(steps(from, from + 10))
         await pause(mechanism === 'plain' ? 500 : 0)

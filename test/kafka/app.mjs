@@ -1,4 +1,4 @@
-/** The app of `harness.ts` for a node: each step is a row, and an event. */
+/** The app of `harness.ts`, as a module that a node can load. Each `step` command inserts a row and emits an event. */
 import { accept, command, defineApp } from 'headrace'
 import { postgres } from 'headrace/postgres'
 import { sqlite } from 'headrace/sqlite'

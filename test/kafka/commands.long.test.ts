@@ -1,4 +1,4 @@
-/** Commands from Kafka, as other programs send them. */
+/** Tests an app that reads its commands from Kafka, where other programs have produced them. */
 import { once } from 'node:events'
 import { describe, expect, it, vi } from 'vitest'
 import { kafkaLog } from '../../src/entries/kafka.ts'
@@ -65,7 +65,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     const app = await scene.start()
     const args = ['-K|', '-H', 'type=step', '-X', `transactional.id=${scene.name}`]
     const aborted = spawnKcat(kafka.server, ['-P', '-t', scene.commands, ...args])
-    // It reads its input in blocks.
+    // kcat reads its input in blocks, so write enough lines to fill a block.
     aborted.stdin.write(lines(1_000, 1_200))
     await expect.poll(async () => (await logHealthMetrics(app))?.behind).toBeGreaterThan(0)
     await scene.send(steps(0, 10))

@@ -1,4 +1,8 @@
-/** Events to Kafka: once for readers of what is committed, whatever is lost on the way. */
+/**
+ * Tests that each event is published to Kafka exactly once for consumers that read only committed messages, even if
+ * requests or responses are lost. Events are published in pages. Each page is one Kafka transaction, which includes a
+ * receipt that lists the events of the page.
+ */
 import { describe, expect, it } from 'vitest'
 import { kafkaLog } from '../../src/entries/kafka.ts'
 import { sqlite } from '../../src/entries/sqlite.ts'
@@ -85,11 +89,11 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
     const events = { topics: { [scene.events]: {} }, queue: kafkaLog(viaProxy()) }
     const app = await scene.start({ emits: true, events } as never)
     let count = 0
-    // Three calls and their answers, of which the first may be repeated.
+    // Publishing a page takes three requests and their three responses. The first request may be retried.
     for (const piece of [0, 1, 2, 3, 4, 5, 6, 7, 3, 4, 5]) {
       await sendCommand(app, 'step', { key: 'k', n: count++ }).outcome
       await waitUntilPublished(app)
-      // Until the coordinator has ended that transaction.
+      // Wait until Kafka's transaction coordinator has finished the previous transaction.
       await pause(50)
       let left = piece
       const stop = proxy.beforeEachPiece(() => left-- === 0 && proxy.drop())
@@ -143,7 +147,8 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
     const app = await scene.start({ emits: true })
     await sendCommand(app, 'step', { key: 'k', n: 0, padding: 6_000 }).outcome
     await expect.poll(() => listDeadEvents(app)).toHaveLength(1)
-    // A writer that opens waits for all that is open among the receipts, for a third of the time of a transaction.
+    // Opening a writer would fail if the transaction were still open. A new writer waits for all open transactions in the
+    // receipts topic, but only for a third of the transaction timeout.
     await engine().writer({ app: scene.name, topic: scene.commands })
   })
 
@@ -168,7 +173,7 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
       }
       const publisher = (home: Pick<Home, 'events' | 'isOwned'>) =>
         new LogEventPublisher(scene.name, home, new Map([[scene.events, engine()]]))
-      /** As the relay does. */
+      /** Publishes all events that home has stored and then deletes them, as the relay does. */
       const drain = async (home: Home, through: LogEventPublisher, limit: number): Promise<void> => {
         for (let events = await home.events(limit); events.length > 0; events = await home.events(limit)) {
           const { published, blockedBy } = await through.send(scene.events, events)

@@ -1,4 +1,7 @@
-/** What the tests of Kafka share: a broker for each file, an app with topics of its own for each test, and `kcat` as the other program. */
+/**
+ * Shared helpers for the Kafka tests. Each test file gets a broker, and each test gets an app with its own topics.
+ * `kcat` acts as the external producer and consumer.
+ */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
@@ -24,7 +27,7 @@ export interface Kafka {
   readonly producer: PlainProducer
 }
 
-/** A broker for the tests of a `describe`. */
+/** Starts a Kafka broker before the tests of the enclosing `describe`, and stops the broker after them. */
 export function useKafka(options: () => Promise<KafkaServerOptions> = async () => ({})): Kafka {
   const kafka = {} as { server: Server; producer: PlainProducer }
   beforeAll(async () => {
@@ -45,7 +48,10 @@ export interface Step {
   readonly n: number
 }
 
-/** Steps `from` to `to - 1` over some keys, each with its number as its id. */
+/**
+ * Returns messages for the `step` commands numbered `from` to `to - 1`, spread over `keys` keys. The id of each command
+ * contains its number.
+ */
 export function steps(from: number, to: number, keys = 7): PlainMessage[] {
   return Array.from({ length: to - from }, (_, index) => {
     const step: Step = { key: `k${(from + index) % keys}`, n: from + index }
@@ -53,7 +59,7 @@ export function steps(from: number, to: number, keys = 7): PlainMessage[] {
   })
 }
 
-/** Each number below `count` is there once, and those of a key rise. */
+/** Asserts that each number below `count` occurs exactly once, and that the numbers of each key are in increasing order. */
 export function expectOnceInOrder(found: readonly Step[], count: number): void {
   const last = new Map<string, number>()
   const wrong = found.filter(({ key, n }) => {
@@ -69,17 +75,17 @@ export const stepTable = (engine: string): string =>
 
 export interface Settings extends AppOptions {
   readonly log?: Partial<KafkaLogOptions>
-  /** Each step emits itself to `events`. */
+  /** If true, each `step` command emits its input as an event to the `events` topic. */
   readonly emits?: boolean
-  /** Asked by the schema, which waits for it. */
+  /** An asynchronous check that the input schema awaits for each command. */
   readonly check?: (step: Step) => Promise<void>
-  /** Each batch waits for it. */
+  /** A function that each batch awaits before it writes its rows. */
   readonly saving?: () => Promise<void>
 }
 
 let fixtureCount = 0
 
-/** The topics and the database of one test. */
+/** The Kafka topics and the database that belong to one test. */
 export class KafkaFixture {
   readonly name = `app-${process.pid}-${++fixtureCount}`
   readonly commands = `${this.name}.commands`
@@ -161,12 +167,12 @@ export class KafkaFixture {
     return Number((await this.query<{ n: number }>('select count(*) as n from step'))[0]?.n)
   }
 
-  /** Waits for so many rows. */
+  /** Waits until the `step` table has at least `count` rows. */
   async waitForRows(count: number): Promise<void> {
     await expect.poll(() => this.count(), { timeout: 150_000 }).toBeGreaterThanOrEqual(count)
   }
 
-  /** The events as `kcat` reads them, partition by partition. */
+  /** Reads the published events with `kcat`, partition by partition. */
   async published(isolation = 'read_committed'): Promise<Step[]> {
     const text = await kcat(this.kafka.server, [
       '-C',
@@ -183,7 +189,7 @@ export class KafkaFixture {
   }
 }
 
-/** Waits until home has no event left. A failure shows what holds them up. */
+/** Waits until home has no unpublished events. On a timeout, the failure message shows what is blocking the events. */
 export async function waitUntilPublished(app: App): Promise<void> {
   const left = async (): Promise<string> => {
     const { events } = (await app.status()).counts
@@ -203,7 +209,7 @@ export function spawnKcat(server: Server, args: readonly string[]) {
   return child
 }
 
-/** What it prints. Throws when it fails. */
+/** Runs `kcat` and returns its standard output. Throws if `kcat` exits with an error. */
 export async function kcat(server: Server, args: readonly string[], input: string | Buffer = ''): Promise<string> {
   const child = spawnKcat(server, args)
   const [out, errors]: [Buffer[], Buffer[]] = [[], []]

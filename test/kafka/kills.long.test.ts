@@ -1,4 +1,4 @@
-/** Nodes and brokers as processes, killed with SIGKILL or stopped where they stand. */
+/** Runs nodes and Kafka brokers as real processes, and tests what happens when they are killed with SIGKILL or paused with SIGSTOP. */
 import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, it } from 'vitest'
@@ -24,7 +24,7 @@ async function node(scene: KafkaFixture, more: Readonly<Record<string, string>> 
   return started
 }
 
-/** To the processes of a node. */
+/** Sends a signal to all processes of a node. */
 function signal({ child }: Node, name: NodeJS.Signals): void {
   if (child.exitCode !== null || child.signalCode !== null) return
   const children = readFileSync(`/proc/${child.pid}/task/${child.pid}/children`, 'utf8').split(' ').filter(Boolean)
@@ -96,7 +96,7 @@ describe.skipIf(skipped)(`a node beside Kafka${skipped}`, () => {
   it('applies and publishes each of very many commands once, while broker and node are killed', { timeout: 600_000 }, async () => {
     const count = repeatCount({ some: 30_000, all: 200_000 })
     const scene = await KafkaFixture.open(kafka, { partitions: 8 })
-    // Without ids of their own: the position alone tells them apart.
+    // The messages have no id header, so only their partition and offset distinguish them.
     await scene.send(steps(0, count, 101).map((each) => ({ ...each, headers: { type: 'step' } })))
     let running = await node(scene)
     const random = createRandom(testSeed)
@@ -144,7 +144,7 @@ describe.skipIf(skipped)(`three brokers${skipped}`, () => {
 
 describe.skipIf(skipped)(`the flash sale${skipped}`, () => {
   it('has a clean verdict when its orders come through Kafka, and processes are killed', async () => {
-    // A restart of the broker takes long, and the tests above cover it.
+    // By default the broker is not killed here, because its restart is slow and the tests above cover that case.
     const queueKills = repeatCount({ some: 0, all: 1 })
     const flags = `--queue kafka --orders 1500 --buyers 100 --kill 1 --kill-queue ${queueKills} --once --json`
     const ended = await headrace(['demo', 'flash-sale', ...flags.split(' ')], { timeoutMs: 180_000 })

@@ -1,4 +1,4 @@
-/** Topics of commands that grow, are cut, or are made anew. */
+/** Tests Kafka command topics that gain partitions, lose messages, or are deleted and recreated. */
 import { cpSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
@@ -27,7 +27,10 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
     return { message, passGap: details?.['passGap'] as string }
   }
 
-  /** Starts the app, sees it stop reading, and stops it. */
+  /**
+   * Starts the app, waits until it stops reading because messages are missing from the topic, and stops the app.
+   * Returns the notice about this gap.
+   */
   async function gapAtStart(scene: KafkaFixture, settings: Settings = {}): ReturnType<typeof nextGap> {
     const [gap, app] = await Promise.all([nextGap(), scene.start(settings)])
     await sendCommand(app, 'step', { key: 'over http', n: -1 }, { id: 'over-http' }).outcome

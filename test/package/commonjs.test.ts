@@ -1,4 +1,7 @@
-/** Jest turns the files that an entry loads into CommonJS, where `import.meta` is a syntax error. `src/process/here.cjs` stands in for it. */
+/**
+ * Jest converts the files that an entry point loads into CommonJS, where `import.meta` is a syntax error. So these
+ * files must use `src/process/here.cjs` instead of `import.meta`.
+ */
 import { readFileSync } from 'node:fs'
 import path from 'node:path'
 import { expect, test } from 'vitest'

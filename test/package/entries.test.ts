@@ -1,4 +1,7 @@
-/** Who imports one part of the package loads no other, and no client but that of its engine. */
+/**
+ * Tests that importing one entry point of the package loads no unrelated part of Headrace, and no client library except
+ * the client for that entry point's engine.
+ */
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import path from 'node:path'
@@ -8,7 +11,10 @@ import { root } from '../structure/tree.ts'
 
 const parts = ['lock', 'cache', 'queue', 'transaction', 'databases'] as const
 
-/** What each entry may load of the parts, and of other packages. Contracts, `std` and `connections` belong to all. */
+/**
+ * The parts of Headrace and the third-party packages that each entry point may load. Every entry point may also load
+ * contracts, `std` and `connections`.
+ */
 const mayLoad: Readonly<Record<string, { readonly parts: readonly (typeof parts)[number][]; readonly packages: readonly string[] }>> = {
   lock: { parts: ['lock'], packages: [] },
   cache: { parts: ['cache'], packages: [] },
@@ -21,12 +27,12 @@ const mayLoad: Readonly<Record<string, { readonly parts: readonly (typeof parts)
   mysql: { parts: ['lock', 'databases'], packages: [] },
   redis: { parts: ['lock', 'cache'], packages: ['ioredis'] },
   rabbitmq: { parts: ['queue'], packages: ['amqplib'] },
-  // It loads its client at the first call.
+  // The Kafka entry point loads its client library only at the first call.
   kafka: { parts: [], packages: [] },
   rocketmq: { parts: [], packages: ['rocketmq-client-nodejs'] },
   memcached: { parts: ['cache'], packages: ['memcache-client'] },
   opentelemetry: { parts: [], packages: ['@opentelemetry/api'] },
-  // It is the whole app.
+  // The testing entry point runs a whole app, so it may load every part.
   testing: { parts, packages: ['@photostructure/sqlite', 'node-gyp-build'] },
   'testing/servers': { parts: [], packages: [] },
   client: { parts: [], packages: [] },

@@ -1,4 +1,7 @@
-/** Preloaded with `--import`, it appends the URL of every module that the process loads to the file `$MODULE_LISTS/PID`. */
+/**
+ * When this file is preloaded with `--import`, it appends the URL of every module that the process loads to the file
+ * `$MODULE_LISTS/PID`.
+ */
 import { openSync, writeSync } from 'node:fs'
 import { Session } from 'node:inspector'
 import { isMainThread } from 'node:worker_threads'

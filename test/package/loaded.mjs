@@ -1,11 +1,8 @@
-/**
- * `node loaded.mjs NAME` imports a module and prints the address of every file
- * that this loads, a line each.
- */
+/** `node loaded.mjs NAME` imports the module NAME and prints the URL of every file that the import loads, one URL per line. */
 import { writeSync } from 'node:fs'
 import { register } from 'node:module'
 
-/** The hooks run in a thread of their own, from this text. */
+/** The source text of the module loader hooks. Node.js runs these hooks in a separate thread. */
 const hooks = `
   import { writeSync } from 'node:fs'
   export async function load(url, context, next) {

@@ -1,4 +1,7 @@
-/** Each part alone, in a project that has installed the package and no client of a server. Prints a line for each. */
+/**
+ * Uses each part of Headrace separately, in a project that has installed the package but no client library for any
+ * server. Prints one line per part.
+ */
 import { createCache } from 'headrace/cache'
 import { createClient } from 'headrace/client'
 import { createLocks } from 'headrace/lock'

@@ -1,30 +1,36 @@
-/** Follows the declarations of every entry, from its functions and classes to all that a user passes and gets. */
+/**
+ * Walks the type declarations of every entry point. Starts at the exported functions and classes, and visits every type
+ * that a user passes to Headrace or receives from it.
+ */
 import path from 'node:path'
 import ts from 'typescript'
 import { entriesOf, isForeign, isPrivate, resolved } from '../compatibility/surface/declarations.ts'
 import { root } from '../structure/tree.ts'
 
-/** A user passes it to Headrace, or gets it from Headrace. */
+/** Whether a user passes a value of the type to Headrace, or receives the value from Headrace. */
 type Direction = 'passed' | 'got'
 
 export interface Findings {
-  /** Types that a user gets, and that the compiler cannot name in the user's declarations, with the names that lead there. */
+  /**
+   * The types that a user receives but that the compiler cannot name in the user's declaration files. Each value is the
+   * chain of type names that leads to the type.
+   */
   readonly unnamed: Map<string, readonly string[]>
-  /** Optional members of what a user passes that refuse `undefined`. */
+  /** The optional members of user-supplied types that do not accept `undefined`. */
   readonly exact: Map<ts.Node, string>
-  /** Names of all types that were followed. */
+  /** The names of all types that were visited. */
   readonly followed: Set<string>
-  /** Names of the values of each entry. */
+  /** The names of the values that each entry point exports. */
   readonly values: Map<string, readonly string[]>
 }
 
 const options: ts.CompilerOptions = { module: ts.ModuleKind.NodeNext, noLib: true, types: [] }
 const host: ts.CompilerHost = { ...ts.createCompilerHost(options), jsDocParsingMode: ts.JSDocParsingMode.ParseNone }
 
-/** `closed` has the names of the types whose members are not followed, by the way on which they are met. */
+/** Inspects all public types. `closed` lists, for each direction, the names of the types whose members are not visited. */
 export function publicTypes(closed: Readonly<Record<Direction, readonly string[]>>): Findings {
   const entries = entriesOf(root)
-  // Without the types of Node.js and of other packages, which take most of the time to read.
+  // Skip the types of Node.js and of other packages, because reading them would take most of the time.
   const program = ts.createProgram([...entries.values()], options, {
     ...host,
     getSourceFile: (name, ...rest) => (name.includes('/node_modules/') ? undefined : host.getSourceFile(name, ...rest)),
@@ -39,15 +45,18 @@ export function publicTypes(closed: Readonly<Record<Direction, readonly string[]
     return { name, module, symbols: exportsOf(module) }
   })
   const ofAny = new Set(offered.flatMap(({ symbols }) => symbols))
-  /** The names that have led to the node that is followed. */
+  /** The chain of type names that leads to the node currently being visited. */
   const typePath: string[] = []
   const seen = { passed: new Set<ts.Node>(), got: new Set<ts.Node>() }
 
-  /** `returnedBy` is the entry whose function returns this very type: a program may import no other entry. */
+  /**
+   * `returnedBy` is the entry point whose function directly returns this type. That entry point must export the type,
+   * because a program might not import any other entry point.
+   */
   function follow(node: ts.Node | undefined, direction: Direction, returnedBy?: (typeof offered)[number]): void {
     if (node === undefined || isForeign(node) || (returnedBy === undefined && seen[direction].has(node))) return
     seen[direction].add(node)
-    // A constructor is for users only where an entry exports the class as a value.
+    // Users can call a constructor only if an entry point exports the class as a value.
     if (isPrivate(node as ts.Declaration) || (ts.isConstructorDeclaration(node) && typePath.length > 0)) return
     if (direction === 'passed' && refusesUndefined(node)) findings.exact.set(node, `${placeOf(node)}: ${node.getText()}`)
     if (ts.isFunctionLike(node)) {
@@ -68,7 +77,8 @@ export function publicTypes(closed: Readonly<Record<Direction, readonly string[]
             ? node.exprName
             : node.expression
       const symbol = name && checker.getSymbolAtLocation(name)
-      // The compiler writes the name of a type, and not what that type extends.
+      // In a declaration file, the compiler writes the name of a type but not the names of its base types. So a base type does
+      // not need to be exported.
       const isNamed = !ts.isTypeQueryNode(node) && ts.findAncestor(node, ts.isHeritageClause) === undefined
       if (symbol !== undefined) followSymbol(target(symbol), direction, isNamed, returnedBy)
       for (const argument of node.typeArguments ?? []) follow(argument, direction, returnedBy)

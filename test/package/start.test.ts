@@ -1,4 +1,7 @@
-/** A node spends most of its start on loading modules, so these tests count them. `npm run bench -- start` measures the time. */
+/**
+ * A node spends most of its startup time loading modules, so these tests count the loaded modules.
+ * `npm run bench -- start` measures the time.
+ */
 import { execFileSync } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,15 +14,15 @@ import { temporaryFolder } from '../support/apps.ts'
 const dist = pathToFileURL(join(root, 'dist/')).href
 
 interface Loaded {
-  /** Relative to `dist`. */
+  /** The paths of the loaded Headrace files, relative to `dist`. */
   readonly files: readonly string[]
   readonly packages: readonly string[]
 }
 
-/** The environment in which each process lists its modules in a file of this folder. */
+/** Returns the environment variables that make each process list its loaded modules in a file in the folder `lists`. */
 const listingIn = (lists: string) => ({ NODE_OPTIONS: `--import ${new URL('list-modules.mjs', import.meta.url)}`, MODULE_LISTS: lists })
 
-/** The modules of the process that has loaded the file `main`. */
+/** Returns the modules that were loaded by the process that ran the file `main`. */
 function loadedWith(main: string, lists: string): Loaded {
   const urls = readdirSync(lists)
     .map((name) => readFileSync(join(lists, name), 'utf8').split('\n'))
@@ -31,7 +34,7 @@ function loadedWith(main: string, lists: string): Loaded {
   }
 }
 
-// jiti resolves the imports of a TypeScript app, and Node.js those of a JavaScript app.
+// Both languages are tested, because jiti resolves the imports of a TypeScript app, while Node.js resolves the imports of a JavaScript app.
 test.each([
   ['TypeScript', social],
   ['JavaScript', fileURLToPath(new URL('../process/app.mjs', import.meta.url))],
@@ -61,7 +64,8 @@ test('the help loads no package but the parser of the command line', async () =>
   expect(loadedWith('cli/main.js', lists).packages).toEqual(['commander'])
 })
 
-// Jest compiles a module when it is loaded. Inside `app.start()`, that would count against the time limit of a user's test.
+// Jest compiles each module when it is loaded. If the owner were loaded inside `app.start()`, that compilation would count
+// against the timeout of a user's test.
 test('importing the package loads the owner', () => {
   const lists = temporaryFolder()
   execFileSync(process.execPath, [join(root, 'dist/index.js')], { env: { ...process.env, ...listingIn(lists) } })

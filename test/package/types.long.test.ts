@@ -1,4 +1,7 @@
-/** The types of all entries serve the strictest projects: those with `declaration` and `exactOptionalPropertyTypes`. */
+/**
+ * Tests that the types of all entry points work in the strictest TypeScript projects, which enable `declaration` and
+ * `exactOptionalPropertyTypes`.
+ */
 import { spawnSync } from 'node:child_process'
 import { cpSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -7,27 +10,33 @@ import { expect, onTestFinished, test } from 'vitest'
 import { root } from '../structure/tree.ts'
 import { publicTypes } from './public-types.ts'
 
-/** Only Headrace calls their members. */
+/** Engine types. Only Headrace calls their members, so the members are not checked. */
 const engines = [
   ...['LockEngine', 'LogEngine', 'QueueEngine', 'RabbitmqQueueEngine', 'InboxEngine', 'CacheStore', 'CacheBus', 'SagaLog', 'DecisionLog'],
   ...['DatabaseHandle', 'ParticipantHandle', 'Participant', 'RunDefinition', 'Deployment'],
   ...['MemoryStore', 'MemoryParticipant', 'MemoryLockStore', 'MemorySagaStore', 'MemorySagaLog'],
 ]
-/** Members of public types that only Headrace reads, and the union behind the deprecated `OutcomeState`. */
+/**
+ * Types that are not checked: the members of public types that only Headrace reads, and the union that underlies the
+ * deprecated `OutcomeState`.
+ */
 const internal = ['Definition', 'Link', 'LocalState', 'Settings', 'OutcomeState']
-/** Headrace makes them, and users only hand them on. */
+/** Types of objects that Headrace creates. Users only pass these objects back, and never construct them. */
 const handles = [
   ...['App', 'Command', 'Query', 'Table', 'Accepted', 'Database', 'Gateway', 'ServedApp', 'RunningServer', 'Branch'],
   ...['Queue', 'Locks', 'Cache', 'Namespace', 'Coordinator', 'GlobalTransaction', 'Orchestrator', 'HttpClient'],
 ]
-/** Their calls take columns, not options, and refuse `undefined` as a value at run time, too. */
+/**
+ * The methods of these types take columns, not options. They also reject `undefined` as a column value at run time, so
+ * their types need not accept it.
+ */
 const tables = ['TableReader', 'TableWriter']
 
 const found = publicTypes({ got: [...engines, ...internal, ...tables], passed: [...engines, ...internal, ...handles] })
 
 test('every optional member of what users pass takes undefined: write `| undefined`, and `Optional` for `Partial`', () => {
   expect([...found.followed]).toEqual(expect.arrayContaining(['SubmitOptions', 'AcquireOptions', 'EmittedEvent', 'PostgresOptions']))
-  // It must fit the `prefix` of Fastify's `register`, which refuses undefined.
+  // The only exception is `prefix`. It must match the `prefix` option of Fastify's `register`, which does not accept undefined.
   const ofFastify = 'dist/edge/plugin.d.ts HeadraceOptions: readonly prefix?: string;'
   expect([...found.exact.values()]).toEqual([ofFastify])
 })
@@ -56,7 +65,7 @@ test('a project that emits declarations exports what each function returns, as E
   const installed = path.join(project, 'node_modules/headrace')
   cpSync(path.join(root, 'dist'), path.join(installed, 'dist'), { recursive: true, filter: (file) => !file.endsWith('.js') })
   cpSync(path.join(root, 'package.json'), path.join(installed, 'package.json'))
-  // As with pnpm, the project does not see the dependencies of the package.
+  // Link the dependencies inside the installed package, so that the project cannot import them directly. pnpm uses the same layout.
   symlinkSync(path.join(root, 'node_modules'), path.join(installed, 'node_modules'))
   symlinkSync(path.join(root, 'node_modules/zod'), path.join(project, 'node_modules/zod'))
   const lines = [...found.values].flatMap(([entry, values]) => {

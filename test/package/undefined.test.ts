@@ -1,4 +1,7 @@
-/** An option that is `undefined` is not given, also where options are merged or told apart by their names. */
+/**
+ * Tests that an option set to `undefined` is treated as omitted, even in code that merges options or checks which
+ * option names are present.
+ */
 import { expect, test } from 'vitest'
 import { defineApp } from '../../src/index.ts'
 import { createHttpClient, httpStep } from '../../src/transaction/index.ts'

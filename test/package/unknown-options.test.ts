@@ -1,4 +1,7 @@
-/** A program in JavaScript has no compiler that finds a misspelled option, so every call that takes options checks their names. */
+/**
+ * A JavaScript program has no compiler to catch a misspelled option, so every function that takes options must check
+ * their names at run time.
+ */
 import { join } from 'node:path'
 import Fastify from 'fastify'
 import { describe, expect, it } from 'vitest'
@@ -23,7 +26,7 @@ import {
 } from '../../src/transaction/index.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 
-/** A call, a wrong option, and the option that the error must suggest. */
+/** A test case: a description, the function to call, a misspelled option, and the option name that the error must suggest. */
 type Case = readonly [what: string, call: (options: never) => unknown, wrong: string, meant: string]
 
 async function expectRefusals(cases: readonly Case[]): Promise<void> {

@@ -1,4 +1,4 @@
-/** An app with commands and queries that do what no app should: each names its fault in its input. */
+/** A test app whose commands and queries misbehave on purpose. The input of each request selects the fault. */
 import { writeFileSync } from 'node:fs'
 import { accept, command, defineApp, query } from 'headrace'
 import { sqlite } from 'headrace/sqlite'
@@ -6,7 +6,7 @@ import { z } from 'zod'
 
 const notes = sqlite('notes', { schema: 'create table if not exists note (id text primary key not null, n integer not null)' })
 
-/** What ends a process, or holds it for ever. */
+/** Faults that crash a process or make it hang forever. */
 const faults = {
   none: () => undefined,
   exit: () => process.exit(7),
@@ -23,7 +23,7 @@ const faults = {
 
 const fault = z.enum(['none', 'exit', 'loop', 'memory', 'reject', 'never'])
 
-/** Adds a note; `at` says where its fault happens. */
+/** Adds a note. The input field `at` selects the phase in which the fault happens. */
 const add = command('note.add', {
   input: z.object({ fault: fault.default('none'), at: z.enum(['check', 'load', 'save']).default('save') }).refine((input) => {
     if (input.at === 'check') void faults[input.fault]?.()
@@ -46,7 +46,7 @@ const add = command('note.add', {
   },
 })
 
-/** Its schema has its fault after an `await`. */
+/** A command whose input schema triggers the fault after an `await`. */
 const awaits = command('note.awaits', {
   input: z.object({ fault }).refine(async (input) => {
     await new Promise((resolve) => setTimeout(resolve, 1))
@@ -56,7 +56,7 @@ const awaits = command('note.awaits', {
   run: () => accept(),
 })
 
-/** Its schema holds the thread for `ms`. */
+/** A command definition whose input schema blocks the event loop for `ms` milliseconds. */
 const computing = {
   input: z.object({ ms: z.int() }).refine(({ ms }) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms)),
   key: () => 'computes',
@@ -65,7 +65,10 @@ const computing = {
 const computes = command('note.computes', computing)
 const computesLong = command('note.computes-long', { ...computing, timeoutMs: 60_000 })
 
-/** Says that it runs, and waits for `ms`; for ever, and with the thread, when that is below 0. */
+/**
+ * Writes its process id to `file` to show that it is running, and then waits for `ms` milliseconds. If `ms` is
+ * negative, it blocks the event loop forever.
+ */
 const slow = command('note.slow', {
   input: z.object({ file: z.string(), ms: z.int() }),
   key: () => 'slow',
@@ -89,7 +92,7 @@ const count = query('note.count', {
   },
 })
 
-/** Computes for `ms`, and may take much longer. */
+/** A query that keeps the CPU busy for `ms` milliseconds. Its timeout is much longer than that. */
 const long = query('note.long', {
   input: z.object({ ms: z.coerce.number() }),
   timeoutMs: 60_000,
@@ -100,14 +103,14 @@ const long = query('note.long', {
   },
 })
 
-/** Its schema runs where commands are applied, since its answers are cached. */
+/** A query with cached results. Because it is cached, its input schema runs in the owner process instead of the reader. */
 const cached = query('note.cached', {
   input: z.object({ fault }).refine((input) => faults[input.fault]?.() ?? true),
   key: () => 'cached',
   load: () => 1,
 })
 
-/** Takes the thread when it has been answered. */
+/** A query that blocks the event loop forever, shortly after it has returned its result. */
 const later = query('note.later', {
   input: z.object({}),
   load: () => {

@@ -1,4 +1,4 @@
-/** An app whose only key is blocked by the first command that says so. */
+/** A test app with a single key. The first command whose input has `blocks: true` fails and blocks that key. */
 import { accept, command, defineApp } from 'headrace'
 import { z } from 'zod'
 

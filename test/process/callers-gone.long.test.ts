@@ -1,4 +1,7 @@
-/** Under `headrace start`, the owner stops counting callers whose client or edge has gone. */
+/**
+ * Tests that, under `headrace start`, the owner stops counting a caller as in flight when its client disconnects or its
+ * edge process dies.
+ */
 import { fileURLToPath } from 'node:url'
 import { expect, onTestFinished, test } from 'vitest'
 import { freePort } from '../../src/dev-servers/test-support/servers.ts'

@@ -1,4 +1,7 @@
-/** A node whose disk is full, or whose files are gone: callers and balancers hear it at once. */
+/**
+ * Tests a node whose disk is full or whose data files have disappeared. Callers and load balancers must learn of the
+ * problem immediately.
+ */
 import { mkdirSync, renameSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -8,7 +11,7 @@ import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from '../crash/disk.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
 const diskBytes = 48 * 1024 ** 2
-/** Longest time until a refusal; many times what it takes, for machines that do other things at once. */
+/** The maximum time until a command is refused. It is many times the typical value, to allow for busy machines. */
 const refusalMsMax = 3_000
 const why = whyNoSmallDisk()
 
@@ -18,7 +21,7 @@ describe.skipIf(why !== null)(`a small disk${skipSuffix(why)}`, () => {
     const node = await startNode(app, join(folder, 'data'))
     onTestFinished(async () => void (await node.stop('SIGKILL')))
     const free = fill(folder, 0)
-    // What is left of the last page may still take a few.
+    // Send commands until one is refused. The first few commands may still fit into the free space of the last page.
     const refused = async (): Promise<{ readonly id: string; readonly ms: number }> => {
       for (let n = 0; ; n++) {
         const startedAt = performance.now()

@@ -1,4 +1,4 @@
-/** Several edges on one port, and the end of a node under load. */
+/** Tests several edge processes that share one port, and the termination of a busy node. */
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { createServer } from 'node:net'
@@ -12,7 +12,7 @@ const app = fileURLToPath(new URL('app.mjs', import.meta.url))
 const folder = temporaryFolder()
 afterAll(() => folder.drop())
 
-/** Each call on a connection of its own, so that any edge may get it. */
+/** These headers give each request its own connection, so that any edge process may receive the request. */
 const alone = { connection: 'close' }
 
 describe('--edges 2', () => {
@@ -26,7 +26,7 @@ describe('--edges 2', () => {
       expect(new Set(responses.map(({ status }) => status))).toEqual(new Set([200]))
     }
     await write('both')
-    // Whoever answers tells of the whole node: of two edges, its owner, and what all of them did.
+    // Whichever edge responds, the metrics cover the whole node: both edges and the owner.
     const metrics = await (await fetch(`${node.url}/metrics`, { headers: alone })).text()
     expect(metrics).toContain('\nheadrace_ready 1\n')
     expect(metrics).toContain('headrace_outcomes_total{command="note.add",status="committed"} 40')
@@ -46,7 +46,7 @@ describe('--edges 2', () => {
     expect(performance.now() - signalledAt).toBeGreaterThan(1_900)
   })
 
-  // Each edge is tried for about 20 seconds.
+  // This test is slow, because the node keeps trying to restart each edge for about 20 seconds.
   const isWanted = process.env['HEADRACE_CASES'] === 'all'
   test.runIf(isWanted)(
     `ends with 1 when no edge can be started anew${isWanted ? '' : ' (skipped: only with HEADRACE_CASES=all)'}`,

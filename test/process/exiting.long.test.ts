@@ -1,4 +1,7 @@
-/** A parked command that exits, in a process that nobody watches. Each start knows only what home knows, like a standby that takes over. */
+/**
+ * Tests a parked command whose handler exits the process, when no supervisor monitors that process. Each restart knows
+ * only what is stored in home, like a standby that takes over.
+ */
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
@@ -23,7 +26,7 @@ for (const engine of ['sqlite', 'postgres'] as const) {
   test.skipIf(missing !== null)(name, { timeout: 180_000 }, async () => {
     const env = { NOTES_DIR: temporaryFolder(), NOTES_URL: engine === 'postgres' ? await createDatabase() : '' }
     let ended = await run({ ...env, NOTES_FIRST: 'yes' })
-    // It exits twice in a batch, and then alone at each of its two attempts.
+    // The command makes the process exit four times: twice as part of a batch, and then once in each of its two attempts alone.
     for (let deaths = 1; ended.code === 7 && deaths <= 4; deaths++) ended = await run(env)
     expect(ended.code).toBe(0)
     expect(JSON.parse(ended.stdout)).toEqual({

@@ -1,4 +1,4 @@
-/** An app in the user's own process. It stores its commands at the first start, and stops when none is waiting. */
+/** A test app that runs in the user's own process. It enqueues its commands at the first start, and stops when no command is waiting. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { accept, command, defineApp } from 'headrace'
 import { postgres } from 'headrace/postgres'

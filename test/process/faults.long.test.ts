@@ -1,4 +1,7 @@
-/** A node whose owner or reader is killed, hangs or runs out of memory: callers wait a little longer, and get their answers. */
+/**
+ * Tests a node whose owner or reader is killed, hangs or runs out of memory. Callers must wait only a little longer,
+ * and must still get their responses.
+ */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { afterAll, afterEach, describe, expect, test } from 'vitest'
@@ -17,13 +20,16 @@ afterEach(async () => {
 
 let nodes = 0
 async function start(more: readonly string[] = []): Promise<Node> {
-  // A heap that is soon full, so that a test need not fill the machine.
+  // Use a small heap, so that a test can exhaust it without filling the memory of the machine.
   const node = await startNode(app, `${folder.path}/data-${++nodes}`, more, { environment: { NODE_OPTIONS: '--max-old-space-size=120' } })
   running.push(node)
   return node
 }
 
-/** Callers that write one after the other until they are told to stop. Returns how many of each answer they got. */
+/**
+ * Starts `count` callers that each send commands in a loop. Returns a function that stops the callers and returns how
+ * often each kind of response occurred.
+ */
 function callers(node: Node, name: string, count = 8): () => Promise<Record<string, number>> {
   let over = false
   const responseCounts: Record<string, number> = {}
@@ -49,7 +55,7 @@ describe('a command that ends the process of the owner', () => {
   test.each([
     ['exits', 'exit', 'save'],
     ['never gives the thread back', 'loop', 'load'],
-    // V8 aborts the process, so this case also covers a death by a signal.
+    // V8 aborts the process when it runs out of memory, so this case also covers termination by a signal.
     ['exhausts the memory', 'memory', 'save'],
   ])('because it %s becomes a dead letter, and everybody else is answered', async (_what, fault, at) => {
     const node = await start()

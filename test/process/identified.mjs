@@ -1,11 +1,14 @@
-/** An app whose check does what no check should, when it is asked to. It has a query only if WITH_QUERY is set. */
+/**
+ * A test app whose `identify` check misbehaves on request: the `x-user` header selects the fault. The app has a query
+ * only if WITH_QUERY is set.
+ */
 import { writeFileSync } from 'node:fs'
 import { accept, command, defineApp, query } from 'headrace'
 import { z } from 'zod'
 
 const callerCommand = command('who.sends', { input: z.object({}), key: () => 'k', run: ({ caller }) => accept(caller) })
 
-/** A check of its own that takes time, and fails. */
+/** A command with an asynchronous input check, which throws for the name 'bad'. */
 const checked = command('who.checked', {
   input: z.object({
     name: z.string().refine(async (name) => {
@@ -25,7 +28,7 @@ const faults = {
   reject: () => void Promise.reject(new Error('nobody waits for this')),
 }
 
-/** Creates the file, and then blocks its thread for ever. */
+/** A query that creates `file` and then blocks its thread forever. */
 const hangs = query('who.hangs', {
   input: z.object({ file: z.string() }),
   timeoutMs: 600_000,

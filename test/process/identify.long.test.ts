@@ -19,7 +19,7 @@ test('a check that loops for ever or ends its process is answered with 503, and 
     const bad = send(fault, fault).finally(() => {
       hasResponded = true
     })
-    // Ann is known, so nobody is asked.
+    // The identity of 'ann' is cached, so her requests do not need the check.
     for (let n = 0; n < 5 || !hasResponded; n++) expect(await send('ann', `${fault}-${n}`)).toMatchObject({ status: 200 })
     expect(await bad).toMatchObject({ status: 503, body: { code: 'identify-failed' } })
   }

@@ -1,4 +1,4 @@
-/** A new version of an app whose node is killed while it migrates its tables. */
+/** Tests a node that is killed while it migrates the tables for a new version of its app. */
 import { statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
@@ -7,7 +7,10 @@ import { afterTest, rowsOf, temporaryFolder } from '../support/apps.ts'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { partsOf } from './processes.ts'
 
-/** The second step changes a row, and then inserts as many rows as `workload` says. So a test can make the step endless. */
+/**
+ * The migration steps. The second step updates a row, and then inserts as many rows as the `workload` table specifies.
+ * A test can therefore make that step run practically forever.
+ */
 const steps = [
   `create table item (price integer); insert into item values (1);
    create table workload (size integer); insert into workload values (1e15)`,
@@ -16,7 +19,7 @@ const steps = [
      (select 1 union all select n + 1 from counter where n < (select size from workload)) select n from counter`,
 ]
 
-/** Only the second step writes this much to the log. */
+/** Only the second migration step writes this many bytes to the write-ahead log. */
 const logBytesMin = 4 * 1024 ** 2
 
 function appWith(folder: string, schema: readonly string[]): string {

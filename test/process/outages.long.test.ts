@@ -1,4 +1,4 @@
-/** What the processes of a node do when its database falls silent, or comes back without its last batches. */
+/** Tests how the processes of a node behave when their database stops responding, or comes back without its most recent batches. */
 import { fileURLToPath } from 'node:url'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { connectClient } from '../../src/cluster/test-support/harness.ts'
@@ -14,7 +14,7 @@ import { newDatabase } from '../support/shared-servers.ts'
 
 const app = fileURLToPath(new URL('postgres-app.mjs', import.meta.url))
 
-/** A node, and its way to a new home. */
+/** Starts a node that reaches a new home database through a TCP proxy, so that a test can interrupt the connection. */
 async function startBehindProxy(): Promise<{
   node: Node
   proxy: TcpProxy
@@ -45,7 +45,7 @@ describe.skipIf(missing !== null)(`the process of an owner${skipSuffix(missing)}
     const outage = async (id: string, begin: () => void): Promise<void> => {
       begin()
       const response = add(id)
-      // Longer than a handler may take, and a sign may be late.
+      // Wait longer than the handler timeout plus the time by which a heartbeat may be late.
       await pause(1_500)
       proxy.heal()
       if ((await response) !== 200) await expect.poll(() => add(id), { timeout: 20_000 }).toBe(200)

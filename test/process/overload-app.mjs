@@ -1,4 +1,7 @@
-/** An app that writes 10 notes in a tenth of a second at most, so that little is too much on a slow machine, too, for tenants who say who they are. */
+/**
+ * A test app that writes at most 10 notes per 100 ms, so that even a slow machine can overload it. Each client names
+ * its tenant in the `x-tenant` header.
+ */
 import { setTimeout as pause } from 'node:timers/promises'
 import { accept, command, defineApp } from 'headrace'
 import { postgres } from 'headrace/postgres'

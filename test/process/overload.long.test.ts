@@ -1,4 +1,7 @@
-/** Two nodes to which one tenant sends five times what can be written, beside nine that ask for less than their share. */
+/**
+ * Tests two nodes while one tenant sends five times as many commands as they can write. Nine other tenants each send
+ * less than their fair share.
+ */
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
 import { postgres } from '../../src/entries/postgres.ts'
@@ -12,7 +15,7 @@ import { newDatabase } from '../support/shared-servers.ts'
 const app = fileURLToPath(new URL('overload-app.mjs', import.meta.url))
 const schema = 'create table if not exists note (id text primary key, n bigint not null)'
 
-/** Requests that the greedy tenant always has on their way: five times what a batch takes. */
+/** The number of requests that the greedy tenant always has in flight. It is five times the batch size. */
 const greedyAtOnce = 50
 const small = Array.from({ length: 9 }, (_, index) => `small-${index}`)
 const ofEachSmall = 100
@@ -34,7 +37,7 @@ test.skipIf(missing !== null)(name, { timeout: 600_000 }, async ({ onTestFinishe
 
   const written: string[] = []
   let sent = 0
-  /** Sends one more command; true when it was written. */
+  /** Sends one command for the tenant. Returns true if the command was committed. */
   const send = async (tenant: string): Promise<boolean> => {
     const id = `${tenant}-${++sent}`
     const { status, body } = await post(nodes[sent % nodes.length]?.url as string, 'note.add', id, {}, { 'x-tenant': tenant })
@@ -67,7 +70,7 @@ test.skipIf(missing !== null)(name, { timeout: 600_000 }, async ({ onTestFinishe
   await Promise.all(greedy)
 
   expect(Math.min(...ofSmall)).toBeGreaterThanOrEqual(ofEachSmall * 0.9)
-  // What the others leave is for the greedy one.
+  // The greedy tenant gets the capacity that the other tenants do not use.
   expect(ofGreedy).toBeGreaterThan(ofEachSmall)
   const rows = await participant.reader.sql`select id from note`
   expect(rows.map(({ id }) => String(id)).toSorted()).toEqual(written.toSorted())

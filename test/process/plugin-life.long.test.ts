@@ -1,4 +1,7 @@
-/** The file of an app inside a server that the user already has: its processes live as long as the server. */
+/**
+ * Tests the Fastify plugin when it loads an app from a file, inside the user's existing server. The processes of the
+ * app must live exactly as long as the server.
+ */
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fastify as createFastify, type FastifyInstance } from 'fastify'
@@ -12,7 +15,7 @@ test('is ready only when it can find out who is calling', async ({ onTestFinishe
   onTestFinished(() => folder.drop())
   const file = join(folder.path, 'app.ts')
   const reads = join(folder.path, 'reads')
-  // The process that reads comes to its start late.
+  // The app delays the start of the authenticator, which runs the reader program, until the test creates the file `reads`.
   writeFileSync(
     file,
     `import { existsSync } from 'node:fs'
@@ -38,7 +41,7 @@ test('takes documents as deep as the app allows from its first command on', asyn
   const folder = temporaryFolder()
   onTestFinished(() => folder.drop())
   const file = join(folder.path, 'app.ts')
-  // The process that reads never comes to its start.
+  // The app keeps the reader process from ever finishing its start.
   writeFileSync(
     file,
     `import { accept, command, defineApp, query } from 'headrace'
@@ -138,7 +141,7 @@ test('a server closes at once while the file still loads', async () => {
   onTestFinished(() => warned.mockRestore())
   const began = performance.now()
   await server.close()
-  // An app that runs may take stopTimeoutMs, ten seconds.
+  // The limit is below stopTimeoutMs (ten seconds), which is the time that a running app may take to stop.
   expect(performance.now() - began).toBeLessThan(8_000)
   expect(warned).not.toHaveBeenCalledWith(expect.anything(), { code: 'stopping' })
   folder.drop()

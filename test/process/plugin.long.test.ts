@@ -1,4 +1,7 @@
-/** The file of an app inside a server that the user already has, with a handler that never ends. */
+/**
+ * Tests the Fastify plugin when it loads an app from a file, inside the user's existing server, and a handler of that
+ * app loops forever.
+ */
 import { fileURLToPath } from 'node:url'
 import { fastify as createFastify } from 'fastify'
 import { expect, test } from 'vitest'

@@ -1,4 +1,4 @@
-/** A node whose only database is PostgreSQL: nothing of it is on its own disk. */
+/** Tests a node whose only database is PostgreSQL. Such a node must store nothing on its local disk. */
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'

@@ -1,10 +1,10 @@
-/** The processes of a node, for tests that end them. */
+/** Finds the child processes of a node, for tests that kill them. */
 import { readFileSync } from 'node:fs'
 
-/** 'reader' includes the authenticator, which runs the same program. */
+/** The role of a child process. 'reader' includes the authenticator, which runs the same program. */
 export type Part = 'owner' | 'reader' | 'edge'
 
-/** The processes that a node has for one of its parts. */
+/** Returns the ids of the node's child processes that have the given role. */
 export function partsOf(node: number, part: Part): number[] {
   return readFileSync(`/proc/${node}/task/${node}/children`, 'utf8')
     .split(' ')
@@ -13,7 +13,7 @@ export function partsOf(node: number, part: Part): number[] {
     .filter((pid) => commandOf(pid).includes(`${part}-main.js`))
 }
 
-/** Empty when the process has ended since it was listed. */
+/** Returns the command line of a process, or an empty string if the process has already exited. */
 function commandOf(pid: number): string {
   try {
     return readFileSync(`/proc/${pid}/cmdline`, 'utf8')
@@ -22,7 +22,7 @@ function commandOf(pid: number): string {
   }
 }
 
-/** Resolves with the process that comes after `last`. */
+/** Waits until the node has a child process with the given role and an id other than `last`, and resolves with that id. */
 export async function nextPart(node: number, part: Part, last: number): Promise<number> {
   for (;;) {
     const next = partsOf(node, part).find((pid) => pid !== last)

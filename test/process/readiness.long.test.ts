@@ -1,4 +1,4 @@
-/** What a node of several processes tells of itself while one of them stands still. */
+/** Tests the readiness and the metrics that a node reports while one of its processes is paused. */
 import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { expect, onTestFinished, test } from 'vitest'

@@ -1,4 +1,4 @@
-/** The tracing file of docs/operate/monitoring.md, loaded into every process of a node. */
+/** Tests the tracing example from docs/operate/monitoring.md by loading it into every process of a node. */
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
@@ -9,7 +9,7 @@ import { root } from '../structure/tree.ts'
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
 
 test('one trace goes from the edge to the commit in the owner', async ({ onTestFinished }) => {
-  // Inside of the repository, so that packages are found by their names.
+  // The folder is inside the repository, so that the example can import packages by name.
   const folder = path.join(root, '.cache/traces')
   rmSync(folder, { recursive: true, force: true })
   mkdirSync(folder, { recursive: true })

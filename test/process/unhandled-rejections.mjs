@@ -1,4 +1,7 @@
-/** An app whose code leaves rejected promises behind, each while the command 'slow' is being applied. */
+/**
+ * A test app whose code causes unhandled promise rejections. Some of the rejections are timed to happen while the
+ * unrelated command 'slow' is being applied.
+ */
 import { accept, command, defineApp, reject } from 'headrace'
 import { sqlite } from 'headrace/sqlite'
 import { z } from 'zod'
@@ -8,7 +11,7 @@ const databases = { book }
 const round = z.object({ round: z.string() })
 const retries = 0
 
-/** Doors by name: whoever passes one waits until it is open. */
+/** Named synchronization points. Code that awaits a gate is blocked until other code opens that gate. */
 const gates = new Map()
 const gate = (name) => {
   if (!gates.has(name)) {
@@ -22,7 +25,7 @@ const gate = (name) => {
 }
 const turn = () => new Promise(setImmediate)
 
-/** Ends when the round has had its rejection. */
+/** A command that finishes only after the unhandled rejection of its test round has happened. */
 const slow = command('slow', {
   input: round,
   key: () => 'slow',
@@ -43,14 +46,17 @@ const fails = async (name) => {
   throw new Error(`the service of ${name} is away`)
 }
 
-/** Nothing tells beforehand that its check takes time: zod begins it twice, and awaits the second one alone. */
+/**
+ * A command whose schema causes an unhandled rejection. zod cannot know in advance that the check is asynchronous, so
+ * it starts the check twice and awaits only the second call.
+ */
 const checked = command('checked', {
   input: z.object({ round: z.string().refine((name) => fails(name)) }),
   key: () => 'checked',
   run: () => accept(),
 })
 
-/** Its handler goes on when it has its outcome. */
+/** A command whose handler starts background work that rejects after the command has its outcome. */
 const leaves = command('leaves', {
   input: round,
   key: () => 'leaves',
@@ -60,7 +66,7 @@ const leaves = command('leaves', {
   },
 })
 
-/** Does half of its work, and does not await the other half. */
+/** A command that awaits the first half of its work, but not the second half, which throws. */
 const half = command('half', {
   input: z.object({}),
   key: () => 'half',
@@ -76,7 +82,10 @@ const half = command('half', {
   },
 })
 
-/** Fails, and leaves a rejection behind that comes when it is judged. */
+/**
+ * A command that fails and also causes an unhandled rejection. The rejection happens while the owner decides whether to
+ * retry the command.
+ */
 const both = command('both', {
   input: z.object({}),
   key: () => 'both',

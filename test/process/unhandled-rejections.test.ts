@@ -1,4 +1,4 @@
-/** Promises that the code of an app leaves behind, rejected: whoever left one answers for it, and nobody else. */
+/** Tests unhandled promise rejections in the code of an app. Only the command that caused a rejection may fail because of it. */
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { get, type Node, post, startNode, temporaryFolder } from '../cli/headrace.ts'

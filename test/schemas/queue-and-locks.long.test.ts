@@ -1,4 +1,7 @@
-/** The schema of the queue and of locks in PostgreSQL: one set of tables, wherever it is, also beside a release. */
+/**
+ * Tests which PostgreSQL schema holds the tables of the queue and of locks. A database must have only one set of these
+ * tables, whichever schema holds it, even if an earlier release uses the same database.
+ */
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import type { SchemaOptions } from '../../src/connections/postgres/shared-tables.ts'
@@ -16,7 +19,10 @@ const timeoutMs = 20_000
 const message = (id: string) => newMessage({}, { id, key: 'k' }, { partitions: 1 }, 1_000, Date.now())
 const declared = { name: 'mails', partitions: 1, messagesMax: 100, groups: ['default'] }
 
-/** `take` is true for the first who asks for a name, in all processes that share the tables. */
+/**
+ * The subsystems under test. `take(name)` returns true only for the first call with that name, across all processes
+ * that share the tables.
+ */
 const parts = [
   {
     part: 'the queue',

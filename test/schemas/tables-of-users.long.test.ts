@@ -1,4 +1,7 @@
-/** The tables that users make for inbox, outbox, fence, barrier and saga log, away from their own as docs/engines/postgres.md and docs/engines/mysql.md tell. */
+/**
+ * Tests the tables that users create for the inbox, outbox, fence, barrier and saga log. The tables are kept apart from
+ * the user's own tables, as docs/engines/postgres.md and docs/engines/mysql.md describe.
+ */
 import mysql2 from 'mysql2/promise'
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
@@ -14,7 +17,10 @@ import { newDatabase } from '../support/shared-servers.ts'
 
 const lease: Fenceable = { tokens: new Map([['key', 1]]) }
 
-/** A first use of each part, which fails unless it finds what it has written. */
+/**
+ * Creates one test function per table. Each function uses the feature that needs the table, and fails unless it can
+ * read back what it wrote.
+ */
 async function partsOn(engine: 'postgres' | 'mysql', handle: ParticipantHandle, name: string, fenced: () => Promise<unknown>) {
   const participant = await handle.connect()
   onTestFinished(() => participant.close())

@@ -1,4 +1,7 @@
-/** The app: counters, as in test/cluster/app.mjs. `step` has no key here, so that what is done twice is seen. */
+/**
+ * The simulated app, which increments counters like test/cluster/app.mjs. Its `step` table has no primary key, so that
+ * a command that is applied twice shows up as a duplicate row.
+ */
 import { accept, type App, command, defineApp, query, type ReadDatabase, table } from 'headrace'
 import { z } from 'zod'
 import { databasesOf, type Layout } from './databases.ts'
@@ -16,13 +19,19 @@ const nameInput = z.object({ name: z.string() })
 /** The names of the counters. */
 export const keys = ['a', 'b', 'c']
 
-/** The counter of `counter.tally`. That command reads nothing, so it cannot know its number: its steps and results are all 0. */
+/**
+ * The name of the counter that `counter.tally` increments. That command reads nothing, so it cannot know the counter's
+ * value. Its `step` rows and its results all contain 0.
+ */
 export const tallyKey = 'tally'
 
-/** Commands that fail at a service outside, which no crash of ours sets back: how often each has, and how often one may. */
+/**
+ * Tracks commands that fail because of a simulated external service, whose state survives crashes of a node.
+ * `byCommand` counts the failures per command id, and `max` limits how often one command may fail.
+ */
 export const failures = { byCommand: new Map<string, number>(), max: Number.POSITIVE_INFINITY }
 
-/** Throws in the first `fails` attempts of a command. */
+/** Throws during the first `fails` attempts of the command with this id. */
 function failFirstAttempts(id: string, fails: number): void {
   const failed = failures.byCommand.get(id) ?? 0
   if (failed >= Math.min(fails, failures.max)) return
@@ -30,7 +39,7 @@ function failFirstAttempts(id: string, fails: number): void {
   throw new Error('not yet')
 }
 
-/** Each newer version has one command more, so that its node is to own home. */
+/** Creates the simulated app. Each higher `version` has one more command, so that a node with the newer version should become the owner. */
 export function makeApp(layout: Layout, nodeName: string, version: number, queues: Queues = {}): App {
   const { counters, steps, home } = databasesOf(layout)
   const add = command('counter.add', {
@@ -46,7 +55,7 @@ export function makeApp(layout: Layout, nodeName: string, version: number, queue
       return accept(Number(row?.['n']), emitOptions(queues, { id, key: name, n: Number(row?.['n']) }))
     },
   })
-  // The same, for a whole batch at once.
+  // Increments a counter like `counter.add`, but processes a whole batch at once.
   const raise = command('counter.raise', {
     input: nameInput,
     key: ({ name }) => name,
@@ -79,7 +88,8 @@ export function makeApp(layout: Layout, nodeName: string, version: number, queue
     counter: table<{ name: string; n: number }>(counters, 'counter').key('name'),
     step: table<{ id: string; name: string; n: number; position: number }>(steps, 'step'),
   }
-  // The same with tables. It writes the number that it has computed, so a stale read loses an update.
+  // Increments a counter like `counter.add`, but as a table command. It writes the value that it has computed, so a stale read
+  // would show up as a lost update.
   const bump = command('counter.bump', {
     input,
     key: ({ name }) => name,
@@ -95,7 +105,7 @@ export function makeApp(layout: Layout, nodeName: string, version: number, queue
       return accept(n, emitOptions(queues, { id, key: name, n }))
     },
   })
-  // On a home in PostgreSQL, a batch of only these commands can be a single message, from BEGIN to COMMIT.
+  // If home is in PostgreSQL, a batch that contains only these commands can be sent as a single message, from BEGIN to COMMIT.
   const tally = command('counter.tally', {
     input,
     key: ({ name }) => name,
@@ -117,7 +127,7 @@ export function makeApp(layout: Layout, nodeName: string, version: number, queue
     },
   }
   const count = query('counter.count', { ...read, key: ({ name }) => name })
-  // Never cached.
+  // This query has no cache key, so its result is never cached.
   const now = query('counter.now', read)
   const total = query('counter.total', {
     input: z.object({}),

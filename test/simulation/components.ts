@@ -1,4 +1,4 @@
-/** What a history has beside the app and its databases. */
+/** The optional components that a simulation run can include in addition to the app and its databases. */
 import type { World } from './world.ts'
 
 export const components = {
@@ -10,7 +10,7 @@ export const components = {
 
 export type ComponentName = keyof typeof components
 
-/** Mostly nothing: each costs time. */
+/** Chooses the components of a simulation run at random. Most runs get no component, because each component makes the run slower. */
 export function chooseComponents(world: World): readonly ComponentName[] {
   const random = world.fork('beside')
   if (random.chance(0.6)) return []

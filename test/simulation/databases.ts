@@ -1,7 +1,7 @@
 /**
- * Where the app has its counters, and where the steps of each. On one server both
- * are one database, and the home of several nodes; else the app has one node, and
- * its home is in a file.
+ * The location of a database of the simulated app. A layout assigns one location to the counters and one to the rows
+ * that record each increment. In the layout 'one-server', both are in one database, which is the home of several nodes.
+ * In all other layouts, the app has one node, and its home is a SQLite file.
  */
 import { postgres } from 'headrace/postgres'
 import { sqlite } from 'headrace/sqlite'

@@ -1,9 +1,9 @@
-/** What a failover of home has undone, as the rules ask for it. */
+/** Describes the commits that a failover of the home database has lost, in the form that the simulation's rules need for their checks. */
 import type { Postgres } from './postgres/server.ts'
 import type { LostCommit } from './postgres/standby.ts'
 import type { FailoverLoss } from './rules/rule.ts'
 
-/** The id that its caller has given a command. */
+/** Extracts the id that the caller chose from the scoped id under which home stores a command. */
 const callerId = (scoped: unknown): string => String(scoped).split('/').slice(2).join('/')
 
 export function describeLoss({ table }: Postgres, commits: readonly LostCommit[]): FailoverLoss {

@@ -1,4 +1,7 @@
-/** What Node.js gives to the code that is simulated, from here on out of the world: timers, clocks, chance and the network. */
+/**
+ * Replaces the timers, clocks, random number generators and network modules of Node.js with simulated versions that the
+ * simulation controls.
+ */
 import crypto from 'node:crypto'
 import { createRequire, syncBuiltinESMExports } from 'node:module'
 import os from 'node:os'
@@ -21,7 +24,7 @@ class Timer {
     this.#run = run
     this.#ms = ms
     this.#repeats = repeats
-    // An event loop is never quite on time.
+    // Add a random delay, because a real event loop never fires a timer exactly on time.
     this.event = this.#schedule(this.#process.random.next())
   }
   #schedule(jitterMs: number): Event {
@@ -80,7 +83,7 @@ function delayOf(ms: number | undefined): number {
 }
 
 export function installSimulatedGlobals(): void {
-  // They are made on first use, and must be real.
+  // Node.js creates stdout and stderr on first use. Access them before the globals are replaced, so that they are real streams.
   void process.stdout.writable
   void process.stderr.writable
   AbortSignal.timeout = (ms) => {

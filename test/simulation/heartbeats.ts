@@ -1,15 +1,18 @@
-/** What processes say of themselves, as src/process does in files: it is there after their end, and a process whose signs are late is killed. */
+/**
+ * Simulates the heartbeats that src/process writes to files. The last heartbeat of a process remains readable after the
+ * process has died. A process whose heartbeat is late is killed.
+ */
 import type { BatchObserver } from '../../dist/link/contract.js'
 import type { ValidationTracker } from '../../dist/link/validation-tracker.js'
 import { type MessageRef, type Heartbeat, phases } from '../../dist/process/heartbeat-file.js'
 import type { Process } from './world.ts'
 
 const idleHeartbeat = (): Heartbeat => ({ sequence: 0, phase: phases.idle, ms: 0, sent: [], positions: [] })
-/** How late a sign may be, and how often the parent looks, in milliseconds. */
+/** The time by which a heartbeat may be late, and the interval at which the parent process checks it. Both are in milliseconds. */
 const lateMsMax = 100
 const pollMs = 100
 
-/** The time until the next sign, as far as the process that watches saw it pass. */
+/** The deadline for the next heartbeat. Only the time that the monitoring process has observed counts toward the deadline. */
 class HeartbeatDeadline {
   #ms = Number.POSITIVE_INFINITY
   #elapsedMs = 0
@@ -29,7 +32,7 @@ interface HeartbeatSource {
   readonly deadline: HeartbeatDeadline
 }
 
-/** Kills `child` when it hangs. Returns whether that was its end. */
+/** Kills `child` when its heartbeat is late. Returns a function that reports whether the child was killed for that reason. */
 export function watchHeartbeats(parent: Process, child: Process, { deadline }: HeartbeatSource): () => boolean {
   const { world } = parent
   let hung = false
@@ -45,7 +48,7 @@ export function watchHeartbeats(parent: Process, child: Process, { deadline }: H
   return () => hung
 }
 
-/** Those of the reader. */
+/** The heartbeats of the reader process. */
 export class QueryHeartbeats implements HeartbeatSource {
   readonly deadline = new HeartbeatDeadline()
 
@@ -54,7 +57,7 @@ export class QueryHeartbeats implements HeartbeatSource {
   }
 }
 
-/** Those of the process that applies commands. */
+/** The heartbeats of the owner process. */
 export class OwnerHeartbeats implements BatchObserver, ValidationTracker, HeartbeatSource {
   readonly deadline = new HeartbeatDeadline()
   batch: Heartbeat = idleHeartbeat()

@@ -1,4 +1,7 @@
-/** One history: nodes that share a home, callers, faults, then peace; and what must hold of it. */
+/**
+ * Runs one history, which is one seeded simulation run. Callers send requests to the nodes of an app while faults are
+ * injected. Then the faults stop, and the invariants are checked.
+ */
 import { failures, keys, makeApp, schema } from './app.ts'
 import { type ComponentName, chooseComponents } from './components.ts'
 import { isShared, type Layout, layouts } from './databases.ts'
@@ -29,30 +32,36 @@ import { mix } from './workload/requests.ts'
 import { errorText, type Violation, World, type WorldOptions } from './world.ts'
 
 const callersCount = 6
-/** How long callers may need for their last answers, in milliseconds. */
+/** The maximum time that callers may wait for their last responses after the faults have stopped, in milliseconds. */
 const recoveryMsMax = 90_000
-/** How long commands may wait in home then, and branches stay prepared, in milliseconds. */
+/**
+ * The maximum time that commands may stay in home and transaction branches may stay prepared after the callers have
+ * finished, in milliseconds.
+ */
 const drainMsMax = 30_000
-/** Half of the histories have several nodes. */
+/** The database layouts to choose from, weighted so that half of the simulation runs have several nodes. */
 const weightedLayouts = [
   ...new Array<Layout>(3).fill('one-server'),
   ...(Object.keys(layouts) as Layout[]).filter((layout) => !isShared(layout)),
 ]
-/** Of the histories with several nodes, those in which one fault at a time lasts. */
+/** The fraction of multi-node simulation runs that inject only long-lasting faults, one at a time. */
 const lastingShare = 0.1
-/** How long a node may need for an answer then, in milliseconds. */
+/** The maximum time that a node may take to respond to a query in the final check, in milliseconds. */
 const finalResponseMsMax = 30_000
 
 export interface HistoryOptions extends WorldOptions {
-  /** How long things go wrong, in seconds. */
+  /** The duration of the phase in which faults are injected, in seconds. */
   readonly seconds?: number
-  /** The kinds of faults; all unless given. */
+  /** The kinds of faults to inject. Defaults to all kinds. */
   readonly faults?: readonly string[]
-  /** One fault at a time, which lasts; unless given, some histories with several nodes and any faults have only such. */
+  /**
+   * If true, only long-lasting faults are injected, one at a time. By default, this mode is chosen at random for some
+   * multi-node runs in which `faults` is not set.
+   */
   readonly lasting?: boolean
-  /** What databases the app has, by the name of the layout; any unless given. */
+  /** The names of the database layouts from which the run chooses. Defaults to all layouts. */
   readonly databases?: readonly Layout[]
-  /** What there is beside the app; anything unless given. */
+  /** The components to simulate in addition to the app. Defaults to a random choice. */
   readonly components?: readonly ComponentName[]
 }
 
@@ -88,10 +97,11 @@ export async function history({
   const enabled = new Set(components ?? chooseComponents(world))
   const queueUsage = { commands: enabled.has('queue'), events: enabled.has('events') }
   const queue = queueUsage.commands || queueUsage.events ? new QueueComponent(world, outside, rules, queueUsage) : null
-  // A queue is held for its last consumer for some seconds more.
+  // Runs with a queue get no long-lasting faults, because a queue stays leased to its previous consumer for several more seconds.
   const hasLastingFaults = shared && queue === null && (lasting ?? (names === undefined && world.fork('lasting').chance(lastingShare)))
   failures.byCommand.clear()
-  // Where a command fails, others of its key wait for its next try, whoever owns home.
+  // Commands must not fail in runs with long-lasting faults. A failed command makes the other commands with its key wait for its
+  // retry, whichever node is the owner.
   failures.max = hasLastingFaults ? 0 : Number.POSITIVE_INFINITY
   const sagas = enabled.has('sagas') ? new Sagas(world, outside) : null
   const make: MakeApp = (name, version) => makeApp(layout, name, version, queue?.queues())
@@ -148,7 +158,7 @@ export async function history({
   return { violations, executed, digest, virtualMs, commands, events }
 }
 
-/** Nothing fails any more: everybody gets an answer, and all nodes say the same. */
+/** Runs after the faults have stopped. Checks that every caller gets a response, and that all nodes return the same values. */
 async function verifyRecovery(
   { world, nodes, servers, rowsOf, backlog, outside }: SimulationContext,
   { queue, sagas }: { readonly queue: QueueComponent | null; readonly sagas: Sagas | null },
@@ -167,7 +177,7 @@ async function verifyRecovery(
   while (callers.some(({ waitsFor }) => waitsFor !== null) && world.now - world.faultFreeSince < recoveryMsMax) await world.sleep(100)
   for (const { name, waitsFor } of callers) if (waitsFor !== null) rules.waited(`${name} waits for ${waitsFor}`, recoveryMsMax)
 
-  // A caller may have given up what it was told to be pending.
+  // Commands may still be waiting in home, because a caller may have stopped waiting for a command that was reported as pending.
   const hasPendingWork = (): boolean => backlog().length > 0 || servers.some(({ prepared }) => prepared.size > 0)
   for (const since = world.now; hasPendingWork() && world.now - since < drainMsMax; ) await world.sleep(100)
   await sagas?.end(recoveryMsMax)

@@ -1,4 +1,4 @@
-/** Requests of simulated callers, over connections that break. */
+/** Sends the HTTP requests of simulated callers over simulated connections that can break. */
 import { network } from './net/network.ts'
 import type { Node } from './node.ts'
 import { type Process, errorText, world } from './world.ts'
@@ -15,10 +15,16 @@ export interface HttpResponse {
   readonly body: string
 }
 
-/** Heard of each request that reached a node: the answer came after so long since nothing fails any more. */
+/**
+ * Called when a request that reached a node has ended. `faultFreeMs` is the time that the caller waited, counted from
+ * the sending of the request or from the end of the last fault, whichever is later.
+ */
 export type WaitListener = (request: Request, node: Node, faultFreeMs: number) => void
 
-/** Resolves with null when the connection breaks, or no answer comes in time; nobody says how far the request came. */
+/**
+ * Sends a request to a node. Resolves with null if the connection breaks or no response arrives in time. In that case,
+ * the caller cannot know whether the node processed the request.
+ */
 export function send(
   from: Process,
   node: Node,
@@ -35,7 +41,7 @@ export function send(
       if (isFinished) return
       isFinished = true
       timer.isActive = false
-      // Of a node that has lost its power meanwhile nobody hears.
+      // Do not report the wait if the node has died in the meantime. A node that has lost power cannot notify the caller.
       if (reached && edge?.alive === true) onWaited(request, node, world.now - Math.max(sentAt, world.faultFreeSince))
       resolve(response)
     }
@@ -58,7 +64,7 @@ export function send(
           world.reportViolation('no-surprise', errorText(error))
           return
         }
-        // The answer may be lost with its connection.
+        // The response is lost if the network is partitioned or the edge has died.
         if (network.isBlocked(from.host, node.host) || !edge.alive) return
         const { statusCode: status, body } = response
         world.schedule(latencyMs(), from, () => end({ status, body }))

@@ -1,7 +1,7 @@
 /**
- * A node as `headrace start` runs it: an edge, the process that applies commands,
- * and the reader, which are started anew when they end. All run the code as it is
- * built; what src/process does with processes and files is done here.
+ * Simulates a node as `headrace start` runs it: an edge process, an owner process and a reader process. The owner and
+ * the reader are restarted when they exit. All three run the real build. This file replaces the process and file
+ * management of src/process.
  */
 import { connect } from 'node:net'
 import Fastify, { type FastifyInstance } from 'fastify'
@@ -22,33 +22,33 @@ import { QueryHeartbeats, OwnerHeartbeats, watchHeartbeats } from './heartbeats.
 import { type Process, errorText, type World } from './world.ts'
 
 const noop = (): void => {}
-/** How long a node may take to end after SIGTERM, in milliseconds. */
+/** The maximum time that a node may take to shut down after SIGTERM, in milliseconds. */
 const shutdownMsMax = 11_000
 
-/** Errors of a start that no fault is the reason of. */
+/** The codes of startup errors that no injected fault can cause. */
 const unexpectedStartErrors = /^(app-invalid|data-(?!in-use).*)$/
 
 type PreviousOwner = ReturnType<typeof previousOwnerOf>
-/** The app of a version, under the name of the node. */
+/** Creates the given version of the app for the node with the given name. */
 export type MakeApp = (nodeName: string, version: number) => App
 
 export class Node {
   readonly name: string
   readonly host: string
-  /** Of its app. */
+  /** The version of the app that this node runs. */
   version = 0
   skewMs = 0
   edge: Process | null = null
   owner: Process | null = null
   reader: Process | null = null
-  /** The app in the process `owner`; null while it starts. */
+  /** The app that runs in the owner process, or null while that process is starting. */
   app: RunningApp | null = null
-  /** Null while it takes no requests. */
+  /** The HTTP server of the edge, or null while the node accepts no requests. */
   server: FastifyInstance | null = null
-  /** Null where the node keeps nothing. */
+  /** The node's simulated disk, or null if the node stores no files. */
   readonly disk: Disk | null
   readonly #world: World
-  /** What happens outside of all machines. */
+  /** A simulated process that belongs to no host. It runs the events that no fault may affect. */
   readonly #outside: Process
   readonly #makeApp: MakeApp
   #link: LinkClient | null = null
@@ -84,7 +84,7 @@ export class Node {
   }
 
   start(): void {
-    // Two faults may both have ended it.
+    // The node may be running already, because two faults can both kill it and then both restart it.
     if (this.edge?.alive) return
     this.#startCount += 1
     this.#stopping = false
@@ -97,7 +97,7 @@ export class Node {
         for (const process of [owner, reader]) process?.kill('its parent has gone')
       })
     })
-    // Files are those of the last owner until it has noticed that its parent is gone.
+    // The previous owner process keeps the files open until it notices that its parent has exited, so the new owner must wait.
     const { owner } = this
     if (this.disk !== null && owner?.alive) owner.exitHandlers.push(() => this.#scheduleRestart(edge, () => this.#startOwner(edge, null)))
     else this.#startOwner(edge, null)
@@ -126,7 +126,7 @@ export class Node {
       counts: noop,
     }
     const server = Fastify({ logger: false })
-    // The socket of an injected request lacks it.
+    // The socket of a request from Fastify's `inject` has no `destroySoon` method.
     server.addHook('onRequest', async ({ raw }) => {
       raw.socket.destroySoon ??= noop
     })
@@ -140,7 +140,7 @@ export class Node {
       .catch(noop)
   }
 
-  /** Unless the node ends. */
+  /** Calls `start` after a short random delay, unless the node has exited or is shutting down. */
   #scheduleRestart(edge: Process, start: () => void): void {
     if (!edge.alive || this.#stopping) return
     this.#world.schedule(50 + this.#world.random.next() * 150, edge, () => (this.#stopping ? undefined : start()))
@@ -166,7 +166,7 @@ export class Node {
     const hasHung = watchHeartbeats(edge, owner, heartbeats)
     owner.exitHandlers.push(() => {
       this.app = this.#shutDown = null
-      // The next ones have other files.
+      // The next owner process gets a new copy of the files, so the reader must restart to open that copy.
       if (this.disk !== null) this.reader?.kill('its files are gone')
       const ended = previousOwnerOf({ killed: !hasHung(), heartbeats: [heartbeats.batch, heartbeats.check] })
       this.#scheduleRestart(edge, () => this.#startOwner(edge, ended))
@@ -215,7 +215,10 @@ export class Node {
     }
   }
 
-  /** SIGTERM: hands home over, answers what is in flight, ends. Call it outside of the node. */
+  /**
+   * Simulates SIGTERM: the node hands over ownership of home, responds to the requests in flight, and exits. Call this
+   * method from a process that is not part of the node.
+   */
   async terminate(): Promise<void> {
     const { edge, owner } = this
     const world = this.#world
@@ -227,7 +230,7 @@ export class Node {
       await new Promise<void>((resolve) => {
         owner.exitHandlers.push(() => void world.schedule(0, this.#outside, resolve))
         world.schedule(0, owner, () => {
-          // A process that is still starting has nothing to hand over.
+          // An owner process that is still starting has no ownership to hand over, so it exits immediately.
           const shutdown = this.#shutDown?.() ?? Promise.resolve()
           shutdown.then(
             () => owner.kill('stopped'),

@@ -1,11 +1,12 @@
-/** What a process writes into the log of its node. */
+/** Captures the notices that a simulated process writes to the log of its node. */
 import { type DiagnosticEvents, listen } from '../../dist/std/diagnostics.js'
 import { current, type Process, world } from './world.ts'
 
 type NoticeListener = (notice: DiagnosticEvents['headrace:notice']) => void
 const listeners = new WeakMap<Process, NoticeListener>()
 listen('headrace:notice', (notice) => (current === null ? undefined : listeners.get(current)?.(notice)))
-// No fault makes a server beside a home in a file lose a commit, or that home.
+// A report of lost commits is a false alarm here. When home is a SQLite file, no simulated fault makes home or a database server
+// lose a commit.
 listen('headrace:notice', ({ message }) => {
   if (/^(Home|Database '.*') has lost /.test(message)) world.reportViolation('no-surprise', `a false alarm: ${message}`)
 })

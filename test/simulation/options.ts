@@ -1,4 +1,4 @@
-/** The command line of `npm run simulate`. */
+/** Parses the command-line options of `npm run simulate`. */
 import { parseArgs } from 'node:util'
 import { type ComponentName, components } from './components.ts'
 import { type Layout, layouts } from './databases.ts'
@@ -33,7 +33,7 @@ Exits with 1 when a promise was broken, and with 2 for a wrong option.
 export interface RunOptions {
   readonly firstSeed: number
   readonly seeds: number
-  /** From one seed to the next: others have those between them. */
+  /** The difference between two consecutive seeds of this process. Other processes run the seeds in between. */
   readonly seedStep: number
   readonly minutes: number
   readonly verbose: boolean
@@ -52,7 +52,7 @@ export interface RunOptions {
 const textOption = { type: 'string' } as const
 const flag = { type: 'boolean' } as const
 
-/** Throws what is wrong with the arguments; null: help is asked for. */
+/** Parses the arguments, and throws if one is invalid. Returns null if the user asked for help. */
 export function parseOptions(args: readonly string[]): RunOptions | null {
   const { values } = parseArgs({
     args: [...args],

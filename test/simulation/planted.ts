@@ -1,7 +1,7 @@
 /**
- * Faults that are planted into a copy of the build, so that the simulation is known
- * to find what it is for. Each breaks the line that keeps a promise. Its name is the
- * rule that it violates, and after a slash what is broken, where a rule has several.
+ * Deliberate bugs ("planted faults") that are inserted into a copy of the build, to check that the simulation detects
+ * them. Each fault breaks the code that enforces one guarantee. A fault is named after the rule that it violates. If a
+ * rule has several faults, a suffix after a slash says what is broken.
  */
 import { spawn } from 'node:child_process'
 import { cpSync, mkdtempSync, rmSync } from 'node:fs'
@@ -10,15 +10,16 @@ import path from 'node:path'
 import { type Edit, plantedBuild } from '../support/planted-build.ts'
 
 /**
- * By the rule that it breaks. Behind an @ stands where the app has its databases,
- * and behind a + what is beside it: there, several rules may find it.
+ * The planted faults, keyed by the rule that each violates. In a key, `@` is followed by the layout of the app's
+ * databases, and `+` by an extra component that runs with the app. A fault with `@` or `+` may be detected by any of
+ * several rules.
  */
 export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
-  // A commit whose answer was lost counts as done.
+  // Bug: a commit whose response was lost is assumed to have succeeded.
   'durable': [['home/postgres/fenced-writer.js', 'return committed;', 'return true;']],
-  // Ids are not looked up before a batch is applied.
+  // Bug: the owner does not check for duplicate command ids before it applies a batch.
   'once': [['home/postgres/home.js', 'await this.#outcomes.find(ids, runQuery)', 'new Map()']],
-  // What a command wrote before it failed stays.
+  // Bug: the writes of a failed command are not rolled back.
   'all-or-none': [
     [
       'owner/batch/run-in-savepoints.js',
@@ -26,9 +27,9 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
       'await batch.releaseSavepoint();\n            results.outcomes.delete(command);',
     ],
   ],
-  // A table command keeps its result although an earlier command of the batch has changed the row that it read.
+  // Bug: a table command keeps its result although an earlier command of the batch has changed a row that the table command read.
   'all-or-none/validation': [['owner/tables/speculative-run.js', 'this.#cache.peek(lookup) !== found', 'false']],
-  // Home keeps another result than the one that is told.
+  // Bug: the result that is stored in home differs from the result that the caller receives.
   'same-answer': [
     [
       'home/postgres/outcome-statements.js',
@@ -36,25 +37,26 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
       `listOf(outcomes, ({ body }) => body.replace('"result":', '"result":1'))`,
     ],
   ],
-  // A command whose key is blocked does not wait for it.
+  // Bug: a command is applied although its key is blocked.
   'order': [['owner/batch/apply.js', 'context.backlog.isBlocked(entry.key)', 'false']],
-  // A node believes for a minute that its cached answers are those of home.
+  // Bug: a node assumes for a whole minute that its cached query results are up to date with home.
   'fresh': [['cluster/cache-freshness.js', 'const ownershipCertainMs = 500;', 'const ownershipCertainMs = 60_000;']],
-  // A load that began before a change puts what it has read into the cache.
+  // Bug: a cache load that started before a write stores its stale value in the cache.
   'fresh/late-load': [['cache/local-state.js', 'return (!flight.cut &&\n            !flight.overtaken &&', 'return (true ||']],
-  // Only the input says what a command makes old, and not its decision.
+  // Bug: only the cache keys derived from a command's input are invalidated. The keys returned with the command's decision are ignored.
   'fresh/decision': [
     ['owner/batch/attempt-state.js', 'if (invalidates !== undefined)\n        recordInvalidated(results, invalidates);', ''],
   ],
-  // An owner believes for nearly as long as the others wait that nobody has taken its place: true where all clocks go alike.
+  // Bug: an owner assumes that it still owns home for almost as long as the other nodes wait before they take over. This is safe
+  // only if all clocks run at the same rate.
   'fresh/clocks': [
     ['cluster/cache-freshness.js', 'const ownershipCertainMs = 500;', 'const ownershipCertainMs = 1_950;'],
     ['cluster/election.js', 'const sessionEndedTimeoutMs = 1_500;', 'const sessionEndedTimeoutMs = 2_000;'],
     ['cluster/election.js', 'const sessionEndedAtStartTimeoutMs = 750;', 'const sessionEndedAtStartTimeoutMs = 2_000;'],
   ],
-  // A client forgets that one of its tries had no answer.
+  // Bug: the client forgets that an earlier attempt got no response, and so may have been applied.
   'final': [['client/retry-loop.js', 'inDoubt ||= mayHaveApplied(reply);', 'inDoubt = mayHaveApplied(reply);']],
-  // A client sends a command again under another id.
+  // Bug: the client resends a command with a different id.
   'once/client': [
     [
       'client/retry-loop.js',
@@ -62,7 +64,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
       `{ ...request.headers, 'idempotency-key': String(Math.random()), prefer: preferOf(limitMs) }`,
     ],
   ],
-  // The fence asks for nothing.
+  // Bug: the fence, which must refuse the commits of a replaced owner, checks nothing.
   'one-owner': [
     [
       'home/postgres/statements.js',
@@ -70,11 +72,11 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
       'where owner = owner and epoch = epoch and batch = batch',
     ],
   ],
-  // A node that stands by does not hear that there is somebody new to send commands to.
+  // Bug: a node that becomes a standby does not resend its pending commands to the new owner.
   'ends': [['cluster/ownership.js', 'this.#standby.open();\n        this.#pending.resend();', 'this.#standby.open();']],
-  // The others wait longer for an owner that is silent.
+  // Bug: the other nodes wait twice as long before they replace an owner that sends no heartbeats.
   'patience': [['cluster/election.js', 'const heartbeatTimeoutMs = 2_000;', 'const heartbeatTimeoutMs = 4_000;']],
-  // Nobody looks for the reader that was started anew.
+  // Bug: the owner does not reconnect to the reader process after the reader has restarted.
   'ends/reader': [
     [
       'process/reader-link.js',
@@ -82,11 +84,11 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
       'connect: () => (this.old ? null : ((this.old = true), connect(this.#path)))',
     ],
   ],
-  // A command is acknowledged to its queue when it is taken, not when it is applied.
+  // Bug: a command from a queue is acknowledged when it is received, instead of after it has been applied.
   'taken+queue': [
     ['owner/command-queue/intake.js', 'this.#backlog.deliver(checked', 'delivery.end();\n        this.#backlog.deliver(checked'],
   ],
-  // An event is forgotten before it is on its way to the queue.
+  // Bug: an event is deleted from home before it has been sent to the queue.
   'told+events': [
     [
       'queue/outbox/relay.js',
@@ -94,11 +96,11 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
       '(setTimeout(() => void this.#sender.send(topic, items), 500), Promise.resolve({ published: items, refused: [], blockedBy: null }))',
     ],
   ],
-  // A step whose answer was lost is not undone.
+  // Bug: a saga does not undo a step whose response was lost.
   'undo+sagas': [
     ['transaction/saga/saga.js', ".filter(({ name }) => state.maybe(name, 'do'))", ".filter(({ name }) => state.call(name, 'do').done)"],
   ],
-  // A service does again what it is asked for again.
+  // Bug: a service executes a retried call again instead of detecting the duplicate.
   'barrier+sagas': [
     [
       'transaction/http/barrier.js',
@@ -106,12 +108,13 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
       'if (!(await insertRow(database, call, operation)) && call.attempt < 2) {',
     ],
   ],
-  // Nobody hears the error of a connection that breaks while it idles.
+  // Bug: no listener handles the error of an idle connection that breaks.
   'no-surprise': [
     ['connections/postgres/pool.js', "pool.on('error', () => { });", ';'],
     ['connections/postgres/pool.js', "client.on('error', ignored);", ''],
   ],
-  // An owner asks neither whether home has still what it has committed, nor whether it is on the same server.
+  // Bug: an owner does not notice a database failover. It checks neither that home still has the committed batches, nor that home
+  // is still on the same server.
   'fresh/failover': [
     ['home/postgres/cluster.js', 'state.batch < known', 'false'],
     [
@@ -120,23 +123,26 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
       'const isSameServer = true;',
     ],
   ],
-  // Home does not wait for the disk.
+  // Bug: a commit to the home database does not wait for fsync.
   'sync@two-files': [['home/sqlite/file.js', "synchronous: 'full'", "synchronous: 'normal'"]],
-  // Home keeps nothing of what a batch changes in the other file.
+  // Bug: home stores no redo records for the changes that a batch makes to the other SQLite file.
   'redo@two-files': [['home/sqlite/commits.js', 'for (const each of redo)', 'for (const each of [])']],
-  // Ids are not looked up before a batch is applied.
+  // Bug: the owner does not check for duplicate command ids before it applies a batch.
   'ids@two-files': [['home/sqlite/commits.js', 'outcomes: outcomes.find(ids)', 'outcomes: new Map()']],
-  // What is prepared is undone after a crash, whatever home has decided.
+  // Bug: after a crash, recovery rolls back every prepared transaction, even if home has recorded the decision to commit.
   'decision@two-servers': [['transaction/coordinator/recovery.js', 'const verdict = decision?.verdict ??', "const verdict = 'abort' ??"]],
-  // A database that could not prepare is no reason to undo the others.
+  // Bug: when one database fails to prepare, the other databases are not rolled back.
   'vote@two-servers': [['transaction/coordinator/global-transaction.js', 'if (rejection !== undefined)', 'if (false)']],
-  // An outcome is told before every database shows it.
+  // Bug: an outcome is returned before the changes are visible in every database.
   'shown@two-servers': [['home/servers/two-phase-batch.js', 'if (receipt.finished)', 'if (true)']],
-  // Nobody looks for what a crash has left prepared.
+  // Bug: recovery does not search for the prepared transactions that a crash left behind.
   'prepared@two-servers': [['transaction/coordinator/recovery.js', 'await this.#recoverBranches(pass, semaphore);', '']],
 }
 
-/** Where other trouble would only make the search long. */
+/**
+ * Extra simulation options that restrict the injected faults for some planted bugs. Other kinds of faults would only
+ * make the search for these bugs longer.
+ */
 const extraOptions: Readonly<Record<string, readonly string[]>> = {
   'fresh/clocks': ['--faults', 'cutFromHome'],
   'fresh/failover': ['--faults', 'failover'],
@@ -144,12 +150,12 @@ const extraOptions: Readonly<Record<string, readonly string[]>> = {
 }
 
 export interface SearchResult {
-  /** What the simulation says of it, on one line; null: nothing was found. */
+  /** The simulation's report of the violation, on one line, or null if no violation was found. */
   readonly violation: string | null
   readonly output: string
 }
 
-/** Runs the simulation on a copy with the fault of this rule, until a violation. */
+/** Runs the simulation on a copy of the build that contains the named planted fault, and stops at the first violation. */
 export async function findPlanted(root: string, name: string, options: readonly string[]): Promise<SearchResult> {
   const edits = simulationFaults[name]
   if (edits === undefined) throw new Error(`There is no planted fault '${name}'.`)

@@ -1,4 +1,7 @@
-/** A program beside the nodes, on a host of its own. It is started anew when it is killed. */
+/**
+ * A simulated program other than a node, such as an event consumer. Each program runs on a separate host, and is
+ * restarted when it is killed.
+ */
 import type { Postgres } from './postgres/server.ts'
 import type { Process, World } from './world.ts'
 
@@ -9,7 +12,7 @@ export class Program {
   readonly host: string
   process: Process
   readonly #world: World
-  /** What happens outside of all machines. */
+  /** A simulated process that belongs to no host. It runs the events that no fault may affect. */
   readonly #outside: Process
   readonly #main: (process: Process) => Promise<void>
 
@@ -31,7 +34,7 @@ export class Program {
   }
 }
 
-/** A server beside home, and who works with it: both fail, too. */
+/** A database server other than home, together with the programs that use it. Faults are injected into both the server and the programs. */
 export interface Component {
   readonly server: Postgres
   readonly programs: readonly Program[]

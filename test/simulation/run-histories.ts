@@ -1,14 +1,14 @@
 /**
- * Runs histories one after the other, shrinks those with a violation, and says how
- * to run them again. What they came to goes to the process that began this one.
+ * Runs histories (simulation runs, one per seed) one after the other. Shrinks each history that violates a rule, and
+ * prints the command that reproduces it. Sends the statistics of each history to the parent process.
  */
 import './files/driver.ts'
 import { installSimulatedGlobals } from './globals.ts'
 import type { Tally } from './tally.ts'
 
-// What the code loads only when it needs it must be there before time is simulated.
+// Headrace imports these modules lazily. They must be loaded before time is simulated.
 for (const module of ['pg', '../../dist/home/postgres/cluster.js', '../../dist/home/postgres/start.js']) await import(module)
-// Whoever reads may stop to, as `head` does.
+// The process that reads the output may close the pipe early, as `head` does.
 process.stdout.on('error', () => process.exit(2))
 process.on('disconnect', () => process.exit(2))
 if (!process.argv.includes('--tell')) Error.stackTraceLimit = 0
@@ -21,7 +21,7 @@ type History = Awaited<ReturnType<typeof history>>
 
 const print = (text: string): void => void process.stdout.write(`${text}\n`)
 
-/** In one text, since others may run beside this process, and say something too. */
+/** Returns the whole report of a violation as one string, so that it is not interleaved with the output of parallel processes. */
 async function explainViolation(options: Parameters<typeof history>[0], failing: History, shrinkAttempts: number): Promise<string> {
   const { seed, delaySeed } = options
   const [first] = failing.violations
@@ -52,7 +52,7 @@ async function explainViolation(options: Parameters<typeof history>[0], failing:
 }
 
 let cpuBeforeMs = 0
-/** Since it was asked last, in milliseconds. */
+/** Returns the CPU time used since the previous call, in milliseconds. */
 function cpuMs(): number {
   const { user, system } = process.cpuUsage()
   const before = cpuBeforeMs

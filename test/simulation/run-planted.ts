@@ -1,4 +1,7 @@
-/** `npm run simulate -- planted [RULE …]`: whether each planted fault is found, and by which seed. */
+/**
+ * Implements `npm run simulate -- planted [RULE …]`, which reports whether the simulation detects each planted fault,
+ * and with which seed.
+ */
 import path from 'node:path'
 import { findPlanted, simulationFaults } from './planted.ts'
 import { wrapped } from './text.ts'

@@ -1,4 +1,7 @@
-/** `npm run simulate`: shares the seeds among as many processes as there are cores, and adds up what they say. */
+/**
+ * Implements `npm run simulate`. Distributes the seeds over one child process per CPU core, and sums up the statistics
+ * that the processes report.
+ */
 import { type ChildProcess, fork } from 'node:child_process'
 import os from 'node:os'
 import path from 'node:path'
@@ -33,7 +36,7 @@ function runShard(shard: number): Promise<number> {
   child.on('message', (tally) => {
     addTally(total, tally as Tally)
     if (process.stdout.isTTY && !verbose) process.stdout.write(`\r${total.histories} of ${seeds}\r`)
-    // The others have nothing to add.
+    // Only the first violation is wanted, so stop the other child processes.
     if (stopAtFirst && total.violated > 0) for (const other of running) if (other !== child) other.kill()
   })
   return new Promise((resolve) => {

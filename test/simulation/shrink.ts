@@ -1,6 +1,6 @@
 /**
- * Makes a history with a violation short: leaves out faults and requests as long
- * as the same rule is violated. Delta debugging (Zeller and Hildebrandt, 2002).
+ * Shrinks a simulation run that violates a rule. Removes faults and requests as long as the same rule is still
+ * violated. The algorithm is delta debugging (Zeller and Hildebrandt, 2002).
  */
 import { type History, type HistoryOptions, history } from './history.ts'
 
@@ -25,7 +25,7 @@ export async function shrink(first: HistoryOptions, failing: History, attemptsMa
   }
   const secondsToViolation = (): number => Math.ceil((best.history.violations[0]?.atMs ?? 0) / 1_000) + 1
 
-  // Where the violation shows itself at the end, half of the time may do.
+  // If the violation is detected only at the end of the run, a run of half the duration may still reproduce it.
   for (let seconds = secondsToViolation(); seconds >= 4; seconds = Math.floor(seconds / 2))
     if (seconds < (best.options.seconds ?? Number.POSITIVE_INFINITY) && !(await stillFails({ seconds }))) break
   await stillFails({ only: new Set(best.history.executed) })

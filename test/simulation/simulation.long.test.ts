@@ -1,4 +1,4 @@
-/** Histories of the simulation, each from its seed: processes of their own run them, on the build. */
+/** Runs the simulation with several seeds. The simulation runs in child processes and uses the built package. */
 import { execFile } from 'node:child_process'
 import path from 'node:path'
 import { beforeAll, expect, test } from 'vitest'
@@ -15,7 +15,7 @@ function simulate(...options: string[]): Promise<string> {
   })
 }
 
-// Compiles the simulation, where it has changed: once, for all that run side by side.
+// Compiles the simulation if it has changed. This is done once, before several simulation processes run concurrently.
 beforeAll(() => simulate('--help'))
 
 test('a seed gives the same history in another process', async () => {
@@ -34,7 +34,7 @@ test(`every promise holds in each of ${histories} histories`, { timeout: 600_000
   expect(output).toContain(`Histories: ${histories}, with a violation: 0.`)
 })
 
-// A sample: `npm run simulate -- planted` looks for all.
+// These tests cover only a sample of the planted faults. `npm run simulate -- planted` checks all of them.
 const rules = ['once', 'all-or-none', 'all-or-none/validation', 'no-surprise']
 const beyondOneDatabase = ['redo@two-files', 'vote@two-servers', 'told+events', 'undo+sagas']
 

@@ -1,4 +1,4 @@
-/** What histories came to, added up over the processes that ran them. */
+/** Statistics of simulation runs, summed over all processes that ran them. */
 import { formatCount, wrapped } from './text.ts'
 
 export interface Tally {

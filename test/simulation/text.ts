@@ -1,7 +1,7 @@
-/** Text for a terminal of 80 columns. */
+/** Formats text for a terminal that is 80 columns wide. */
 const columns = 80
 
-/** Breaks between words; lines after the first begin with `indent` spaces. */
+/** Wraps the text at spaces. Every line after the first is indented by `indent` spaces. */
 export function wrapped(text: string, indent = 0): string {
   const lines: string[] = []
   let line = ''
@@ -14,10 +14,10 @@ export function wrapped(text: string, indent = 0): string {
   return [...lines, line].join('\n')
 }
 
-/** A line of a history, with its time in seconds. */
+/** Formats one line of the simulation's log, prefixed with its time in seconds. */
 export function formatLogLine(atMs: number, line: string): string {
   const time = (atMs / 1_000).toFixed(3)
-  // As a word: what stands in front of it would be lost at a break.
+  // Pad the time with non-breaking spaces, because `wrapped` would drop ordinary leading spaces.
   return wrapped(`${time.padStart(8, '\u00a0')} ${line.replaceAll('\n', ' ')}`, 9).replaceAll('\u00a0', ' ')
 }
 

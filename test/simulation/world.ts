@@ -1,19 +1,25 @@
 /**
- * Time, chance, and the processes of one simulated history.
+ * Simulates the time, the randomness and the processes of one history. A history is one run of the simulation, with one
+ * seed.
  *
- * One event runs at a time, for one process (`current`). Every promise that it
- * settled runs to its end before the next event, so a seed gives one history,
- * on every machine.
+ * One event runs at a time, on behalf of one process (`current`). All promise callbacks that the event triggers finish
+ * before the next event starts. A seed therefore produces the same history on every machine.
  */
 import { createRandom, type Random } from '../../dist/std/random.js'
 import type { SessionEvent } from './postgres/session-event.ts'
 
 const nextTurn = globalThis.setImmediate
-/** Promises run to their end after each turn, and only after so many does Node.js ask the system for what is new. */
+/**
+ * The number of `setImmediate` callbacks that are queued at once. Node.js runs all promise callbacks after each of
+ * them, but polls the operating system for I/O only once per group.
+ */
 const turnsAtOnce = 100
-/** When the histories begin, by the wall clock, in milliseconds. */
+/** The wall-clock time at which every simulation run starts, in milliseconds since 1970. */
 const epochMs = 1_700_000_000_000
-/** How much faster or slower than time the clocks of a host may go: chrony sets one right by a twelfth. */
+/**
+ * The largest fraction by which the clocks of a host may run fast or slow. For comparison, chrony changes the rate of a
+ * clock by up to one twelfth to correct it.
+ */
 export const clockDriftMax = 0.1
 
 export interface Event {
@@ -22,12 +28,12 @@ export interface Event {
   readonly process: Process
   readonly run: () => void
   readonly isTimer: boolean
-  /** False: it does not happen any more. */
+  /** False if the event has been cancelled. */
   isActive: boolean
 }
 
 export interface Violation {
-  /** The name of the rule. */
+  /** The name of the violated rule. */
   readonly rule: string
   readonly message: string
   readonly atMs: number
@@ -35,30 +41,30 @@ export interface Violation {
 
 export interface WorldOptions {
   readonly seed: number
-  /** Another number gives other delays to the same faults and requests. */
+  /** The seed for the random delays. A different value runs the same faults and requests with different delays. */
   readonly delaySeed?: number
-  /** Hears every line of the history. */
+  /** Called with every line of the simulation's log. */
   readonly onLog?: ((atMs: number, line: string) => void) | null
-  /** Hears what each server of PostgreSQL is asked, and what it answers. */
+  /** Called with every query that a simulated PostgreSQL server receives, and with every result that it returns. */
   readonly onSessionEvent?: (event: SessionEvent) => void
-  /** What alone happens, by its name (`shouldRun`); null: all of it. */
+  /** The names of the only faults and requests that may run (see `shouldRun`), or null to run all of them. */
   readonly only?: ReadonlySet<string> | null
 }
 
 export class World {
   readonly seed: number
-  /** For delays. What is planned has a generator of its own: see `fork`. */
+  /** The random generator for delays. Planned actions, such as faults and requests, use separate generators: see `fork`. */
   readonly random: Random
-  /** In milliseconds since the history began. */
+  /** The simulated time since the start of the run, in milliseconds. */
   now = 0
   events = 0
   isFinished = false
-  /** When the last fault was over; infinite while there is one. */
+  /** The time at which the last fault ended, or Infinity while a fault is active. */
   lastFaultAt = Number.NEGATIVE_INFINITY
-  /** Since when nothing fails, at the end. */
+  /** The time at which the final, fault-free phase of the run began. */
   faultFreeSince = Number.POSITIVE_INFINITY
   readonly violations: Violation[] = []
-  /** What happened, of what could be left out. */
+  /** The names of the faults and requests that have run. Shrinking tries to leave them out. */
   readonly executed: string[] = []
   readonly onLog: ((atMs: number, line: string) => void) | null
   readonly onSessionEvent: ((event: SessionEvent) => void) | null
@@ -78,19 +84,22 @@ export class World {
     current = null
   }
 
-  /** A generator that depends on the seed and this name alone. */
+  /** Returns a random generator that depends only on the seed and on `name`. */
   fork(name: string): Random {
     return createRandom(this.seed).fork(name)
   }
 
-  /** Asked before whatever can be left out of a history: a fault, a request. */
+  /**
+   * Returns true, and records the name, if the named fault or request is part of this run. Call this before every
+   * action that shrinking may leave out.
+   */
   shouldRun(name: string): boolean {
     if (this.#only !== null && !this.#only.has(name)) return false
     this.executed.push(name)
     return true
   }
 
-  /** The same for two histories that are the same. */
+  /** A hash of the log. Two identical runs have the same digest. */
   get digest(): string {
     return (this.#hash >>> 0).toString(16).padStart(8, '0')
   }
@@ -105,7 +114,7 @@ export class World {
   reportViolation(rule: string, message: string): void {
     this.log(`VIOLATION of ${rule}: ${message}`)
     this.violations.push({ rule, message, atMs: Math.round(this.now) })
-    // What comes after it may come of it.
+    // Stop at the first violation, because later violations may be mere consequences of the first.
     this.isFinished = true
   }
 
@@ -116,14 +125,14 @@ export class World {
     return process
   }
 
-  /** Runs `run` in `process` after `ms`. */
+  /** Schedules `run` to be called in `process` after `ms` simulated milliseconds. */
   schedule(ms: number, process: Process, run: () => void, isTimer = false): Event {
     const event: Event = { at: 0, seq: 0, process, run, isTimer, isActive: true }
     this.push(event, this.now + ms)
     return event
   }
 
-  /** Resolves in the same process. */
+  /** Waits for `ms` simulated milliseconds, and then continues in the calling process. */
   sleep(ms: number): Promise<void> {
     const process = currentProcess()
     return new Promise((resolve) => this.schedule(ms, process, resolve, true))
@@ -164,7 +173,7 @@ export class World {
     return first
   }
 
-  /** The next event that happens; null at the end. */
+  /** Returns the next event to run, or null if the simulation has ended. */
   #next(untilMs: number): Event | null {
     while (!this.isFinished && this.#heap.length > 0 && this.now <= untilMs) {
       const event = this.#pop()
@@ -177,7 +186,7 @@ export class World {
     return null
   }
 
-  /** Until `isFinished` is set, or nothing is left to do. */
+  /** Runs events until `isFinished` is set, no event is left, or the simulated time exceeds `untilMs`. */
   run(untilMs: number): Promise<void> {
     return new Promise((resolve) => {
       let ended = false
@@ -210,7 +219,7 @@ export class World {
 
 const isBefore = (a: Event, b: Event): boolean => a.at < b.at || (a.at === b.at && a.seq < b.seq)
 
-/** A simulated process. It can be killed, and stopped for a while, and has clocks of its own. */
+/** A simulated process. It can be killed or temporarily paused, and it has its own clocks. */
 export class Process {
   readonly world: World
   readonly name: string
@@ -218,15 +227,18 @@ export class Process {
   readonly random: Random
   alive = true
   stopped = false
-  /** What came while it was stopped. */
+  /** The events that became due while the process was paused. */
   deferredEvents: Event[] = []
-  /** How fast its clocks go. */
+  /** The rate of this process's clocks, relative to simulated time. */
   clockRate = 1
-  /** How far its wall clock is ahead, in milliseconds. */
+  /** How far this process's wall clock is ahead, in milliseconds. */
   skewMs = 0
-  /** Counts down with every write to a socket; at zero the process is killed, in the middle of its turn. */
+  /**
+   * The number of socket writes that the process may still make. The next write after that kills the process, in the
+   * middle of its current event.
+   */
   writesLeft = Number.POSITIVE_INFINITY
-  /** Called when it ends. */
+  /** The functions to call when the process exits. */
   exitHandlers: (() => void)[] = []
   readonly #startedAt: number
 
@@ -246,7 +258,7 @@ export class Process {
     return Math.floor(epochMs + this.world.now * this.clockRate + this.skewMs)
   }
 
-  /** SIGKILL. */
+  /** Simulates SIGKILL. */
   kill(reason = 'killed'): void {
     if (!this.alive) return
     this.world.log(`${this.name} ends: ${reason}`)
@@ -257,14 +269,17 @@ export class Process {
     for (const handler of exitHandlers) handler()
   }
 
-  /** SIGSTOP. */
+  /** Simulates SIGSTOP. */
   stop(): void {
     if (this.stopped || !this.alive) return
     this.stopped = true
     this.world.log(`${this.name} is stopped`)
   }
 
-  /** SIGCONT: what came meanwhile is there at once, the timers before it or after it. */
+  /**
+   * Simulates SIGCONT. All events that became due during the pause run immediately. The timers run either before or
+   * after the other events, chosen at random.
+   */
   resume(): void {
     if (!this.stopped) return
     this.stopped = false
@@ -281,7 +296,7 @@ export class Process {
 }
 
 export let world: World
-/** Whose code runs; null outside of the world. */
+/** The simulated process whose code is running, or null outside the simulation. */
 export let current: Process | null = null
 
 export function currentProcess(): Process {
@@ -289,7 +304,10 @@ export function currentProcess(): Process {
   return current
 }
 
-/** For what one process makes in the name of another; what is awaited goes on in the first. */
+/**
+ * Calls `run` synchronously on behalf of another process, for example to create an object that belongs to that process.
+ * Code after an `await` continues in the calling process.
+ */
 export function runAs<T>(process: Process, run: () => T): T {
   const before = current
   current = process
@@ -300,7 +318,7 @@ export function runAs<T>(process: Process, run: () => T): T {
   }
 }
 
-/** An error that nobody caught ends a process of users, so it is a violation. */
+/** Reports an uncaught error as a violation, because such an error would terminate a user's process in production. */
 export function reportCrash(error: unknown): void {
   if (current === null) throw error
   world.reportViolation('no-surprise', `${current.name}: ${errorText(error)}`)

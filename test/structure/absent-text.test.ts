@@ -1,8 +1,11 @@
-/** A test that expects a phrase to be absent passes for ever once the phrase is reworded. So each such phrase must still exist. */
+/**
+ * A test that expects a phrase to be absent can never fail once that phrase has been reworded. This file therefore
+ * checks that each such phrase still exists.
+ */
 import { expect, test } from 'vitest'
 import { filesOf, sources } from './tree.ts'
 
-/** Phrases that other programs print. */
+/** Phrases that other programs print, and that therefore do not occur in our source. */
 const foreign = ['No overload']
 
 const negation = /\.not\.(?:toContain|toMatch|toThrow|stringContaining)\((['"])(.+?)\1\)/g

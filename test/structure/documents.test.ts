@@ -39,7 +39,7 @@ describe('the pages that the code writes', () => {
 describe('the files that the documents name', () => {
   const names = ['src', 'test', 'examples', 'bench', 'scripts', 'docs'].flatMap((folder) => filesOf(folder).map(({ name }) => `/${name}`))
 
-  // A document may leave the first folders out, where its table or sentence names them.
+  // A document may omit the leading folders of a path if the surrounding table or sentence names them.
   test.each(documents)('of %s exist', (document) => {
     const named = [...read(document).matchAll(/`([\w./-]+\.(?:ts|mjs))`/g)].map((match) => match[1] as string)
     expect(named.filter((file) => !userFiles.has(file) && !names.some((name) => name.endsWith(`/${file}`)))).toEqual([])
@@ -108,7 +108,8 @@ describe('the links of the documents', () => {
 describe('the commands of the manual', () => {
   const manual = [...documents, ...filesOf('examples').flatMap(({ name }) => (name.endsWith('.md') ? [name] : []))]
 
-  // Nobody has headrace on the PATH, and npx takes what is not installed from whoever has that name in the registry.
+  // Users do not have `headrace` on their PATH. For a command that is not installed, npx would download whichever package has
+  // that name in the registry.
   test.each(manual)('of %s need nothing that the page has not installed', (document) => {
     const text = read(document)
     const blocks = [...text.matchAll(/^```\w*\n(.*?)^```/gms)].map(([, block]) => block).join('')
@@ -127,7 +128,7 @@ describe('the commands of the manual', () => {
     expect(read('docs/integrate/existing-app.md')).toContain(read(`examples/beside/${file}`).replace(/^.*/, `// ${file}`))
   })
 
-  // The tests in test/docs run the commands of the README.
+  // The tests in test/docs run the commands of the README, so identical commands on the install page are tested too.
   test('install Headrace in the same way as the README', () => {
     const blocks = read('docs/start/install.md').match(/^```sh\n.*?^```/gms) ?? []
     expect(blocks).toHaveLength(2)
@@ -140,7 +141,7 @@ describe('the commands of the manual', () => {
   })
 })
 
-/** Files that a document tells its reader to make. */
+/** Files that the documentation instructs the reader to create. They do not exist in the repository. */
 const userFiles = new Set(['app.ts', 'app.test.ts', 'bench/NAME.bench.ts'])
 
 describe('the limits', () => {

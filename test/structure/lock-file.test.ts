@@ -29,7 +29,7 @@ describe('package-lock.json', () => {
   })
 })
 
-/** A package is found in the node_modules of its owner, or of a folder above it. */
+/** Returns true if the lock file has the package `name` in the node_modules of the package `owner`, or in that of a parent folder. */
 function isLocked(owner: string, name: string): boolean {
   for (let folder = owner; ; folder = folder.slice(0, Math.max(0, folder.lastIndexOf('/node_modules/')))) {
     if (lock.packages[`${folder === '' ? '' : `${folder}/`}node_modules/${name}`] !== undefined) return true

@@ -9,7 +9,7 @@ const filesWith = (pattern: RegExp): string[] =>
 describe('text of others', () => {
   test('reaches the terminal only through files that escape it', () => {
     expect(filesWith(/\b(?:stdout|stderr)\.write\(|^\s*console\.\w+\(/m)).toEqual([
-      // It only clears the screen.
+      // This file writes to the terminal only to clear the screen.
       'src/cli/queue/list.ts',
       'src/cli/shell/progress.ts',
       'src/cli/shell/terminal.ts',
@@ -18,7 +18,7 @@ describe('text of others', () => {
   })
 
   test('is escaped in warnings of the process', () => {
-    // That warning is an error of ours as an object, which quotes nobody.
+    // The warning in this file is one of Headrace's own error objects, and contains no untrusted text.
     expect(filesWith(/\bemitWarning\((?!.*\bescapeForDisplay\()/)).toEqual(['src/connections/scoped-client.ts'])
   })
 })

@@ -1,4 +1,7 @@
-/** Each planted fault still applies to the code. The long tests plant only a sample, so they may not notice an outdated fault. */
+/**
+ * Checks that each planted fault (a deliberate bug that tests must detect) still applies to the code. The long tests
+ * plant only a sample of the faults, so they may not notice an outdated fault.
+ */
 import { expect, onTestFinished, test } from 'vitest'
 import { crashFaults } from '../crash/planted.ts'
 import { simulationFaults } from '../simulation/planted.ts'

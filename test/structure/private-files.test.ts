@@ -1,17 +1,17 @@
 import { describe, expect, test } from 'vitest'
 import { sources } from './tree.ts'
 
-/** What is no data of Headrace, or is no part of the package. */
+/** The source files that are exempt from these checks, because they create no Headrace data or are not part of the package. */
 const exempt = [
   /^src\/std\/os\/private-files\.ts$/,
-  // Source code of the user.
+  // This file creates the source code of a user's project.
   /^src\/cli\/new\/project\.ts$/,
-  // Servers of tests and of the demo, which run as other users in a folder that is private to them.
+  // The servers for tests and for the demo run as other users, in a folder that is private to those users.
   /^src\/dev-servers\//,
   /conformance\.ts$|\/test-support\//,
 ]
 
-/** All of node:fs that makes nothing. `openSync` is looked at below. */
+/** Matches the exports of node:fs that create no files. `openSync` is checked separately below. */
 const makesNothing =
   /^(?:type .*|constants|createReadStream|(?:access|close|exists|fdatasync|fstat|fsync|lstat|open|read|readdir|readFile|realpath|rename|rm|stat|statfs|unlink|write)(?:Sync)?)$/
 
@@ -27,7 +27,7 @@ describe('files, folders and sockets', () => {
         .map((each) => `${name}: ${each}`),
     )
     expect(found).toEqual([])
-    // That one opens a file once more that is open already, past the cache.
+    // The one exception only reopens an already open file, to bypass the page cache.
     expect(having(/\bopenSync\((?![^\n]*, 'r\+?'\))/)).toEqual(['src/home/sqlite/backup/direct-io-file.ts'])
     expect(having(/\bopenSync\((?![^\n]*, (?:'r\+?'\)|constants\.O_DIRECT\b))|\bO_CREAT\b/)).toEqual([])
     expect(having(/\bumask\(/)).toEqual([])
@@ -40,7 +40,7 @@ describe('files, folders and sockets', () => {
 
   test('are made by jiti and by listening only where their modes are seen to', () => {
     expect(having(/\bcreateJiti\((?![^\n]*\bfsCache\b)/)).toEqual([])
-    // A port is given as a number, or by the name `port`.
+    // The pattern skips calls that listen on a TCP port, which they pass as a number or under the name `port`.
     expect(having(/(?:[sS]erver(?:\(\))?|reject\))\.listen\((?!\d|[^\n]*\bport\b)/)).toEqual([
       'src/link/server.ts',
       'src/lock/sqlite/notifications.ts',

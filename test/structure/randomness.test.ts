@@ -1,4 +1,7 @@
-/** One commit always runs the same tests, so tests take their randomness from `testSeed`. Unique names may use `randomUUID`. */
+/**
+ * A given commit must always run the same tests, so tests derive their randomness from `testSeed`. Tests may use
+ * `randomUUID` for unique names.
+ */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { testSeed } from '../../src/testing/seed.ts'
@@ -7,7 +10,7 @@ import { filesOf } from './tree.ts'
 const isTestCode = (name: string): boolean =>
   /\.(ts|mjs|cjs)$/.test(name) && (name.startsWith('test/') || /\.test\.ts$|\/test-support\/|^src\/(?:testing|dev-servers)\//.test(name))
 
-/** The simulation replaces `Math.random` with its seeded generator. */
+/** The simulation is exempt, because it replaces `Math.random` with a seeded generator. */
 const isExempt = (name: string): boolean => name.startsWith('test/simulation/') || name === 'test/structure/randomness.test.ts'
 
 test('no test takes random numbers from Math.random, from randomInt or from the clock', () => {

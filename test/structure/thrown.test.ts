@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { sources } from './tree.ts'
 
-/** Each gives an empty reason for something that may be thrown, or throws itself. */
+/** Forbidden ways to convert a thrown value to text. For some thrown values, each of them produces an empty message or throws. */
 const forbiddenPatterns = [
   /\bString\((?:error|cause|thrown)\)/,
   /\$\{(?:error|cause|thrown)\}/,

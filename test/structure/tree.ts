@@ -1,4 +1,4 @@
-/** The files of the repository, for the tests that hold its rules. */
+/** Reads the files of the repository, for the tests that enforce the repository's conventions. */
 import { readdirSync, readFileSync } from 'node:fs'
 import path from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -6,12 +6,12 @@ import { fileURLToPath } from 'node:url'
 export const root = fileURLToPath(new URL('../..', import.meta.url))
 
 export interface SourceFile {
-  /** From the root of the repository, with slashes. */
+  /** The path relative to the repository root, with forward slashes. */
   readonly name: string
   readonly text: string
 }
 
-/** Every file below a folder, with its text. */
+/** Returns the path and contents of every file in a folder and its subfolders, except node_modules. */
 export function filesOf(folder: string): SourceFile[] {
   return readdirSync(path.join(root, folder), { withFileTypes: true }).flatMap((entry) => {
     const name = `${folder}/${entry.name}`
@@ -20,7 +20,7 @@ export function filesOf(folder: string): SourceFile[] {
   })
 }
 
-/** The source of the package: TypeScript, no tests. */
+/** Returns the TypeScript files in `src`, without tests and benchmarks. */
 export function sources(): SourceFile[] {
   const found = filesOf('src').filter(({ name }) => name.endsWith('.ts') && !/\.(test|test-d|bench)\.ts$/.test(name))
   if (found.length === 0) throw new Error('no source was found: these tests would hold nothing')

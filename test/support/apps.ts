@@ -1,6 +1,6 @@
 /**
- * Apps for the tests of the write path: real ones, on real SQLite files in a
- * temporary folder, stopped and removed after each test.
+ * Apps for the tests of the write path. They are real apps, with real SQLite files in a temporary folder. Each app is
+ * stopped and its folder is removed after the test.
  */
 import { randomUUID } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -17,9 +17,10 @@ import type { OutcomeState, Settled } from '../../src/link/contract.ts'
 import { type Deferred, deferred } from '../../src/std/async/deferred.ts'
 import { withDeadline } from './deadline.ts'
 
-/** Registers what the test must undo; the newest goes first. */
+/** Registers a cleanup function that runs after the current test. Cleanup functions run in reverse order of registration. */
 export function afterTest(cleanup: () => Promise<unknown> | unknown): void {
-  // No hook of this module: it is loaded once for several files, and a hook belongs to the first of them.
+  // A module-level `afterEach` hook would not work. This module is loaded once for several test files, and the hook would apply
+  // only to the first file.
   onFinished(async () => void (await cleanup()))
 }
 
@@ -36,18 +37,18 @@ export async function startForTest<T extends App>(app: T): Promise<T> {
   return app
 }
 
-/** A notice that says how small the machine of the tests is. */
+/** Returns true for a notice about low capacity, disk space or memory, which depends on the machine that runs the tests. */
 export const isMachineNotice = (event: object): boolean =>
   ['room', 'room-disk', 'room-memory'].includes((event as { details?: { check?: string } }).details?.check ?? '')
 
-/** Every event of a name from here on, until the end of the test; but for those of the machine. */
+/** Collects all diagnostic events with this name until the test ends. Ignores notices about the capacity of the test machine. */
 export function collectEvents<Name extends DiagnosticName>(name: Name): DiagnosticEvents[Name][] {
   const events: DiagnosticEvents[Name][] = []
   afterTest(listen(name, (event) => isMachineNotice(event) || events.push(event)))
   return events
 }
 
-/** Resolves at the next event of a name that fits. */
+/** Resolves with the next diagnostic event that has this name and satisfies `matches`. */
 export function nextEvent<Name extends DiagnosticName>(
   name: Name,
   matches: (event: DiagnosticEvents[Name]) => boolean = () => true,
@@ -62,7 +63,7 @@ export function nextEvent<Name extends DiagnosticName>(
   return withDeadline(seen, () => `no matching event '${name}' has occurred`)
 }
 
-/** The code that a promise is refused with; 'nothing' when it resolves. */
+/** Returns the error code with which a promise rejects, or 'nothing' if the promise resolves. */
 export async function codeOf(promise: Promise<unknown>): Promise<string> {
   try {
     await promise
@@ -72,7 +73,7 @@ export async function codeOf(promise: Promise<unknown>): Promise<string> {
   }
 }
 
-/** The error that a promise is refused with. */
+/** Returns the `HeadraceError` with which a promise rejects. Throws if the promise resolves or rejects with another error. */
 export async function errorOf(promise: Promise<unknown>): Promise<HeadraceError> {
   try {
     await promise
@@ -83,7 +84,7 @@ export async function errorOf(promise: Promise<unknown>): Promise<HeadraceError>
   throw new Error('It was not refused.')
 }
 
-/** Sends a command by its name, as an edge does. */
+/** Sends a command by name through the app's link, as an edge does. */
 export function sendCommand(
   app: App,
   name: string,
@@ -141,7 +142,7 @@ export function waitForOutcome(app: App, command: string, id: string, signal: Ab
   return app.link.awaitOutcome({ command, tenant: 'default', id }, signal)
 }
 
-/** Reads a database file from outside, as another program would. */
+/** Queries a SQLite file through a separate connection, as another program would. */
 export function rowsOf<R = Record<string, unknown>>(file: string, text: string): R[] {
   const database = new DatabaseSync(file, { readOnly: true })
   try {
@@ -151,7 +152,7 @@ export function rowsOf<R = Record<string, unknown>>(file: string, text: string):
   }
 }
 
-/** Doors that a handler waits at until the test opens them. */
+/** Named gates at which a handler waits until the test opens the gate. */
 export class Gates {
   readonly #open = new Map<string, Deferred<void>>()
   readonly #reached = new Map<string, Deferred<void>>()
@@ -165,7 +166,7 @@ export class Gates {
     this.#deferredFor(this.#open, name).resolve()
   }
 
-  /** Resolves when a handler stands at the gate. */
+  /** Resolves when a handler has arrived at the gate. */
   reached(name: string): Promise<void> {
     return withDeadline(this.#deferredFor(this.#reached, name), () => `no handler has reached the gate '${name}'`)
   }
@@ -177,7 +178,7 @@ export class Gates {
   }
 }
 
-/** What a note does when it is applied. */
+/** How the handler of a note command behaves when the command is applied. */
 export type NoteBehavior = 'accept' | 'reject' | 'throw' | 'write and reject' | 'write and throw'
 
 export interface Note {
@@ -191,7 +192,7 @@ export interface NoteContext extends Note {
 }
 
 export interface NotesOptions extends AppOptions {
-  /** Decides what each note does; asked each time it is applied. Default: accept. */
+  /** Chooses the behavior of a note command. Called each time the command is applied. By default, every note is accepted. */
   readonly does?: (note: NoteContext) => NoteBehavior
   readonly rates?: Rates
   readonly retries?: number
@@ -199,15 +200,17 @@ export interface NotesOptions extends AppOptions {
   readonly timeoutMs?: number
 }
 
-/** With this value, `save` of 'note.batch' never returns. With any other fraction it throws. */
+/** A note with this value makes `save` of 'note.batch' hang forever. Any other non-integer value makes `save` throw. */
 export const hangsInSave = -0.5
 
 const note = z.object({ key: z.string(), value: z.number() })
 
 /**
- * An app that writes down what it applies, in two databases: `effect` in order
- * of application, `total` per key. The same in both forms: 'note.batch' is
- * load / decide / save, 'note.run' is run. 'gate.pass' stops the lane.
+ * Creates a test app that records the commands that it applies, in two databases. The table `effect` lists the commands
+ * in the order of application, and the table `total` holds a sum per key.
+ *
+ * 'note.batch' and 'note.run' have the same behavior: the first uses `load`, `decide` and `save`, and the second uses
+ * `run`. 'gate.pass' blocks the owner's batch loop until the test opens a gate.
  */
 export function createNotesApp({
   does = () => 'accept',
@@ -301,7 +304,10 @@ export function createNotesApp({
     pass,
     gates,
     dataDir,
-    /** Stops the lane with a command; what comes meanwhile is one batch when the gate opens. */
+    /**
+     * Blocks the owner's batch loop with a command, and returns a function that unblocks the loop. The commands that
+     * arrive in the meantime form one batch.
+     */
     async hold(gate = 'hold'): Promise<() => Promise<void>> {
       const held = app.submit(pass, { gate })
       await gates.reached(gate)
@@ -310,7 +316,7 @@ export function createNotesApp({
         await held
       }
     },
-    /** What took effect, in order. */
+    /** Returns the committed notes, in the order in which they were applied. */
     effects: () =>
       rowsOf<{ id: string; key: string; value: number; position: number }>(
         join(dataDir, 'book.sqlite'),

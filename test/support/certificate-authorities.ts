@@ -1,6 +1,7 @@
 /**
- * Node reads all of NODE_EXTRA_CA_CERTS at each start, which can take longer than the start itself,
- * and the tests start thousands of processes. Only those that ask a registry need it: they get it back.
+ * Removes NODE_EXTRA_CA_CERTS from the environment of the tests. Node.js reads that whole file at every start, which
+ * can take longer than the start itself, and the tests start thousands of processes. Only processes that contact a
+ * package registry need the variable, and `installingEnvironment` restores it for them.
  */
 const savedVariable = 'EXTRA_CA_CERTS_OF_THE_RUN'
 
@@ -11,5 +12,5 @@ export default function setup(): void {
   delete process.env['NODE_EXTRA_CA_CERTS']
 }
 
-/** The environment of a command that may install packages. */
+/** Returns the environment for a command that may install packages, with NODE_EXTRA_CA_CERTS restored. */
 export const installingEnvironment = (): NodeJS.ProcessEnv => ({ ...process.env, NODE_EXTRA_CA_CERTS: process.env[savedVariable] })

@@ -1,4 +1,4 @@
-/** Commands for tests of the parts of the owner, as those see them who apply commands. */
+/** Builds commands in the owner's internal representation, for unit tests of the owner's modules. */
 import type { AnyCommand } from '../../src/app/command.ts'
 import type { Entry } from '../../src/home/contract.ts'
 import type { Command } from '../../src/owner/command.ts'

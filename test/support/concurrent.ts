@@ -7,7 +7,7 @@ import { aroundEach, expect, onTestFinished, type TestContext } from 'vitest'
 
 const testContext = new AsyncLocalStorage<TestContext>()
 
-/** Call this in a file or group that has concurrent tests. */
+/** Tracks which test is running, for `onFinished` and `poll`. Call this in every file or `describe` block that has concurrent tests. */
 export function trackConcurrentTests(): void {
   aroundEach((runTest, context) => testContext.run(context, runTest))
 }

@@ -1,11 +1,14 @@
-/** A deadline for an event that a test awaits, so that the failure says what did not happen. */
-// Fake clocks do not replace these imports.
+/** Sets a deadline for an event that a test awaits, so that the test fails with a message that names the missing event. */
+// Fake timers do not replace the functions that are imported from `node:timers`.
 import { clearTimeout, setTimeout } from 'node:timers'
 import type { Deferred } from '../../src/std/async/deferred.ts'
 
 const deadlineMs = 60_000
 
-/** Rejects the event after a minute of real time. Returns the event's own promise, because some tests depend on the exact microtask. */
+/**
+ * Rejects the event's promise after one minute of real time. Returns that same promise instead of a wrapper, because
+ * some tests depend on the exact order of microtasks.
+ */
 export function withDeadline<T>(event: Deferred<T>, message: () => string): Promise<T> {
   const timer = setTimeout(() => event.reject(new Error(`After ${deadlineMs} ms, ${message()}.`)), deadlineMs).unref()
   const cancel = (): void => clearTimeout(timer)

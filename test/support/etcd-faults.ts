@@ -1,4 +1,4 @@
-/** What happens to the leader of three members of etcd. Each fault returns what ends it. */
+/** Faults for the leader of a three-member etcd cluster. Each fault returns a function that ends the fault. */
 import type { EtcdCluster, Server } from '../../src/dev-servers/test-support/servers.ts'
 
 type Fault = (cluster: EtcdCluster, leader: Server) => Promise<() => unknown>

@@ -16,7 +16,7 @@ async function echoServer() {
   return (server.address() as AddressInfo).port
 }
 
-/** Asks twice over a connection of its own. */
+/** Creates a scenario whose call opens a new connection to an echo server and sends two requests. */
 function echoScenario(port: number, mapError: (error: unknown) => Error = unavailable): Scenario {
   return {
     port,

@@ -1,16 +1,16 @@
 /**
- * Runs one call again and again, and strikes each time one step later: with `close()`,
- * with the caller's signal, with a lost connection, or with a server that falls silent
- * until the time limits run out. The steps of the first two are the turns of promises
- * in this process, so every `await` is one; those of the others are the pieces that go
- * to the server and back.
+ * Runs one call repeatedly, and injects a fault one step later in each run. The fault is a call to `close()`, an abort
+ * of the caller's signal, a lost connection, or a server that stops responding until the timeouts expire.
  *
- * Whatever the step, this must hold:
- * - the call ends, with its result or with an error of Headrace that is no defect;
- * - after a fault that has passed, the same object serves again;
- * - `close()` ends and does not reject, also twice, and also beside a silent server;
- * - a call after `close()` is refused;
- * - no timer and no connection is left, and no promise is rejected unheard.
+ * For `close()` and aborts, a step is a promise callback in this process, so every `await` is a step. For the network
+ * faults, a step is a chunk of data that is sent to or from the server.
+ *
+ * The following must hold for a fault at any step:
+ * - The call finishes, either with its result or with a Headrace error other than `internal`.
+ * - After a transient fault, the same object handles calls again.
+ * - `close()` resolves, even if it is called twice or the server is unresponsive.
+ * - A call after `close()` is rejected.
+ * - No timer or connection is leaked, and no promise rejection is unhandled.
  */
 import { AsyncLocalStorage, createHook } from 'node:async_hooks'
 import { promiseHooks } from 'node:v8'
@@ -22,7 +22,10 @@ import { timedOut, withTimeout } from '../../src/std/async/timeout.ts'
 import { testSeed } from '../../src/testing/seed.ts'
 import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
 
-/** 'silence' passes when the call has ended; 'silence-and-close' never does. */
+/**
+ * The kind of fault to inject. With 'silence', the server responds again once the call has finished. With
+ * 'silence-and-close', the server stays unresponsive.
+ */
 export type Fault = 'close' | 'abort' | 'cut' | 'silence' | 'silence-and-close'
 
 export type CallResult = PromiseSettledResult<unknown>
@@ -30,29 +33,41 @@ export type CallResult = PromiseSettledResult<unknown>
 export interface Subject {
   call(signal: AbortSignal): PromiseLike<unknown>
   close(): PromiseLike<unknown>
-  /** Shows that it serves after a fault; tried until it does. Without it, `call`. */
+  /** A call that shows that the subject works again after a fault. It is retried until it succeeds. Defaults to `call`. */
   again?(): PromiseLike<unknown>
-  /** What the subject promises beyond the above, such as "the lock is free". Runs last, and reaches the server directly. */
+  /**
+   * Checks additional guarantees of the subject, such as "the lock is free". It runs last, and must connect to the
+   * server directly instead of through the proxy.
+   */
   check?(result: CallResult): PromiseLike<unknown> | undefined
 }
 
 export interface Scenario {
-  /** Where the server listens; none for what has no server. */
+  /** The port on which the server listens. Omit it if the subject uses no server. */
   readonly port?: number
-  /** A new subject that reaches its server by this port, with short time limits. What it does here is not struck. */
+  /** Creates a new subject that connects to its server through this port and has short timeouts. No faults are injected during `open`. */
   open(port: number): PromiseLike<Subject> | Subject
-  /** Errors that the call may end with, besides those of Headrace and the reason of its signal. */
+  /**
+   * Returns true for additional errors with which the call may reject. Headrace errors and the abort reason of the
+   * signal are always allowed.
+   */
   readonly mayThrow?: (error: unknown) => boolean
-  /** True where a call after `close()` is served, as by a cache that loads then. */
+  /** True if a call after `close()` may succeed. For example, a closed cache still calls its loader. */
   readonly servesWhenClosed?: boolean
 }
 
-/** How long anything may take here. No time limit of a subject comes near it. */
+/** The maximum duration of any operation in these tests. The timeouts of all subjects are much shorter. */
 const maxElapsedMs = 30_000
-/** A call with more steps than this is struck at so many of them, spread evenly, unless HEADRACE_CASES=all. */
+/**
+ * The maximum number of steps at which each fault is injected. For a call with more steps, the tested steps are evenly
+ * spaced. HEADRACE_CASES=all tests every step.
+ */
 const stepsMax: Record<Fault, number> = { 'close': 20, 'abort': 20, 'cut': 8, 'silence': 4, 'silence-and-close': 4 }
 
-/** Throws at the first step at which something does not hold, and names it. Gives the number of steps that were struck. */
+/**
+ * Injects the fault at each step of the call, and returns the number of tested steps. At the first step where a check
+ * fails, throws an error that names the step.
+ */
 export async function injectAtEveryStep(fault: Fault, scenario: Scenario): Promise<number> {
   const { steps } = await runAndCheckLeaks(fault, scenario, Number.POSITIVE_INFINITY)
   if (steps === 0) throw new Error(`The call has no step at which '${fault}' could be injected.`)
@@ -62,7 +77,10 @@ export async function injectAtEveryStep(fault: Fault, scenario: Scenario): Promi
   return injected
 }
 
-/** For 'silence', where a call rightly waits longer than a test does, as one that asks whether its commit was made: its caller gives up. */
+/**
+ * Adds a caller-side timeout to the subject's call. Use it with the 'silence' fault for a call that correctly waits
+ * longer than a test can, such as a call that must find out whether its commit succeeded.
+ */
 export function withCallTimeout(subject: Subject): Subject {
   const onTimeout = (): Promise<never> => Promise.reject(new HeadraceError('engine-unavailable'))
   return { ...subject, call: (signal) => withTimeout(subject.call(signal), maxElapsedMs / 3, onTimeout) }
@@ -109,7 +127,7 @@ async function runScenario(
     isInjected = true
     injectors[fault]()
   })
-  // No code of the subject may run inside a hook of V8.
+  // Inject the fault in a microtask, because the subject's code must not run inside a V8 promise hook.
   const stopCounting =
     fault === 'close' || fault === 'abort'
       ? promiseHooks.onBefore(() => steps++ === faultStep && queueMicrotask(inject))
@@ -171,7 +189,7 @@ async function finishInTime<T>(what: string, work: Promise<T>): Promise<T> {
   return value
 }
 
-/** What a run leaves behind: its timers, and failures that nobody heard. */
+/** Detects the timers and the unhandled errors that one run of a scenario leaves behind. */
 class LeakDetector {
   readonly #run = new AsyncLocalStorage<true>()
   readonly #timers: { readonly timer: object; readonly origin: Error }[] = []
@@ -190,7 +208,10 @@ class LeakDetector {
     return this.#run.run(true, work)
   }
 
-  /** A timer that fires soon and sets no other one is gone in time, too: the limit of a call that was on its way. */
+  /**
+   * Throws if an error was unhandled, or if a timer or a connection has leaked. A timer that fires soon and sets no new
+   * timer is not a leak. An example is the timeout of a call that was in flight.
+   */
   async assertNoLeaks(proxy: TcpProxy | null): Promise<void> {
     for (const deadline = performance.now() + maxElapsedMs / 3; ; await pause(5)) {
       if (this.#unhandled.length > 0)
@@ -210,7 +231,10 @@ class LeakDetector {
   }
 }
 
-/** Node, and the `fetch` in it, keep timers for the whole process, which whoever comes first sets. */
+/**
+ * Returns true for a process-wide timer of Node.js, its `fetch` or Vitest. Such a timer is set by whichever code needs
+ * it first, and is not a leak.
+ */
 function isRuntimeTimer(origin: Error): boolean {
   return /node:internal\/deps\/undici|node_modules\/(?:undici|vitest|@vitest)\/|\(node:(?:_http_server|internal\/http):/.test(
     origin.stack ?? '',

@@ -1,4 +1,7 @@
-/** The engines that transactions and sagas are struck on at every step, each with the strikes that it can meet. */
+/**
+ * The database engines for the tests that inject a fault at every step of a transaction or saga, and the faults that
+ * apply to each engine.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -23,8 +26,8 @@ export interface FaultCase {
 }
 
 /**
- * A sample of the cases that `casesOf` makes of each engine and strike. Close and abort
- * have hundreds of steps, so they meet servers only with HEADRACE_CASES=all.
+ * Returns a sample of the cases that `casesOf` creates for each engine and fault. The faults 'close' and 'abort' have
+ * hundreds of steps, so they run against database servers only with HEADRACE_CASES=all.
  */
 export function sampledCases<Case>(casesOf: (faultCase: FaultCase) => Case[]): Case[] {
   const casesFor = (engines: readonly Engine[], faults: readonly Fault[]): Case[] =>
@@ -36,13 +39,13 @@ export function sampledCases<Case>(casesOf: (faultCase: FaultCase) => Case[]): C
   ]
 }
 
-/** What the name of a test ends with: empty unless it is skipped. */
+/** Returns a suffix for a test name that says why the test is skipped, or an empty string if the test runs. */
 export function skipSuffix(engine: Engine): string {
   const missing = isServer(engine) ? serverMissing(engine) : null
   return missing === null ? '' : ` (skipped: ${missing})`
 }
 
-/** The path of a file that is gone after the test. */
+/** Returns the path for a temporary SQLite file that is deleted after the test. */
 export function newFile(): string {
   const folder = mkdtempSync(join(tmpdir(), 'headrace-test-steps-'))
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
@@ -51,11 +54,14 @@ export function newFile(): string {
 
 interface ServerDatabase {
   readonly port: number
-  /** By this port with short time limits; without one directly, and patiently. */
+  /**
+   * Returns a handle that connects through the given port and has short timeouts. Without a port, the handle connects
+   * directly and has the default timeouts.
+   */
   handle(port?: number): ParticipantHandle
 }
 
-/** A database of its own with these tables. */
+/** Creates a new database on the shared test server, with the tables of `schema`. */
 export async function serverDatabase(server: Server, name: string, schema: string): Promise<ServerDatabase> {
   const url = await newDatabase(server)
   const handle = (port?: number): ParticipantHandle => {

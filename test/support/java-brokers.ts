@@ -1,10 +1,13 @@
 /**
- * Tests of Kafka and RocketMQ are skipped if their brokers are not available, even in CI, because few machines reach
- * every registry. With HEADRACE_CASES=all, they fail instead.
+ * Tests of Kafka and RocketMQ are skipped if their brokers are not available, even in CI, because few machines can
+ * reach every package registry. With HEADRACE_CASES=all, these tests fail instead.
  */
 import { classPath } from '../../src/dev-servers/maven.ts'
 
-/** For the name of a test: empty when the broker can start, else why it is skipped. Fetches its jars. */
+/**
+ * Downloads the broker's JAR files, and returns a suffix for a test name. The suffix is empty if the broker can start,
+ * and otherwise says why the test is skipped.
+ */
 export async function brokerSkipSuffix(missing: string | null, artifacts: readonly string[]): Promise<string> {
   const reason =
     missing ??

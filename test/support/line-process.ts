@@ -1,9 +1,9 @@
 /**
- * A child process that speaks by lines of JSON, as an object: what it says is
- * waited for, and it is asked, stopped where it stands, and killed.
+ * Controls a child process that communicates in lines of JSON. A test can wait for a line, send a message, and pause or
+ * kill the process.
  *
- * Its script gets its options as JSON in the first argument, writes one object a
- * line, and ends with its standard input.
+ * The child's script receives its options as JSON in the first argument. It must write one JSON object per line, and
+ * exit when its standard input closes.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -18,7 +18,7 @@ export class LineProcess<Line extends object> {
   readonly #listeners = new Set<() => void>()
   #ended = false
 
-  /** `wrapper` is a program and its arguments that run it, such as strace. */
+  /** Starts the script. `wrapper` is an optional program, with its arguments, under which the script runs, such as strace. */
   protected constructor(script: URL, options: object, wrapper: readonly string[] = []) {
     const command = [...wrapper, process.execPath, fileURLToPath(script), JSON.stringify(options)]
     this.#child = spawn(command[0] as string, command.slice(1), { stdio: ['pipe', 'pipe', 'inherit'] })
@@ -34,12 +34,15 @@ export class LineProcess<Line extends object> {
     running.add(this)
   }
 
-  /** Kills all that run. */
+  /** Kills all of these child processes that are still running. */
   static async endAll(): Promise<void> {
     await Promise.all([...running].map((each) => each.kill()))
   }
 
-  /** The first line, said already or to come, that fits; the runner's time is the bound. Rejects when the process ends without it. */
+  /**
+   * Resolves with the first matching line, whether it has already arrived or arrives later. Rejects if the process
+   * exits without such a line. Only the test runner's timeout limits the wait.
+   */
   waitForLine(matches: (line: Line) => boolean): Promise<Line> {
     const found = new Promise<Line>((resolve, reject) => {
       const check = (): void => {
@@ -52,12 +55,12 @@ export class LineProcess<Line extends object> {
       this.#listeners.add(check)
       check()
     })
-    // A test may kill it while nobody waits for the answer any more.
+    // Avoid an unhandled rejection if a test kills the process and no longer awaits this line.
     found.catch(() => {})
     return found
   }
 
-  /** Resolves when it is gone and all that it said was heard. */
+  /** Resolves when the process has exited and all of its output has been read. */
   async ended(): Promise<void> {
     if (!this.#ended) await once(this.#child, 'close')
   }

@@ -1,14 +1,16 @@
-/** A person who ends prepared branches of MariaDB with its own client. */
+/** Acts as an operator who manually commits or rolls back prepared XA transactions with a MariaDB client. */
 import type { Connection, RowDataPacket } from 'mysql2/promise'
 
-/** The server makes its list of transactions anew only for somebody who has not asked for it as long, in milliseconds. */
+/**
+ * The delay between two polls, in milliseconds. The server refreshes its list of transactions only if the list has not
+ * been queried for about this long.
+ */
 const listAgeMs = 110
 const pollsMax = 100
 
 /**
- * Runs an XA COMMIT or XA ROLLBACK once every session that had a transaction has
- * left: a moment earlier the server would refuse it, or say that it is done and
- * keep the branch.
+ * Runs an XA COMMIT or XA ROLLBACK once every other session with a transaction has disconnected. Any earlier, the
+ * server would either reject the statement, or report success but keep the branch prepared.
  */
 export async function endBranchManually(client: Connection, text: string): Promise<void> {
   for (let polls = 0; polls < pollsMax; polls++) {

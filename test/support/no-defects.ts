@@ -1,6 +1,6 @@
 /**
- * A failure that Headrace only warns of, since nobody waits for that work, fails the test during which it happens.
- * So does a timer of Headrace with an invalid delay, on every version of Node.js.
+ * Fails the current test if Headrace emits a warning about a failure in background work that no caller awaits. Also
+ * fails the test if Headrace sets a timer with an invalid delay, on every version of Node.js.
  */
 import { fileURLToPath } from 'node:url'
 import { afterAll, afterEach, beforeAll } from 'vitest'
@@ -22,7 +22,7 @@ function withDelayCheck<Timer extends (...args: never[]) => unknown>(timer: Time
       if (isInvalidDelay(args[1])) {
         const error = new Error(`A timer got the delay ${String(args[1])}.`)
         Error.captureStackTrace(error, apply)
-        // The timers of client libraries are not ours to repair.
+        // Count only timers that Headrace's source sets, because we cannot fix the timers of client libraries.
         if (error.stack?.split('\n')[1]?.includes(source)) defects.push(error)
       }
       return Reflect.apply(target, self, args)
@@ -35,7 +35,7 @@ function throwFirstDefect(): void {
   if (first !== undefined) throw first
 }
 
-// A file whose tests are all skipped runs no hooks, and so must add no listener.
+// Add the listener in a hook and not at load time. A file whose tests are all skipped runs no hooks, so it would never remove the listener.
 beforeAll(() => {
   process.on('warning', onWarning)
   const timers = { setTimeout, setInterval }

@@ -1,4 +1,4 @@
-/** Things that code may throw and that are no plain errors, each with the reason that it must give. */
+/** Unusual values that code may throw instead of a plain `Error`, each with the message that Headrace must report for it. */
 import { runInNewContext } from 'node:vm'
 
 const throwOnRead = (): never => {
@@ -21,7 +21,7 @@ function circularError(): Error {
 
 const unreadable = (field: string, error = new Error('hidden')): Error => Object.defineProperty(error, field, { get: throwOnRead })
 
-/** Functions make them: a test runner that is handed a revoked Proxy fails on it. */
+/** Each value is created by a function, because the test runner fails if it receives a revoked Proxy as test data. */
 export const oddThrows: readonly { readonly name: string; readonly make: () => unknown; readonly reason: string }[] = [
   { name: 'the groups of a match', make: () => /(?<status>\d+)/.exec('502')?.groups, reason: '{ status: 502 }' },
   { name: 'a plain object', make: () => ({ code: 'declined', password: 'hunter2' }), reason: '{ code: declined, password }' },

@@ -1,6 +1,6 @@
 /**
- * Plants a fault in a copy of the build, to check that a test finds the fault. A fault is a list of exact replacements
- * of text. test/structure/planted.test.ts checks on every run that each replacement still applies.
+ * Plants a fault (a deliberate bug) in a copy of the build, to check that a test detects the fault. A fault is a list
+ * of exact text replacements. test/structure/planted.test.ts checks on every run that each replacement still applies.
  */
 import { execFileSync } from 'node:child_process'
 import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -37,7 +37,7 @@ export function plantedBuild(folder: string, edits: readonly Edit[], dist = join
   return copy
 }
 
-/** Bundles a planted build, so that it can run a node. Returns the path of its command line. */
+/** Bundles a build that contains a planted fault, so that the build can run a node. Returns the path of the build's command-line script. */
 export function bundledMain(dist: string): string {
   execFileSync(process.execPath, [join(root, 'scripts/bundle.mjs'), join(dist, '..')])
   return join(dist, 'cli/main.js')

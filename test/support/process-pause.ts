@@ -1,13 +1,16 @@
-/** Pauses of the process, and answers that come meanwhile. */
+/** Test helpers that pause the process, and that make a response arrive during the pause. */
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 
-/** The whole process does nothing for a time, as when its machine is busy or its code computes. */
+/** Blocks the event loop for `ms` milliseconds, as an overloaded machine or a long computation would. */
 export function blockEventLoop(ms: number): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms)
 }
 
-/** An answer that lies in a socket until the process reads: `send` lets it come, `read` waits for it. */
+/**
+ * Opens a loopback connection in which a response stays buffered until the process reads it. `send` writes the
+ * response, and `read` waits for it.
+ */
 export async function bufferedResponse(): Promise<{ read(): Promise<string>; send(): void; close(): void }> {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')

@@ -1,4 +1,7 @@
-/** The engines of the queue, for a test that runs on each. `createStore` makes an empty store, and answers a way to connect to it. */
+/**
+ * The queue engines, for tests that run on each engine. `createStore` creates an empty store, and returns a function
+ * that connects to that store.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

@@ -10,12 +10,12 @@ const slots = [
 
 export interface RedisCluster {
   readonly servers: readonly Server[]
-  /** A client for each server. */
+  /** One admin client for each server of the cluster. */
   readonly admins: readonly Redis[]
   stop(): Promise<void>
 }
 
-/** Resolves when all three agree on who has which slots. */
+/** Starts the cluster, and resolves when all three servers agree on the assignment of the hash slots. */
 export async function startRedisCluster(): Promise<RedisCluster> {
   const servers = await Promise.all(slots.map(() => startRedis({ args: ['--cluster-enabled', 'yes', '--cluster-node-timeout', '2000'] })))
   const admins = servers.map((server) => new Redis(server.url))
@@ -28,7 +28,7 @@ export async function startRedisCluster(): Promise<RedisCluster> {
     const infos = await Promise.all(admins.map((admin) => admin.call('cluster', 'info')))
     return infos.every((info) => String(info).includes('cluster_state:ok') && String(info).includes('cluster_known_nodes:3'))
   }
-  // Nothing tells when the servers agree; the bound is that of the hook that calls this.
+  // Poll, because Redis sends no notification when the servers agree. The timeout of the calling test hook limits the wait.
   while (!(await ready())) await new Promise((resolve) => setTimeout(resolve, 20))
   return {
     servers,

@@ -1,7 +1,7 @@
 /**
- * An address of this machine at which nobody listens, and nobody can begin to:
- * a connection of this process has that port. What a test sends there is
- * refused, and reaches nobody else, whatever runs beside the tests.
+ * Provides a local address that always refuses connections. No program listens on the port, and none can start to,
+ * because an outgoing connection of this process occupies the port. A test's traffic to this address therefore never
+ * reaches another program on the machine.
  */
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer } from 'node:net'
@@ -12,5 +12,5 @@ const holder = connect((server.address() as AddressInfo).port, '127.0.0.1').unre
 await Promise.all([once(holder, 'connect'), once(server, 'connection')])
 server.close()
 
-/** As 127.0.0.1:40001. */
+/** The address that refuses connections, in the form 127.0.0.1:40001. */
 export const refusingAddress = `127.0.0.1:${holder.localPort}`

@@ -1,8 +1,8 @@
 /**
- * Chooses how much of a large test runs. The choice depends only on the seed, and so on the commit.
+ * Chooses how many cases of a large test run. The choice depends only on the test seed, and therefore on the commit.
  *
- * HEADRACE_CASES=all runs every case and every round. HEADRACE_CASES=fixed runs no sampled case, which leaves
- * the cases that run on every commit.
+ * HEADRACE_CASES=all runs every case and every repetition. HEADRACE_CASES=fixed skips all sampled cases, so only the
+ * cases that run on every commit remain.
  */
 import { createRandom } from '../../src/std/random.ts'
 import { testSeed } from '../../src/testing/seed.ts'
@@ -11,7 +11,7 @@ const casesSetting = process.env['HEADRACE_CASES'] || undefined
 if (casesSetting !== undefined && casesSetting !== 'all' && casesSetting !== 'fixed')
   throw new Error(`HEADRACE_CASES must be "all" or "fixed", but is "${casesSetting}". To repeat a sample, set HEADRACE_SEED.`)
 
-/** Returns `count` of the cases. Keep a case that must run on every commit outside of the list. */
+/** Returns a sample of `count` cases. If a case must run on every commit, keep it out of the sampled list. */
 export function sampled<T>(cases: readonly T[], count: number): readonly T[] {
   if (casesSetting === 'all' || cases.length <= count) return cases
   return casesSetting === 'fixed' ? [] : createRandom(testSeed).shuffle(cases).slice(0, count)

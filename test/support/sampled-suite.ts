@@ -2,7 +2,10 @@ import { it } from 'vitest'
 import type { TestRunner } from '../../src/testing/lock-conformance.ts'
 import { sampled } from './sample.ts'
 
-/** Defines `count` tests of a conformance suite. Use it for a variation of a setup on which the whole suite runs on every commit. */
+/**
+ * Defines a sample of `count` tests from a conformance suite. Use it for a variant of a setup that already runs the
+ * whole suite on every commit.
+ */
 export function sampledSuite(count: number, suite: (runner: TestRunner) => void): void {
   const tests: { readonly name: string; readonly run: () => Promise<void> }[] = []
   const groups: string[] = []

@@ -1,4 +1,7 @@
-/** Puts backlogs into a home by its own commits, far faster than commands that fail would. */
+/**
+ * Fills a home with blocked keys, parked commands and events by committing them directly. This is much faster than
+ * running commands that fail.
+ */
 import { randomUUID } from 'node:crypto'
 import type { BatchRecord, HomeOptions } from '../../src/home/contract.ts'
 import { commitOf, deadLetterOf, entryOf, outcomeOf } from '../../src/home/test-support/harness.ts'
@@ -7,9 +10,9 @@ import { openHome } from '../../src/home/open.ts'
 const keysPerCommit = 1_000
 
 export interface Backlogs {
-  /** Each is blocked by a dead letter. */
+  /** The number of keys. Each key is blocked by a dead letter. */
   readonly keys: number
-  /** Commands behind each key. As many events wait as there are commands. */
+  /** The number of parked commands per key. One unpublished event is also stored for each parked command. */
   readonly behindEach: number
   readonly command: string
   readonly topic: string
@@ -27,7 +30,7 @@ export async function fillBacklogs(
     outcomeRetentionMs: 86_400_000,
   })
   try {
-    // The commands of a key lie far apart, as those do that come over time.
+    // Interleave the keys, so that the commands of one key are stored far apart, as they are when they arrive over time.
     for (let round = 0; round <= backlogs.behindEach; round++)
       for (let firstKey = 0; firstKey < backlogs.keys; firstKey += keysPerCommit) await commitOf(home, recordOf(backlogs, round, firstKey))
   } finally {
@@ -35,7 +38,10 @@ export async function fillBacklogs(
   }
 }
 
-/** Round 0 has the dead letters. */
+/**
+ * Builds the batch record of one commit. Round 0 contains the dead letters, and later rounds contain the parked
+ * commands and the events.
+ */
 function recordOf({ keys, behindEach, command, topic }: Backlogs, round: number, firstKey: number): Partial<BatchRecord> {
   const entries = Array.from({ length: Math.min(keysPerCommit, keys - firstKey) }, (_, index) =>
     entryOf(round * keys + firstKey + index + 1, { key: `blocked-${firstKey + index}`, command, id: `${command}/default/${randomUUID()}` }),

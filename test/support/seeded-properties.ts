@@ -1,4 +1,4 @@
-/** Gives the seed of the run to every property test that has no seed of its own. */
+/** Makes every property test without an explicit seed use the seed of the test run. */
 import fc from 'fast-check'
 import { testSeed } from '../../src/testing/seed.ts'
 

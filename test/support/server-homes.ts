@@ -1,9 +1,9 @@
 /**
- * Homes with databases on servers for unit tests: databases in memory that fail
- * on demand, beside a real home in a SQLite file.
+ * Test homes for unit tests of apps that have databases on servers. In-memory databases that fail on demand replace the
+ * servers, and home is a real SQLite file.
  *
- * A crash is a copy of the data directory at that moment, with the clients of
- * the databases dead: what a process that is killed leaves.
+ * To simulate a crash, a test copies the data directory and kills the clients of the databases. This is the state that
+ * a killed process leaves behind.
  */
 import { cpSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -30,7 +30,7 @@ import { withServers } from '../../src/home/servers/two-phase-batch.ts'
 
 const homes: Home[] = []
 const folders: string[] = []
-/** Undoes what would make the end wait for its bounds. */
+/** Functions that end injected faults during cleanup, so that closing a home does not have to wait for timeouts. */
 export const healers: (() => void)[] = []
 export async function cleanUp(): Promise<void> {
   for (const each of healers.splice(0)) each()
@@ -46,10 +46,10 @@ export function newFolder(): string {
 
 type Fault = (call: MemoryCall, gid: string) => MemoryFault | null
 
-/** A server in memory, and clients of it; `fault` is what befalls their calls now. */
+/** An in-memory database that acts as a server, together with its clients. Set `fault` to inject a fault into the clients' calls. */
 export class RemoteDatabase {
   fault: Fault = () => null
-  /** Reads outside of transactions are answered. */
+  /** If false, reads outside transactions fail with a timeout error. */
   isResponsive = true
   readonly name: string
   readonly handle: MemoryHandle
@@ -80,7 +80,7 @@ export class RemoteDatabase {
     return this.handle.store
   }
 
-  /** Every client so far dies. */
+  /** Kills every client that has connected so far. */
   kill(): void {
     for (const kill of this.#kills.splice(0)) kill()
   }
@@ -116,7 +116,7 @@ export async function openTestHome({ remotes, change = (inner) => inner, ...over
   return home
 }
 
-/** The same home, but for the commit of its batches. */
+/** Returns a function that modifies a home, so that the home's batches commit through the given `commit` function. */
 export const withCommit =
   (commit: (batch: DecidingBatch, record: BatchRecord, decisions?: BatchDecisions) => Promise<Committed>) => (inner: DecidingHome) => {
     const begin = inner.begin.bind(inner)
@@ -132,7 +132,7 @@ export const withCommit =
     })
   }
 
-/** A batch that puts the row `id` into every database, and the outcome of the command of this number. */
+/** Begins a batch for the command with this number, and inserts a row with the command's id into every database. Does not commit. */
 export async function beginInsert(home: Home, remotes: readonly RemoteDatabase[], number: number): Promise<Batch> {
   const { id } = entryOf(number)
   const names = ['file', ...remotes.map(({ name }) => name)]
@@ -154,7 +154,7 @@ export async function commit(home: Home, remotes: readonly RemoteDatabase[], num
   return (await beginInsert(home, remotes, number)).commit(recordFor(number))
 }
 
-/** What is committed in the SQLite file. */
+/** Returns the ids of the committed rows in the SQLite file. */
 export function idsInFile(dataDir: string): unknown[] {
   const database = new DatabaseSync(join(dataDir, 'file.sqlite'), { readOnly: true })
   try {
@@ -169,7 +169,7 @@ export async function hasOutcome(home: Home, number: number): Promise<boolean> {
   return (await home.outcomes([id])).has(id)
 }
 
-/** A copy of the data directory as it is now, and the end of every client. */
+/** Simulates a crash: copies the data directory in its current state, and kills every database client. Returns the path of the copy. */
 export function crash(dataDir: string, remotes: readonly RemoteDatabase[]): string {
   const copy = newFolder()
   cpSync(dataDir, copy, { recursive: true, filter: (path) => !path.endsWith('.lock') && !path.endsWith('-shm') })

@@ -1,9 +1,8 @@
 /**
- * Starts each database server and message broker once for a run of the tests:
- * when the first test asks for it. Whoever asks gets the url of an empty
- * database, or virtual host, that nobody else is given.
+ * Starts each database server and message broker once per test run, when a test first requests it. Each request returns
+ * the URL of an empty database or virtual host that no other test receives.
  *
- * It runs in the process of the test runner; tests ask by `shared-servers.ts`.
+ * This file runs in the test runner's process. Tests send their requests through `shared-servers.ts`.
  */
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -19,7 +18,7 @@ import { memoryFolder } from './memory-folder.ts'
 
 declare module 'vitest' {
   interface ProvidedContext {
-    /** Where tests ask for an empty database or virtual host. */
+    /** The URL at which tests request an empty database or virtual host. */
     sharedServers: string
   }
 }
@@ -45,7 +44,7 @@ const servers: Readonly<Record<string, SharedServer>> = {
         parentFolder: memoryFolder(),
         args: ['-c', 'max_wal_size=256MB', '-c', 'full_page_writes=off'],
       })
-      // It trusts everybody but the members of this role: see `roleWithPassword`.
+      // The server requires a password only from members of the role `asks_password`. See `roleWithPassword`.
       const rules = join(server.directory, 'pg_hba.conf')
       writeFileSync(rules, `host all +asks_password 127.0.0.1/32 scram-sha-256\n${readFileSync(rules, 'utf8')}`)
       const client = new pg.Client(server.url)
@@ -79,7 +78,7 @@ const servers: Readonly<Record<string, SharedServer>> = {
 }
 
 export default async function setup({ provide }: TestProject): Promise<() => Promise<void>> {
-  // Workers and the processes that they start inherit the variable.
+  // The test workers, and the processes that they start, inherit this environment variable.
   process.env['TEST_SERVER_TEMPLATES'] = testCacheFolder()
   const started = new Map<string, { readonly server: Promise<Server>; taken: number }>()
 
@@ -104,7 +103,7 @@ export default async function setup({ provide }: TestProject): Promise<() => Pro
   provide('sharedServers', `http://127.0.0.1:${(urlServer.address() as AddressInfo).port}`)
   return async () => {
     urlServer.close()
-    // One that did not start has told the tests that asked for it.
+    // Ignore a server that failed to start. Its error has already been reported to the tests that requested the server.
     const running = [...started.values()].map(({ server }) =>
       server.then(
         (each) => each.stop(),

@@ -1,19 +1,17 @@
 /**
- * A place of its own for a test on a server that all tests of the run share. A
- * test that stops, restarts or configures a server starts one of its own
- * instead: see `src/dev-servers`.
+ * Provides a test with a private database or virtual host on a server that all tests of the run share. A test that
+ * stops, restarts or reconfigures a server must start a separate server instead: see `src/dev-servers`.
  */
 import pg from 'pg'
 import { inject } from 'vitest'
 
 /**
- * The url of an empty database of the caller alone. On MariaDB the ids of XA
- * transactions are those of the whole server: a deployment needs a name that no
- * other test has.
+ * Returns the URL of an empty database that only the caller uses. On MariaDB, XA transaction ids are global to the
+ * server, so each test must use a unique deployment name.
  */
 export const newDatabase = (kind: 'postgres' | 'mariadb'): Promise<string> => requestUrl(kind)
 
-/** As `newDatabase('postgres')`, with an encoding other than UTF8. */
+/** Like `newDatabase('postgres')`, but the database has the given encoding instead of UTF8. */
 export async function newDatabaseIn(encoding: string): Promise<string> {
   const url = new URL(await newDatabase('postgres'))
   const client = new pg.Client(url.href)
@@ -24,10 +22,13 @@ export async function newDatabaseIn(encoding: string): Promise<string> {
   return url.href
 }
 
-/** The url of an empty virtual host of the caller alone, on RabbitMQ. */
+/** Returns the URL of an empty RabbitMQ virtual host that only the caller uses. */
 export const newVirtualHost = (): Promise<string> => requestUrl('rabbitmq')
 
-/** Makes a role of PostgreSQL that must give its password. Roles are those of the whole server: take a name that no other test has. */
+/**
+ * Returns the SQL that creates a PostgreSQL role that must log in with a password. Roles are global to the server, so
+ * choose a name that no other test uses.
+ */
 export const roleWithPassword = (name: string, password: string): string =>
   `create role ${name} login password '${password}' in role asks_password`
 

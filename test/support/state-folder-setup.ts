@@ -1,4 +1,7 @@
-/** Nodes of the tests write their admin keys into a folder of the run: those that are killed would leave them in the user's own. */
+/**
+ * Makes the nodes that tests start write their admin keys to a temporary folder. Otherwise, killed nodes would leave
+ * their keys in the user's state folder.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

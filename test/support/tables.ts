@@ -1,4 +1,4 @@
-/** Apps with declared tables for tests, on every engine. A test passes its handlers as functions, and runs them in one batch. */
+/** Test apps with declared tables, for every database engine. A test passes its handlers as functions, and runs them in one batch. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
@@ -25,11 +25,11 @@ export type Engine = 'sqlite' | 'postgres' | 'mariadb'
 
 export interface TestDatabase {
   readonly handle: DatabaseHandle
-  /** Runs one statement as another program, on a connection of its own. */
+  /** Runs one statement on a separate connection, as another program would. */
   runExternal(sql: string): Promise<Record<string, unknown>[]>
 }
 
-/** `mapUrl` may put a relay between the app and the server. */
+/** Creates a test database with the given schema. `mapUrl` can change the server's URL, to put a proxy between the app and the server. */
 export async function openDatabase(
   engine: Engine,
   schema: string,
@@ -38,7 +38,7 @@ export async function openDatabase(
 ): Promise<TestDatabase> {
   if (engine === 'sqlite') {
     const file = join(temporaryFolder(), `${name}.sqlite`)
-    // The other program may be the first to open the file, and would create it readable for everybody.
+    // Create the file with private permissions. Otherwise `runExternal` might open it first, and would create it readable by all users.
     writeFileSync(file, '', { mode: 0o600 })
     const runExternal = async (sql: string) => {
       const database = new DatabaseSync(file, { timeout: 10_000 })
@@ -69,11 +69,14 @@ export async function openDatabase(
   return { handle, runExternal: async (sql) => (await client.query(sql)).rows }
 }
 
-/** The handler of one command. Returning nothing accepts the command. */
+/** The handler of one test command. If the handler returns nothing, the command is accepted. */
 // biome-ignore lint/suspicious/noExplicitAny: tests also make the calls that the types forbid
 export type Step = (tables: any, context: any) => unknown
 
-/** Starts an app with the command 'batched', and with 'alone', which also declares a database. Their input selects a step. */
+/**
+ * Starts an app with two commands, whose input selects the handler function (the step) to run. 'batched' declares only
+ * tables, and 'alone' also declares a database.
+ */
 export async function startSteps(tables: Tables, { constraints, ...options }: AppOptions & { constraints?: Record<string, string> } = {}) {
   const steps: Step[] = []
   const common = {
@@ -93,16 +96,16 @@ export async function startSteps(tables: Tables, { constraints, ...options }: Ap
   )
   const submit = (step: Step, form: typeof batched | typeof alone = batched): Promise<Outcome> =>
     app.submit(form as typeof batched, { step: steps.push(step) - 1, list: [1] })
-  /** The result of a committed command, the code of a rejected one, and the code and message of a dead letter. */
+  /** Returns the result of a committed command, the code of a rejected command, or the code and message of a dead letter. */
   const summary = async (outcome: Outcome): Promise<unknown> => {
     if (outcome.status === 'committed') return outcome.result
     return outcome.status === 'rejected' ? outcome.code : `${outcome.code}: ${(await app.deadLetters.get(outcome.position))?.message}`
   }
   return {
     app,
-    /** Applies the steps in one batch. */
+    /** Runs each handler function as one command, all in one batch. */
     batch: (...batchSteps: Step[]) => Promise.all(batchSteps.map((step) => submit(step).then(summary))),
-    /** Applies the steps in one batch, each under a savepoint. */
+    /** Runs each handler function as one command under a separate savepoint, all in one batch. */
     alone: (...batchSteps: Step[]) => Promise.all(batchSteps.map((step) => submit(step, alone).then(summary))),
   }
 }

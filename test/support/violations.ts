@@ -1,4 +1,7 @@
-/** An app whose commands write whatever row they are given, and what must hold on every engine when a database refuses one. */
+/**
+ * A test app whose commands insert any row that they receive. Also defines the tests that every engine must pass when
+ * the database refuses a row.
+ */
 import { expect, it } from 'vitest'
 import { z } from 'zod'
 import { sqlite } from '../../src/entries/sqlite.ts'
@@ -13,15 +16,21 @@ export interface ShopOptions {
   readonly constraints?: Readonly<Record<string, string>>
   readonly onDeadLetter?: 'block'
   readonly keyOf?: (row: Input['row']) => string
-  /** Each command also writes to a file, which is home then. */
+  /** If true, each command also writes to a SQLite file, and that file becomes home. */
   readonly withFile?: boolean
   readonly queue?: QueueEngine
-  /** Called between the read and the write; with it, a command rejects an id that it has read. */
+  /**
+   * Called between a command's read and its write. If this option is set, a command is rejected when its row's id was
+   * among the ids that it read.
+   */
   readonly between?: () => Promise<void>
   readonly write?: (shop: Database, table: string, rows: readonly Row[]) => Promise<unknown>
 }
 
-/** A command answers how many items there are with its own. A retry would come too late for any test. */
+/**
+ * Starts the test app. Each command returns the number of items, including the item that it adds. The retry delay is so
+ * long that no retry happens during a test.
+ */
 export async function openShop(handle: DatabaseHandle, options: ShopOptions = {}) {
   const { constraints = {}, onDeadLetter = 'skip', withFile = false, queue, between } = options
   const { write = (shop, table, rows) => shop.insertMany(table, rows) } = options
@@ -59,7 +68,7 @@ export async function openShop(handle: DatabaseHandle, options: ShopOptions = {}
   const app = await startForTest(
     defineApp({ name: 'shop', commands: [fast, run], dataDir, queue, retryBaseMs: 60_000, retryMaxMs: 60_000 }),
   )
-  /** All in one batch. Of each, the result or the code. */
+  /** Submits one command per row, all in one batch. Returns the result or the error code of each command. */
   const add = async (form: Form, rows: readonly Input['row'][], table = 'item'): Promise<unknown[]> => {
     const outcomes = await Promise.all(rows.map((row) => app.submit({ fast, run }[form], { table, row })))
     return outcomes.map((outcome) => (outcome.status === 'committed' ? outcome.result : outcome.code))
@@ -78,7 +87,7 @@ export const item = (id: string, overrides: Input['row'] = {}): Input['row'] => 
   ...overrides,
 })
 
-/** The same on every engine. */
+/** The schema of the `item` table, which is valid on every engine. */
 export const itemSchema = `create table if not exists item (
   id varchar(20) not null primary key, file varchar(20) not null, n integer, parent varchar(20),
   constraint item_file_key unique (file),
@@ -88,10 +97,10 @@ export const itemSchema = `create table if not exists item (
 export interface Engine {
   readonly open: () => Promise<DatabaseHandle>
   readonly withFile?: boolean
-  /** What it calls the primary key and the foreign key. */
+  /** The names under which the engine reports violations of the primary key and of the foreign key. */
   readonly primary: string
   readonly foreign: string
-  /** Values that their columns refuse. */
+  /** Values that the database refuses because they are invalid for their columns. */
   readonly invalidRows: readonly Input['row'][]
 }
 
@@ -160,7 +169,7 @@ export function defineViolationTests({ open, withFile = false, primary, foreign,
   })
 }
 
-/** Ways to hide that a statement has failed. */
+/** Write functions that hide the error of a failed statement, each in a different way. */
 export const errorHidingWrites: Readonly<Record<string, NonNullable<ShopOptions['write']>>> = {
   wraps: (shop, table, rows) => shop.insertMany(table, rows).catch(() => Promise.reject(new Error('Failed query'))),
   swallows: (shop, table, rows) => shop.insertMany(table, rows).catch(() => undefined),

@@ -1,11 +1,10 @@
 /**
- * Time for histories that are simulated: it goes to the next timer whenever
- * nothing else is left to do. Hours pass in milliseconds, and the same seed
- * gives the same history.
+ * A virtual clock for simulation tests. The clock jumps to the next timer whenever no other work is pending. Hours of
+ * virtual time pass in milliseconds, and the same seed produces the same run.
  */
 import type { TransactionClock } from '../../src/transaction/clock.ts'
 
-/** Turns of the event loop without a timer after which a history is taken to hang. */
+/** The number of event loop turns without a pending timer after which a simulation is considered hung. */
 const idleTurnsMax = 50
 
 interface Timer {
@@ -15,11 +14,11 @@ interface Timer {
 
 export class VirtualClock implements TransactionClock {
   readonly #msMax: number
-  /** In the order in which they were set. */
+  /** The pending timers, in the order in which they were set. */
   readonly #timers = new Set<Timer>()
   #now = 0
 
-  /** A history that takes longer than `msMax` of its own time goes round in circles. */
+  /** A simulation that exceeds `msMax` milliseconds of virtual time is considered to be in an endless loop. */
   constructor(msMax: number) {
     this.#msMax = msMax
   }
@@ -42,7 +41,7 @@ export class VirtualClock implements TransactionClock {
     })
   }
 
-  /** Goes on until `work` is done. Throws when it hangs, or does not end. */
+  /** Advances the clock until `work` settles. Throws if `work` hangs or exceeds the limit on virtual time. */
   async run<T>(work: Promise<T>): Promise<T> {
     let done = false
     const finish = (): void => {

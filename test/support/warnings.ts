@@ -1,4 +1,4 @@
-/** Process warnings that a test provokes on purpose. */
+/** Captures the process warnings that a test causes on purpose. */
 import { onTestFinished, vi } from 'vitest'
 
 /** Collects the warnings whose code or message matches, until the test ends. Node prints all other warnings as usual. */

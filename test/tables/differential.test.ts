@@ -1,4 +1,4 @@
-/** The differential test of `tables` on SQLite. */
+/** Checks on SQLite that batched table commands have the same results as single statements. */
 import { describe } from 'vitest'
 import { differentialOn } from './differential.ts'
 import { repeatCount } from '../support/sample.ts'

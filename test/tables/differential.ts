@@ -1,14 +1,14 @@
 /**
- * Checks that batching is invisible. The same random commands are applied in three ways, which must give the same
- * outcomes, the same values read and the same rows:
+ * Checks that batching does not change the behavior of table commands. The same random commands are applied in three
+ * modes, which must produce the same outcomes, the same values read and the same rows:
  *
  *   direct   Each command is committed alone, and each of its calls is one statement. This is the reference.
  *   alone    Each command is committed alone, through the row cache and the write log.
  *   batched  All commands are submitted at once.
  *
- * When the database refuses a write, Headrace splits the batch, which can hide a wrong merge or a wrong order. So the commands
- * that commit are also applied as a batch of their own, in which the database must refuse nothing. Then they are applied
- * together with one command that the database refuses.
+ * When the database refuses a write, Headrace splits the batch, which can hide a wrong merge or a wrong order. So the
+ * commands that commit are also applied as a separate batch, in which the database must refuse nothing. Then they are
+ * applied together with one command that the database refuses.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { expect, it, vi } from 'vitest'
@@ -32,7 +32,10 @@ import {
 } from './scenario.ts'
 import { type Schema, type SchemaName, schemas } from './schemas.ts'
 
-/** How many of a scenario's refused commands are each applied together with the commands that commit. */
+/**
+ * The maximum number of refused commands per scenario that are replayed. Each replay combines one refused command with
+ * all commands that commit.
+ */
 const refusedReplaysMax = 3
 const extraSeedsMax = 20
 
@@ -52,8 +55,9 @@ const isCommitted = (outcome = ''): boolean => outcome.startsWith('committed')
 const isRefused = (outcome = ''): boolean => outcome === 'violation' || outcome === 'sql-failed'
 
 /**
- * A command that has two reasons to fail may report either. A batched handler ends before its writes are sent, so its own
- * rejection comes before the error of the database. Its writes may also be sent in another order.
+ * Returns true if an outcome is consistent with the reference outcome. A command that has two reasons to fail may
+ * report either reason. A batched handler finishes before its writes are sent, so its own rejection precedes the
+ * database's error. Its writes may also be sent in a different order.
  */
 function agrees(outcome: string | undefined, reference: string | undefined, { calls }: Submission): boolean {
   return outcome === reference || (calls.length > 1 && isRefused(reference) && !isCommitted(outcome))
@@ -72,7 +76,8 @@ async function startApp(engine: Engine, schema: Schema) {
   const queries = schema.queries ?? {}
   const names = [...new Set([...declarations.map(([name, each]) => each.table ?? name), ...Object.keys(queries)])]
 
-  // The calls hold dates, bytes and symbols, so the input only refers to them.
+  // The calls contain dates, bytes and symbols, which JSON cannot represent. A command's input therefore contains only an index
+  // into this list.
   const programs: (readonly Call[])[] = []
   const common = {
     input: z.object({ key: z.string(), program: z.int() }),
@@ -87,7 +92,8 @@ async function startApp(engine: Engine, schema: Schema) {
     first: command('first', common),
     second: command('second', common),
     direct: command('direct', { ...common, databases: { handle } }),
-    // After a refusal, Headrace uses savepoints for that command name. With a name of its own, 'alone' does not affect the batches.
+    // After the database refuses a write, Headrace uses savepoints for that command name. The mode 'alone' has a separate command
+    // name, so that it does not affect the batched commands.
     alone: command('alone', common),
   }
   const takeRows = command('take-rows', {
@@ -97,7 +103,7 @@ async function startApp(engine: Engine, schema: Schema) {
     async run({ databases }) {
       const rows: Record<string, string[]> = {}
       for (const name of names) {
-        // The text of a row shows the microseconds that a Date lacks.
+        // On PostgreSQL, read each row as text, because a `Date` would lose the microseconds.
         const found = await runQuery(databases.handle, queries[name] ?? `select ${engine === 'postgres' ? 't::text' : '*'} from ${name} t`)
         rows[name] = name in queries ? found.map(textOf) : found.map(textOf).sort()
       }
@@ -130,12 +136,12 @@ export async function startDifferential(engine: Engine, schemaName: SchemaName) 
   const schema: Schema = schemas[schemaName](engine)
   const app = await startApp(engine, schema)
   const batches = collectEvents('headrace:batch')
-  // No event reports a refusal that is undone within its batch.
+  // Spy on this method, because no diagnostic event reports a refused statement that is rolled back within its batch.
   const refusals = vi.spyOn(ConstraintViolations.prototype, 'guard')
   afterTest(() => refusals.mockRestore())
   const counts = { committed: 0, refused: 0, wholeBatches: 0 }
 
-  /** Returns a description of the first difference, or null if there is none. */
+  /** Runs the scenario of this seed in all modes. Returns a description of the first difference, or null if there is none. */
   async function differenceAt(seed: number): Promise<string | null> {
     const { initial, commands } = scenarioOf(schema, seed)
     const direct = (calls: readonly Call[]): Promise<string> => app.submit({ name: 'direct', key: 'shared', calls })
@@ -190,7 +196,8 @@ export async function startDifferential(engine: Engine, schemaName: SchemaName) 
 export const schemaNames = Object.keys(schemas) as SchemaName[]
 
 /**
- * Runs `seedsByDefault` fixed seeds on each schema. With HEADRACE_SEEDS=n, runs n seeds that start at the seed of the run.
+ * Defines a test for each schema, which runs `seedsByDefault` fixed seeds. With HEADRACE_SEEDS=n, each test instead
+ * runs n seeds, starting at the seed of the test run.
  */
 export function differentialOn(
   engine: Engine,
@@ -202,10 +209,10 @@ export function differentialOn(
   const count = Number(configuredCount ?? seedsByDefault)
   it.each(selectedSchemas)('with %s', { timeout: 200_000 + count * 10_000 }, async (name) => {
     const { differenceAt, counts } = await startDifferential(engine, name)
-    // A seed also selects the actions, so each schema starts at another seed.
+    // The seed also selects which actions a scenario uses, so each schema starts at a different seed.
     const first = configuredCount === undefined ? 1 + 1000 * schemaNames.indexOf(name) : testSeed
     const isOnlyRepeated = configuredCount === '1'
-    // Some seeds have no command that the database refuses, so a few more may be needed.
+    // Some seeds produce no command that the database refuses, so a few extra seeds may be needed to test a refusal.
     const needsRefusal = (seed: number): boolean => !isOnlyRepeated && counts.refused === 0 && seed < first + count + extraSeedsMax
     for (let seed = first; seed < first + count || needsRefusal(seed); seed++) {
       const difference = await differenceAt(seed)
@@ -213,7 +220,7 @@ export function differentialOn(
         expect.fail(`${difference}\nTo repeat: HEADRACE_SEED=${seed} HEADRACE_SEEDS=1 npm test -- ${file} -t '${engine} .*${name}'`)
     }
     if (isOnlyRepeated) return
-    // Some failures make Headrace commit a batch in parts.
+    // Not every batch commits as a whole, because some failures make Headrace split a batch.
     expect(counts.wholeBatches).toBeGreaterThan(count / 2)
     expect(counts.committed).toBeGreaterThan(count)
     expect(counts.refused).toBeGreaterThan(0)

@@ -1,4 +1,4 @@
-/** The known traps of batching, on PostgreSQL, MySQL and MariaDB. */
+/** Tests the known edge cases of batching table commands on PostgreSQL, MySQL and MariaDB. */
 import { describe } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'

@@ -1,4 +1,4 @@
-/** The known traps of batching, on SQLite. */
+/** Tests the known edge cases of batching table commands on SQLite. */
 import { describe } from 'vitest'
 import { describeEdgeCases } from './edge-cases.ts'
 

@@ -1,4 +1,7 @@
-/** Known ways in which a batch could differ from single statements. Each case lists the outcomes that single statements give. */
+/**
+ * Known cases in which a batch could behave differently from single statements. Each case lists the outcomes that
+ * single statements produce.
+ */
 import { describe, expect, it } from 'vitest'
 import type { Row } from '../../src/databases/contract.ts'
 import { accept, reject, table } from '../../src/index.ts'
@@ -6,11 +9,11 @@ import { type Engine, openDatabase, type Step, startSteps } from '../support/tab
 import { byEngine, trigger } from './schemas.ts'
 
 interface EdgeCase {
-  /** Creates the table `a`, and perhaps `b`. The key of both is `id`. */
+  /** The statements that create the table `a`, and optionally the table `b`. Both tables have the key column `id`. */
   readonly statements: readonly string[]
   readonly steps: readonly Step[]
   readonly outcomes: readonly unknown[]
-  /** The column `n` of the table `a` afterwards, in the order of the keys. */
+  /** The expected values of the column `n` in the table `a` after the batch, ordered by key. */
   readonly values?: readonly unknown[]
 }
 

@@ -1,4 +1,4 @@
-/** Plants faults in the batching of tables, and checks that the differential test finds each of them. */
+/** Plants faults (deliberate bugs) in the batching of table commands, and checks that the differential test detects each of them. */
 import { expect, it } from 'vitest'
 import { afterTest } from '../support/apps.ts'
 import { startDifferential } from './differential.ts'

@@ -1,4 +1,7 @@
-/** The faults that the differential test must find. It runs the source in its own process, so each fault replaces a method. */
+/**
+ * The deliberate bugs that the differential test must detect. That test runs the source code in the test's process, so
+ * each bug is planted by replacing a method.
+ */
 import { type MockInstance, vi } from 'vitest'
 import { tableCatalog } from '../../src/databases/sqlite/catalog/declared-tables.ts'
 import { SpeculativeRun } from '../../src/owner/tables/speculative-run.ts'
@@ -6,12 +9,12 @@ import { WriteLog } from '../../src/owner/tables/write-log.ts'
 import type { Write } from '../../src/owner/tables/writes.ts'
 import type { SchemaName } from './schemas.ts'
 
-/** Unlike with `Object.assign`, the compiler reports a field that has been renamed. */
+/** Like `Object.assign`, but type-checked, so that the compiler reports a field that has been renamed. */
 function overwrite<T extends object>(target: T, fields: NoInfer<Partial<T>>): void {
   Object.assign(target, fields)
 }
 
-/** Changes each write before the log takes it. */
+/** Calls `change` on each write before the write is added to the write log. */
 function beforePush(change: (write: Write) => unknown) {
   const { push } = WriteLog.prototype
   return vi.spyOn(WriteLog.prototype, 'push').mockImplementation(function (this: WriteLog, write) {

@@ -1,11 +1,11 @@
-/** Random commands for the differential test. A command is a list of calls, and one handler interprets it. */
+/** Generates random commands for the differential test. A command is a list of table calls, which a single handler interprets. */
 import { inspect } from 'node:util'
 import type { Row, SqlValue } from '../../src/databases/contract.ts'
 import { accept, type Decision, reject, type TableWriter } from '../../src/index.ts'
 import { createRandom, type Random } from '../../src/std/random.ts'
 import { type Choices, type Declaration, numberedColumn, type Schema } from './schemas.ts'
 
-/** Stands for a number that is derived from the last row read, so that keys and values depend on reads. */
+/** A placeholder for a number that is derived from the last row read, so that keys and values depend on earlier reads. */
 const derived = Symbol('derived')
 type Values = Readonly<Record<string, SqlValue | typeof derived>>
 
@@ -17,13 +17,19 @@ export interface Call {
   readonly key: Values
   readonly values?: Values
   readonly options?: { readonly add: string[]; readonly insertOnly: string[] }
-  /** If true, a read looks only at the column `n`, so that an unknown value in another column costs nothing. */
+  /**
+   * If true, the handler uses only the column `n` of the rows that it reads. A value that Headrace cannot predict in
+   * another column then causes no extra query.
+   */
   readonly isNarrow?: boolean
   /** If true, the handler makes its next calls before it awaits this read. */
   readonly isAwaitedLater?: boolean
 }
 
-/** 'first' and 'second' are batched. 'direct' also declares `databases`, so each of its calls is one statement. */
+/**
+ * The commands 'first' and 'second' are batched. The command 'direct' also declares `databases`, so each of its calls
+ * runs as one statement.
+ */
 export type CommandName = 'first' | 'second' | 'direct'
 
 export interface Submission {
@@ -50,7 +56,10 @@ const themes: readonly (readonly Action[])[] = [
   ['find', 'update'],
 ]
 
-/** Each seed uses only some actions, tables and columns, so that runs of similar writes occur (swarm testing; Groce et al., 2012). */
+/**
+ * Generates the scenario of a seed. Each seed uses only some actions, tables and columns, so that sequences of similar
+ * writes occur (swarm testing; Groce et al., 2012).
+ */
 export function scenarioOf({ tables }: Schema, seed: number): Scenario {
   const random = createRandom(seed)
   const actions = random.chance(0.4) ? random.pick(themes) : Array.from({ length: random.between(2, 11) }, () => random.pick(allActions))
@@ -94,7 +103,8 @@ function callOf(random: Random, [table, declaration]: [string, Declaration], act
     case 'get':
       return { ...call, ...reading }
     case 'find': {
-      // PostgreSQL and MySQL compare JSON in different ways, and `find` takes no null.
+      // Leave out the JSON column, because PostgreSQL and MySQL compare JSON differently. Leave out null values, because `find`
+      // does not accept them.
       const columns = random.shuffle(Object.keys(choices).filter((column) => column !== 'doc')).slice(0, random.chance(0.8) ? 1 : 2)
       const values = columns.map((column) => [column, random.pick(choices[column]?.filter((value) => value !== null) ?? [])])
       return { action, table, key: {}, values: Object.fromEntries(values), ...reading }
@@ -116,12 +126,12 @@ function callOf(random: Random, [table, declaration]: [string, Declaration], act
   }
 }
 
-/** One line that shows the type of each value. */
+/** Formats a value on one line, in a form that shows the type of each nested value. */
 export const textOf = (value: unknown): string => inspect(value, { depth: null, breakLength: Number.POSITIVE_INFINITY, compact: true })
 
 export type Handles = Readonly<Record<string, TableWriter<Record<string, unknown>, string, Row>>>
 
-/** The handler of all commands. Its result lists what it has read. */
+/** Executes the calls of a generated command. This is the handler of all commands, and its result lists the rows that it has read. */
 export async function interpret(calls: readonly Call[], tables: Handles): Promise<Decision> {
   const reads: [Call, Promise<unknown>][] = []
   let last: Readonly<Record<string, unknown>> | null = null

@@ -1,4 +1,4 @@
-/** Small schemas for the differential test. Each column has few values to draw from, so that random commands collide. */
+/** Small schemas for the differential test. Each column has only a few possible values, so that random commands often conflict. */
 import type { SqlValue } from '../../src/databases/contract.ts'
 import type { Engine } from '../support/tables.ts'
 
@@ -9,27 +9,33 @@ export interface Declaration {
   readonly table?: string
   readonly key: readonly string[]
   readonly triggersSet?: readonly string[]
-  /** The values to write and to look for, by column. */
+  /** For each column, the values that random commands write and search for. */
   readonly values: Choices
-  /** The amounts to add, by column. */
+  /** For each column, the amounts that random commands add to its value. */
   readonly amounts?: Choices
-  /** The columns that every new row gets. */
+  /** The columns that every inserted row must set. */
   readonly required?: readonly string[]
-  /** If true, the declaration only inserts rows, and takes their keys from `nextId`. */
+  /** If true, commands only insert rows through this declaration, and take the keys of the rows from `nextId`. */
   readonly usesNextId?: boolean
 }
 
 export interface Schema {
   readonly statements: readonly string[]
-  /** Parents come before their children. */
+  /** The table declarations. A parent table must be listed before the tables that reference it. */
   readonly tables: Readonly<Record<string, Declaration>>
-  /** By table, the query whose rows are compared in their order. Other tables are compared as sets of whole rows. */
+  /**
+   * Custom queries by table name, whose result rows are compared in order. Tables without a query are compared as
+   * unordered sets of whole rows.
+   */
   readonly queries?: Readonly<Record<string, string>>
-  /** Runs before the tables are emptied. MySQL checks a foreign key for each row that it deletes, also within one table. */
+  /**
+   * A statement that runs before the tables are emptied. It is needed because MySQL checks a foreign key for each
+   * deleted row, even if the key references the same table.
+   */
   readonly beforeDelete?: string
 }
 
-/** The database numbers the columns of this name. The numbers may have gaps, so the test does not compare them. */
+/** The name of the columns whose numbers the database generates. The numbers may have gaps, so the test does not compare them. */
 export const numberedColumn = 'seq'
 
 const at = (ms: number): Date => new Date(Date.UTC(2026, 0, 1) + ms)

@@ -1,11 +1,14 @@
-/** The differential test of `tables` on PostgreSQL, MySQL and MariaDB. */
+/** Checks on PostgreSQL, MySQL and MariaDB that batched table commands have the same results as single statements. */
 import { describe } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { sampled } from '../support/sample.ts'
 import { differentialOn, schemaNames } from './differential.ts'
 
-/** Every schema runs on SQLite on every commit, and so do the known traps on these servers (`edge-cases.long.test.ts`). */
+/**
+ * A sample of the schemas is enough here. Every commit tests all schemas on SQLite, and the known edge cases on these
+ * servers (`edge-cases.long.test.ts`).
+ */
 const selectedSchemas = process.env['HEADRACE_SEEDS'] === undefined ? sampled(schemaNames, 2) : schemaNames
 
 describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {

@@ -1,6 +1,6 @@
 /**
- * Where `localhost` has two addresses and both refuse, Node.js throws an
- * AggregateError without a message. Every engine must still say why.
+ * If `localhost` has two addresses and both refuse the connection, Node.js throws an AggregateError without a message.
+ * Every engine must still report the cause.
  */
 import dns from 'node:dns'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
@@ -20,7 +20,10 @@ import { useSteppedClock } from '../support/stepped-clock.ts'
 
 const host = refusingAddress.replace('127.0.0.1', 'localhost')
 
-/** Not every machine gives `localhost` two addresses. Both of these lead to `refusingAddress`, and the sockets are real. */
+/**
+ * The mocked DNS result for `localhost`, because not every machine resolves that name to two addresses. Both addresses
+ * lead to `refusingAddress`, and the sockets are real.
+ */
 const addresses = [
   { address: '::ffff:127.0.0.1', family: 6 },
   { address: '127.0.0.1', family: 4 },

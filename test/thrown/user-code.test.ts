@@ -1,4 +1,7 @@
-/** Wherever code of the user runs, it may throw anything: the work fails as for any error, with a reason, and all else goes on. */
+/**
+ * User code may throw any value, wherever that code runs. The operation must then fail with a message, as it does for
+ * an ordinary error, and all other work must continue.
+ */
 import { join } from 'node:path'
 import { pino } from 'pino'
 import { describe, expect, it } from 'vitest'
@@ -42,7 +45,8 @@ describe('an app', () => {
 
   it('makes a dead letter of a command whose handler throws, and logs it', async () => {
     const run = command('odd.run', { ...common, run: ({ input }) => fail(input) })
-    // Only the first throw of a `decide` makes its batch retry, which logs the thrown value. So each value gets its own command.
+    // Only the first time that a command's `decide` throws is the batch retried and the thrown value logged. So each value gets a
+    // separate command.
     const decides = places.map((at) => command(`odd.decide${at}`, { ...common, load: nothing, decide: () => fail({ at }), save: nothing }))
     const app = await startForTest(defineApp({ name: 'odd', commands: [run, ...decides], dataDir: temporaryFolder() }))
     const { lines, logger } = memoryPino()

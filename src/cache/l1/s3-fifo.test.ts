@@ -13,7 +13,7 @@ class Numbered extends QueueNode {
   }
 }
 
-/** How many requests S3-FIFO answers with room for `capacity` keys. */
+/** Returns the number of cache hits that the S3-FIFO eviction policy achieves on a trace of requests, in a cache of `capacity` keys. */
 function s3FifoHits(trace: Uint32Array, capacity: number): number {
   const index = new Map<number, Numbered>()
   const cache = new S3Fifo<Numbered>({ bytesMax: capacity, entriesMax: capacity }, ({ key }) => index.delete(key))
@@ -32,7 +32,7 @@ function s3FifoHits(trace: Uint32Array, capacity: number): number {
   return hits
 }
 
-/** The same with the policy that most caches have: the least recently used goes. */
+/** Like `s3FifoHits`, but evicts the least recently used key (LRU), as most caches do. */
 function lruHits(trace: Uint32Array, capacity: number): number {
   const cached = new Map<number, true>()
   // One iterator serves all evictions, because a new iterator must first skip every deleted entry.
@@ -54,7 +54,10 @@ class Node extends QueueNode {
   }
 }
 
-/** The queues written as plainly as they are described: arrays, sums counted anew each time. Too short a life to see the hot keys change. */
+/**
+ * A naive reference model of the S3-FIFO queues, which uses plain arrays and recomputes every sum. The model omits the
+ * adaptation to changing hot keys, because the tests are too short to trigger that adaptation.
+ */
 class Model {
   small: { key: string; size: number; frequency: number }[] = []
   main: { key: string; size: number; frequency: number }[] = []
@@ -78,7 +81,8 @@ class Model {
     if (size > this.bytesMax / 4) return
     const place = this.ghosts.lastIndexOf(key)
     const remembered = place >= 0 && this.ghosts.length - 1 - place < this.span()
-    // A ghost is used up; its place stays taken, as other evictions are counted from it.
+    // A ghost (the record of an evicted key) can be used only once. Its slot is blanked instead of removed, because the age of
+    // the other ghosts is computed from their positions.
     if (remembered) this.ghosts[place] = ''
     const list = remembered ? this.main : this.small
     list.unshift({ key, size, frequency: 0 })
@@ -121,7 +125,8 @@ describe('S3-FIFO', () => {
           const cache = new S3Fifo<Node>({ bytesMax, entriesMax }, (node) => index.delete(node.key))
           const model = new Model(bytesMax, entriesMax)
           for (const { kind, key: number, size } of steps) {
-            // Names whose hashes do not meet in the table of ghosts: the model has no such meetings.
+            // The hashes of these key names do not collide in the table of recently evicted keys. This is required, because the
+            // reference model does not simulate hash collisions.
             const key = `key-${number}`
             const node = index.get(key)
             expect(node === undefined).toBe(model.find(key) === undefined)
@@ -139,7 +144,7 @@ describe('S3-FIFO', () => {
               index.delete(key)
               model.remove(key)
             } else {
-              // Same size: the place and the standing stay.
+              // A replacement of the same size keeps the entry's queue position and access frequency.
               const made = new Node(key, node.size)
               index.set(key, made)
               cache.replace(node, made)

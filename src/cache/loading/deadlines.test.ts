@@ -6,7 +6,7 @@ it('a wait is not late that ends with what came while the process stood still', 
   const reply = await bufferedResponse()
   const deadlines = new Deadlines()
   const onTimeout = vi.fn()
-  // More lengths than have a queue of their own.
+  // `Deadlines` has a dedicated timer queue for only a limited number of distinct timeout durations. Use more durations than that limit.
   const waits = Array.from({ length: 40 }, () => ({ isDone: false, onTimeout }))
   for (const [place, wait] of waits.entries()) deadlines.after(10 + place, wait)
   const replied = reply.read().then(() => {

@@ -17,7 +17,7 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
   })
   afterAll(() => server.stop())
 
-  /** What the server answers to a line of its protocol. */
+  /** Sends one line of the Memcached protocol to the server, and returns the response. */
   const sendCommand = async (line: string): Promise<string> => {
     const socket = connect(server.port, '127.0.0.1')
     socket.write(`${line}\r\n`)

@@ -13,22 +13,25 @@ import { BusAcknowledgements } from './bus-acknowledgements.ts'
 import { redisCache } from './store.ts'
 
 const missing = serverMissing('redis')
-/** Of a node whose trust must run out. */
+/**
+ * A short trust period, for a node whose trust must expire during the test. A node trusts its in-process cache only for
+ * this long after it last renewed its bus membership.
+ */
 const trustMs = 600
-/** Of one that a busy machine must not take it from. */
+/** A long period for which a node may trust its in-process cache. Delays on a busy machine cannot make this period expire during a test. */
 const longTrustMs = 20_000
 
 interface NodeOptions {
   readonly through?: TcpProxy
   readonly trust?: number
   readonly timeoutMs?: number
-  /** What follows the port in the url. */
+  /** The part of the Redis URL after the port. */
   readonly path?: string
   readonly client?: Redis
   readonly strict?: boolean
 }
 
-/** One node: its bus, and what it was told. */
+/** A test node: its invalidation bus, and the invalidated names and connection events that the node has received. */
 interface Node {
   readonly bus: CacheBus
   readonly names: string[]
@@ -69,7 +72,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     server = await startRedis()
     proxy = await TcpProxy.to(server.port)
     admin = new Redis(server.url)
-    // It reconnects while a test restarts the server.
+    // Ignore connection errors, because this client has to reconnect when a test restarts the server.
     admin.on('error', () => {})
   })
   afterEach(async () => {
@@ -106,7 +109,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
       lost: () => events.push('lost'),
       regained: (missed) => events.push(missed ? 'regained, missed' : 'regained'),
     }
-    // It goes on trying when the first time fails.
+    // Ignore a failed first attempt to join, because the bus keeps retrying.
     await bus.join(listener).catch(() => {})
     await expect.poll(() => events).not.toEqual([])
     return { bus, names, events, trusts: () => performance.now() < bus.trustedUntil() }
@@ -190,7 +193,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     const port = await TcpProxy.to(server.port)
     const client = new Redis(port.port, '127.0.0.1')
     onTestFinished(() => port.close().then(() => client.disconnect()))
-    // Its subscription goes past the proxy.
+    // The node's subscription connects to Redis directly, and not through the proxy.
     const listening = new Redis(server.url)
     vi.spyOn(client, 'duplicate').mockReturnValue(listening as never)
     await admin.script('FLUSH')
@@ -270,7 +273,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
   it('starts empty when a message is missing, though the connection stands', async () => {
     const writer = await node()
     const reader = await node()
-    // The server has numbered a message that never comes.
+    // Simulate a lost message by incrementing the server's sequence number without publishing anything.
     await admin.hincrby(`bus${prefix}:{nodes}`, 's', 1)
     await writer.bus.publish(message('a'))
     expect(reader.events).toEqual(['regained, missed', 'regained, missed'])
@@ -325,7 +328,8 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     onTestFinished(() => listener.disconnect())
     listener.on('pmessage', (_pattern, _channel, text: string) => acks.push(text))
     await listener.psubscribe(`bus${prefix}:applied:*`)
-    // The last message and the answer with the new epoch arrive in one turn.
+    // Hold back the traffic to the reader, so that the last message and the response with the new epoch arrive in the same turn
+    // of the event loop.
     proxy.hold('down')
     const last = writer.bus.publish(message('last'))
     const epoch = await admin.hget(`bus${prefix}:{nodes}`, 'e')

@@ -53,7 +53,7 @@ describe.skipIf(missing !== null)(`the cache on a Redis Cluster${missing === nul
         store: await open(),
         bus: redisCacheBus({ client: client(), trustMs: 2_000, timeoutMs: 20_000 }),
         storeTimeoutMs: 20_000,
-        // On a busy machine a node may lose touch: then it must not answer from memory.
+        // On a busy machine, a node may lose its connection to the invalidation bus. The node must then not serve values from memory.
         whenBusLost: 'bypass',
       })
       await cache.ready()

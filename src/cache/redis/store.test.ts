@@ -28,7 +28,7 @@ describe.skipIf(missing !== null)(`the cache on Redis${missing === null ? '' : `
     evict: async (key) => void (await admin.del(`headrace:cache:{${key}}`)),
   })
 
-  /** Patient: a busy machine is no fault of the server. */
+  /** Opens a store with a long timeout, so that a busy test machine is not mistaken for a server failure. */
   const open = (options: RedisCacheOptions = {}): CacheStore => redisCache({ url: server.url, timeoutMs: 20_000, ...options })
 
   it('wakes a waiter by push, long before its lease is over', async () => {

@@ -1,4 +1,7 @@
-/** What keeps old values out of every shared store of the cache, tags and all at once: see `conformance.ts`. */
+/**
+ * Tests that a shared cache store never serves stale values: tag invalidation, name claims and concurrent access. Part
+ * of the suite in `conformance.ts`.
+ */
 import assert from 'node:assert/strict'
 import { setTimeout as wait } from 'node:timers/promises'
 import { createRandom } from '../../std/random.ts'
@@ -122,7 +125,8 @@ export function coherenceConformance({ describe, it }: TestRunner, engine: strin
             const version = ++latestVersion
             await (random.chance(0.9) ? client.raise(key, version) : client.cut(key).then(() => client.raise(key, version)))
             const read = await client.store.read(key)
-            // What the writer reads after its own raise is at least as new, or is said to be below.
+            // After the writer has raised the version floor, it must read either a value with at least that version, or a value
+            // that is reported as below the floor.
             if (read.entry !== null && read.entry.version >= read.floor)
               assert.ok(read.entry.version >= version, `${context}: read ${read.entry.version} after raising to ${version}`)
           }

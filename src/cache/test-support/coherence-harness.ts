@@ -1,10 +1,9 @@
 /**
- * The promise of the cache, as a test for every way to put one together: no value
- * from before a write outlives the acknowledgement of that write.
+ * Tests the main guarantee of the cache, for any configuration: after a write is acknowledged, the cache never returns
+ * an older value.
  *
- * Several callers get, set and invalidate a few keys at once, and give the thread
- * away at random between any two steps. Each get must answer with what was written
- * last when it was called, or with something newer.
+ * Several callers get, set and invalidate a few keys concurrently, and yield at random between any two steps. Each
+ * `get` must return the last value that was acknowledged before the call, or a newer value.
  */
 import assert from 'node:assert/strict'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -16,23 +15,28 @@ import { type Cached, cached } from '../loading/load-context.ts'
 const keys = ['a', 'b', 'c']
 const callers = 6
 const tagsOf = (key: string): readonly string[] => [`of ${key}`, 'all']
-/** How long to go on, in milliseconds. */
+/** How long the callers run, in milliseconds. */
 const durationMs = 300
 
-/** Lets others go first: for some microtasks, or until the answers of the engines are in. */
+/** Lets other callers run, either for a few microtasks or for one turn of the event loop, in which the engines' responses can arrive. */
 async function yieldRandomly(random: Random): Promise<void> {
   if (random.chance(0.1)) await new Promise(setImmediate)
   else for (let left = random.int(6); left > 0; left--) await Promise.resolve()
 }
 
-/** The caches are those of several processes; they are closed at the end. `clears`: without a bus a `clear()` takes its time to reach the others. */
+/**
+ * Runs random reads and writes, and fails on a stale read. Each cache stands for one process, and is closed at the end.
+ *
+ * If `clears` is true, the writes include `clear()`. Pass false for caches without a bus, where `clear()` reaches the
+ * other processes only after a delay.
+ */
 export async function assertNoStaleReads(caches: readonly Cache[], clears: boolean, seed = testSeed): Promise<void> {
-  // A node that is not in touch with the others yet may serve what it has.
+  // Wait until all caches are ready. A cache that is not yet connected to the other nodes may serve stale values.
   await Promise.all(caches.map((cache) => cache.ready()))
   const random = createRandom(seed)
   const until = performance.now() + durationMs
   const rows = new Map<string, number>()
-  /** By key the last write that was acknowledged. */
+  /** The last acknowledged write of each key. */
   const acknowledged = new Map<string, number>()
   const writing = new Set<string>()
   let position = 0
@@ -40,7 +44,7 @@ export async function assertNoStaleReads(caches: readonly Cache[], clears: boole
   const load = (key: string, declaresTags: boolean) => async (): Promise<number | Cached<number>> => {
     await yieldRandomly(random)
     const [value, version] = [rows.get(key) ?? 0, position]
-    // Long enough for a whole write.
+    // Delay the load long enough that a complete write can happen in the meantime.
     for (let left = random.int(8); left > 0; left--) await yieldRandomly(random)
     if (!declaresTags) return value
     return cached(value, { tags: tagsOf(key), ...(random.chance(0.5) && { version }) })
@@ -53,7 +57,7 @@ export async function assertNoStaleReads(caches: readonly Cache[], clears: boole
   }
   const write = async (cache: Cache, key: string): Promise<void> => {
     const tags = tagsOf(key)
-    // It may still be on its way when the row changes.
+    // Sometimes start a `set` of the old value, which may still be in flight when the row changes.
     const setOptions = random.chance(0.5) ? { tags } : { tags, version: position }
     const earlier = Promise.allSettled(random.chance(0.5) ? [cache.set(key, rows.get(key) ?? 0, setOptions)] : [])
     if (random.chance(0.5)) await yieldRandomly(random)
@@ -71,7 +75,7 @@ export async function assertNoStaleReads(caches: readonly Cache[], clears: boole
     const results = [...(await Promise.allSettled([random.pick(writeMethods)()])), ...(await earlier)]
     for (const result of results) {
       if (result.status === 'fulfilled') continue
-      // A busy machine: the write is not acknowledged.
+      // The cache can become unavailable on a busy test machine. The write then does not count as acknowledged.
       if (HeadraceError.is(result.reason) && result.reason.code === 'cache-unavailable') return
       throw result.reason
     }
@@ -82,7 +86,7 @@ export async function assertNoStaleReads(caches: readonly Cache[], clears: boole
       const [cache, key] = [random.pick(caches), random.pick(keys)]
       if (random.chance(0.7) || writing.has(key)) await read(cache, key)
       else {
-        // Who writes a row has its lock.
+        // Simulate a row lock: only one caller at a time writes a key.
         writing.add(key)
         await write(cache, key).finally(() => writing.delete(key))
       }

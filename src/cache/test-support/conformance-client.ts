@@ -1,6 +1,6 @@
 /**
- * A client of a shared store as the suites of `conformance.ts` use it: one
- * process, with short words for what it does.
+ * The test client that the suites of `conformance.ts` use to access a shared cache store. One client stands for one
+ * process, and has shorthand methods for the store's operations.
  */
 import assert from 'node:assert/strict'
 import type { CacheStore, FillAnswer, LeaseAnswer, StoreRead } from '../contract.ts'
@@ -13,7 +13,7 @@ export const newKey = (): string => `conformance:${process.pid}:${Date.now().toS
 const bytes = (text: string): Uint8Array => Buffer.from(text)
 export const textOf = (read: StoreRead): string | null => (read.entry === null ? null : Buffer.from(read.entry.body).toString())
 
-/** One process. */
+/** Simulates one process that uses the shared store. */
 export class StoreClient {
   readonly store: CacheStore
 
@@ -34,7 +34,7 @@ export class StoreClient {
     return this.store.lease({ key, floor: 0, minVersion: 0, refresh: false, leaseMs: longMs, floorKeepMs, ...options })
   }
 
-  /** Takes a lease that must be free. */
+  /** Acquires the lease of a key and returns its token. Fails the test if the lease is not granted. */
   async lease(key: string, options: Parameters<StoreClient['requestLease']>[1] = {}): Promise<string> {
     const result = await this.requestLease(key, options)
     assert.equal(result.state, 'leased')
@@ -77,13 +77,16 @@ export class StoreClient {
 }
 
 export interface CacheHarness {
-  /** Opens one more client, as another process would, on the same data; on another port, where a proxy to the server is. The suite closes it. */
+  /**
+   * Opens another client for the same data, as a separate process would. If `port` is given, the client connects to a
+   * proxy of the server on that port. The suite closes the client.
+   */
   open(port?: number): Promise<CacheStore>
-  /** Where the server listens; left out for a cluster, which no proxy can stand before. */
+  /** Returns the server's port. Omit this for a cluster, because the test proxy cannot be placed in front of a cluster. */
   readonly port?: () => number
-  /** How long the server will keep what it has of a key, in milliseconds. */
+  /** Returns the time until the server's record for a key expires, in milliseconds. */
   remainingTtlMs(key: string): Promise<number>
-  /** Makes the server forget a key, as it does when it needs the memory. */
+  /** Deletes a key from the server, to simulate an eviction when the server is short of memory. */
   evict(key: string): Promise<void>
 }
 
@@ -92,7 +95,7 @@ export interface TestRunner {
   it(name: string, run: () => Promise<void>): void
 }
 
-/** Gives a test two clients, as of two processes. */
+/** Returns a wrapper that runs a test with two store clients, which stand for two processes. */
 export function clientPairFixture(harness: CacheHarness) {
   return (run: (one: StoreClient, other: StoreClient) => Promise<void>) => async (): Promise<void> => {
     const stores = [await harness.open(), await harness.open()] as const

@@ -1,6 +1,6 @@
 /**
- * What every shared store of the cache promises, as tests. A driver's test gives
- * the way to open clients on one server, and the runner it lives in:
+ * The conformance suite that every shared cache store must pass. A driver's test file passes in its test runner, and a
+ * function that opens clients to one server:
  *
  *   cacheConformance({ describe, it }, 'redis', { open })
  */

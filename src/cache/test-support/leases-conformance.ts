@@ -1,4 +1,4 @@
-/** What every shared store of the cache promises of leases, the right to load a key: see `conformance.ts`. */
+/** Tests the leases of a shared cache store. A lease is the right to load the value of a key. Part of the suite in `conformance.ts`. */
 import assert from 'node:assert/strict'
 import { setTimeout as wait } from 'node:timers/promises'
 import { type CacheHarness, longMs, newKey, clientPairFixture, type TestRunner, textOf } from './conformance-client.ts'
@@ -18,7 +18,7 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
         assert.equal(waiting.length, 19)
         assert.equal(await one.fill(key, leased[0]?.token ?? '', 1, 'value'), 'stored')
         const startedAt = performance.now()
-        // Stores without push wake their waiters to look again.
+        // A store without push notifications wakes its waiters periodically, so they must read the key again.
         for (;;) {
           await Promise.all(waiting)
           if (textOf(await other.store.read(key)) === 'value') break
@@ -84,7 +84,7 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
       withTwoClients(async (one, other) => {
         const leaseMs = 500
         let [key, token, inTime] = ['', '', false]
-        // A lease that the machine let run out says nothing.
+        // On a busy machine, the lease can expire before it is extended. Such an attempt proves nothing, so repeat it.
         for (let attempts = 0; !inTime && attempts < 20; attempts++) {
           key = newKey()
           const startedAt = performance.now()
@@ -191,7 +191,7 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
         const token = await other.lease(key, { refresh: true })
         assert.equal(await other.fill(key, token, 7, 'seven'), 'below-floor')
         assert.equal(textOf(await one.store.read(key)), 'eight')
-        // The lease is over: nobody waits for it.
+        // The refused fill has released the lease, so the next request gets a lease without waiting.
         await other.lease(key, { refresh: true })
       }),
     )

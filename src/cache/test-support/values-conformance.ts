@@ -1,4 +1,7 @@
-/** What every shared store of the cache promises of values and their versions: see `conformance.ts`. */
+/**
+ * Tests how a shared cache store handles values and their versions. The version floor of a key is the lowest version
+ * that a cached value of the key may have. Part of the suite in `conformance.ts`.
+ */
 import assert from 'node:assert/strict'
 import { setTimeout as wait } from 'node:timers/promises'
 import { emptyRead } from '../contract.ts'
@@ -62,7 +65,8 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
         await one.fill(key, await one.lease(key), 1, 'old', { freshMs: 30, keepMs: longMs })
         await wait(60)
         let read = await other.store.read(key)
-        // A client that has asked a busy server once does not know its time well yet.
+        // Poll until the value is reported as expired. After only one request to a busy server, the client's estimate of the
+        // server's clock is still imprecise.
         for (const startedAt = performance.now(); (read.entry?.freshMs ?? 1) > 0; read = await other.store.read(key))
           assert.ok(performance.now() - startedAt < longMs / 2)
         assert.equal(textOf(read), 'old')

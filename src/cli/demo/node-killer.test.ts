@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { createRandom } from '../../std/random.ts'
 import { NodeKiller, type Killable } from './node-killer.ts'
 
-/** A node that notes what is done to it. */
+/** Creates a fake node that records each kill and each start in `log`. */
 function node(): Killable & { readonly log: string[] } {
   const log: string[] = []
   return {

@@ -9,7 +9,10 @@ import { OrderRecords } from './order-records.ts'
 import { formatTable, widthOf } from '../shell/terminal.ts'
 import { verifySale, type SaleEvidence, type Verdict } from './result-checks.ts'
 
-/** A sale that went well, written to real files and to the record of a client; every test breaks one thing. */
+/**
+ * Each test starts from a correct flash sale, which is stored in real SQLite files and in the client's records. The
+ * test then introduces one defect.
+ */
 let folder: string
 let plan: SalePlan
 let record: OrderRecords

@@ -77,7 +77,7 @@ describe('the doctor on the disk', () => {
   it('refuses a file, and a folder that cannot be written', () => {
     writeFileSync(join(folder, 'file'), '')
     expect(checkFolder(join(folder, 'file')).level).toBe('error')
-    // Nobody may make files there, root included.
+    // No user can create files in `/proc/self`, not even root.
     if (process.platform === 'linux') expect(checkFolder('/proc/self').level).toBe('error')
   })
 

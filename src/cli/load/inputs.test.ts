@@ -1,4 +1,4 @@
-/** The file of `headrace load --from`. */
+/** Tests how `headrace load --from` reads its input file. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'

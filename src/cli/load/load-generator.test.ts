@@ -9,7 +9,10 @@ import { bulkSender, mixedSender, querySender, singleSender } from './sender.ts'
 import { isClean, ResponseStatistics } from './response-statistics.ts'
 import { createTransport, type Transport } from './transport.ts'
 
-/** The server of a test: it answers as the test says, with the number of the request and what arrived. */
+/**
+ * The request handler that a test supplies to its fake server. The handler receives the sequence number and the
+ * contents of each request.
+ */
 type Script = (
   request: { readonly number: number; readonly id: string; readonly body: string; readonly raw: IncomingMessage },
   response: ServerResponse,
@@ -186,12 +189,12 @@ describe('a load run', () => {
     const opened = await open(stalling)
     const { responses } = await run(opened, { commandsMax: 200, connections: 1, rate: 250 })
     expect(responses).toHaveLength(200)
-    // The stall of 0.4 s holds up 100 commands; three quarters of them by more than 0.1 s.
+    // The stall of 0.4 s delays 100 commands. Three quarters of those commands are delayed by more than 0.1 s.
     expect(responses.filter(({ job, completedAt }) => completedAt - job.dueAt > stallMs / 4).length).toBeGreaterThan(50)
 
     await transport?.close()
     const closed = await run(await open(stalling), { commandsMax: 200, connections: 1 })
-    // There each is due when the one before it is answered, and waits for itself alone.
+    // In a closed loop, each command is scheduled when the previous command completes. So its latency includes only its own request.
     for (const [index, { completedAt }] of closed.responses.slice(0, -1).entries())
       expect(closed.responses[index + 1]?.job.dueAt).toBeGreaterThan(completedAt - 1)
   })
@@ -368,7 +371,7 @@ describe('a mix of commands and queries', () => {
     expect(seen.filter(({ method }) => method === 'GET')).toHaveLength(300)
     expect(seen.filter(({ method }) => method === 'GET').every(({ url }) => /^\/queries\/stock\.left\?sku=s\d+$/.test(url))).toBe(true)
     expect(new Set(seen.filter(({ method }) => method === 'POST').map(({ id }) => id)).size).toBe(100)
-    // What a query answers may look like an outcome, and is none.
+    // A query result can have the same shape as a command outcome, but must not be counted as an outcome.
     expect(statisticsByKind.query.readSummary('stock.left', end)).toMatchObject({ requests: 300, answers: { answered: 300, problem: {} } })
     expect(statisticsByKind.command.summary(end)).toMatchObject({ commands: 100, answers: { committed: 100 } })
   })

@@ -66,7 +66,7 @@ const empty: NodeSample = {
   cache: noCache,
 }
 
-/** A node that has run for `seconds` at a steady rate, in batches of 4 ms and so many commands. */
+/** Returns the metrics of a node that has applied `perSecond` commands per second for `seconds` seconds, in batches that each took 4 ms. */
 function ranFor(seconds: number, perSecond: number, more: Partial<NodeSample> = {}): NodeSample {
   const commands = seconds * perSecond
   const batches = seconds * 250
@@ -129,7 +129,8 @@ describe('the queue of a run', () => {
       totalMs: 6,
       inFlight: 30,
     })
-    // Busy all the time, with 20 commands a batch: they wait for half a batch, and are applied in one.
+    // The owner is always busy, with 20 commands per batch. On average, a command waits for half a batch time, and then takes one
+    // batch time to be applied.
     expect(figures?.predicted?.totalMs).toBeGreaterThan(5.9)
     expect(figures?.predicted?.totalMs).toBeLessThan(6.3)
     expect(figures?.predicted?.oldestWaitMs).toBeCloseTo(4 - 1 / 5, 3)
@@ -199,7 +200,7 @@ describe('the cache of a run', () => {
     )
     expect(figures.measured).toMatchObject({ hitRatio: 0.989, loadsPerSecond: 10, loadsAvoidedPerSecond: 990, loadMs: 2 })
     expect(figures).toMatchObject({ keys: 100, room: 10_000, why: null })
-    // A hundred keys, each loaded once; two milliseconds of a load are a fiftieth of a read.
+    // Each of the 100 keys is loaded once. On average, 0.02 further reads of a key arrive during its load of 2 ms, and also miss.
     expect(figures.predicted?.loadsPerSecond).toBeCloseTo(10, 6)
     expect(figures.predicted?.hitRatio).toBeCloseTo(1 - (100 * 1.02) / 10_000, 6)
   })
@@ -228,7 +229,8 @@ describe('the cache of a run', () => {
     const [fewer = 0, fewest = 0] = invalidationsPerKey(keys, (hot + cold) / 2, 100, 1_000)
     expect([fewer, fewest]).toEqual([expect.closeTo(hot / 2, 6), expect.closeTo(cold / 2, 6)])
     expect(invalidationsPerKey(keys, 0, 100, 1_000)).toEqual([0, 0])
-    // Which keys the commands write is not known: what was measured is spread over the reads.
+    // If the keys that the commands write are unknown, the measured invalidations are distributed over the keys in proportion to
+    // their reads.
     expect(
       invalidationsPerKey(
         [

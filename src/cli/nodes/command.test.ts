@@ -1,4 +1,4 @@
-/** What `headrace nodes` shows of the nodes that it is told of. */
+/** Tests how `headrace nodes` displays the list of nodes that a server returns. */
 import { fastify } from 'fastify'
 import { expect, test } from 'vitest'
 import { headrace } from '../../../test/cli/headrace.ts'

@@ -1,4 +1,4 @@
-/** The file of `headrace plan`. */
+/** Tests how `headrace plan` reads the JSON file with the results of a load run. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'

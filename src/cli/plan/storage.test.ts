@@ -44,7 +44,7 @@ test('plans without a load run, and beside the plan of nodes', async () => {
   expect(tooShort.stderr).toContain('at least 1s')
 })
 
-// After a change of the model: npm test -- src/cli/plan/room -u
+// After a change to the model, update the table with: npm test -- src/cli/plan/storage -u
 test('the table in docs/operate/capacity.md is what the model gives', async () => {
   const columns = homeKinds.flatMap((home) =>
     [100, 1_000, 10_000].map((rate) => ({

@@ -1,4 +1,4 @@
-/** What the command line says of a node behind a redirect. */
+/** Tests what the command line reports when the URL of a node responds with a redirect. */
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, test } from 'vitest'

@@ -8,7 +8,10 @@ import { printDoubt } from './render.ts'
 const claimed = { decisions: async () => [{ participants: ['shop'] }] }
 const deployment = { name: 'shop', participants: new Map([['stock', claimed]]) } as unknown as Deployment
 
-/** What `tx show` says of a transaction that is prepared in 'stock', and in other states elsewhere. */
+/**
+ * Returns the output of `headrace tx show` for a transaction that is prepared in the database 'stock'. `others`
+ * contains its states in the other databases.
+ */
 async function render(others: Record<string, 'away' | 'committed'>, { home = null as string | null, mayHaveFiles = false } = {}) {
   const states = Object.entries({ stock: 'prepared' as const, ...others })
   const doubt: Doubt = {

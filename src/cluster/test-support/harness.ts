@@ -1,4 +1,4 @@
-/** Apps that share a home in PostgreSQL, for the tests of this folder. */
+/** Helpers for the cluster tests. They define and start test apps that share a home in PostgreSQL. */
 import pg from 'pg'
 import { z } from 'zod'
 import { onFinished } from '../../../test/support/concurrent.ts'
@@ -10,10 +10,14 @@ import type { NodeStatus } from '../../link/contract.ts'
 const schema =
   'create table if not exists counter (id text primary key, n bigint not null); create table if not exists step (id text primary key, n bigint not null)'
 
-/** Whether the command that only newer apps have can be applied. */
+/** While `may` is false, the 'counter.reset' command throws. Only the newer version of the test app has that command. */
 export const resets = { may: true }
 
-/** Counts, and remembers in which order. `extra`: a newer app, with a command more. It emits to the topic 'counted', if there is one. */
+/**
+ * Defines a test app that increments counters, and records each command's position in the `step` table. If `extra` is
+ * true, the app is a newer version that also has the 'counter.reset' command. The app emits events to the topic
+ * 'counted' if `options` declares that topic.
+ */
 export function countingApp(
   url: string,
   options: AppOptions & { readonly rates?: Rates; readonly events?: EventOptions } = {},
@@ -56,12 +60,12 @@ export function countingApp(
   return { app, add, count, reset, counters }
 }
 
-/** A database with the tables of these apps. */
+/** Creates a PostgreSQL database with the tables of the test app, and returns its URL. */
 export async function createDatabase(): Promise<string> {
   return migrateDatabase(await newDatabase('postgres'))
 }
 
-/** Makes the tables of these apps in a database. */
+/** Creates the tables of the test app in the database at `url`, and returns `url`. */
 export async function migrateDatabase(url: string): Promise<string> {
   const participant = await postgres('counters', { url, schema }).connect()
   await participant.migrate()
@@ -78,7 +82,7 @@ export async function startApp<T extends { readonly app: App }>(fixture: T): Pro
 
 export const nodes = (app: App): Promise<readonly NodeStatus[]> => app.link.operations.nodes()
 
-/** Speaks to home past Headrace. */
+/** Opens a direct PostgreSQL connection that bypasses Headrace. The connection is closed after the test. */
 export async function connectClient(url: string): Promise<pg.Client> {
   const client = new pg.Client(url)
   onFinished(() => client.end())

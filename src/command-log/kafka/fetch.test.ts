@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { committedRecordsOf } from './fetch.ts'
 
-/** Producer 0 has no transactions. */
+/** Producer 0 writes without transactions. */
 const write = fc.record({ producer: fc.integer({ min: 0, max: 3 }), does: fc.constantFrom(1, 2, 3, 'commit', 'abort') })
 
 it('gives the records of committed transactions alone, from any offset, however transactions interleave', () => {

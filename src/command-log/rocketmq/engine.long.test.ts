@@ -1,4 +1,4 @@
-/** The bridge by its contract, on a broker that stays up. */
+/** Tests the RocketMQ engine against the command log contract, on a real broker that keeps running throughout. */
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -54,7 +54,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
     rmSync(folder, { recursive: true, force: true })
   })
 
-  /** A new app whose topic has these steps. */
+  /** Creates an app, and publishes `count` increment commands to its command topic, spread over `counters` counters. */
   async function appWith(count: number, counters: number): Promise<string> {
     const app = await newApp(broker)
     await publish(logAt(broker.url), `${app}.commands`, steps(count, counters))
@@ -94,7 +94,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       const app = await appWith(3, 1)
       const first = await readerOf(logAt(broker.url, { invisibleMs: 5_000 }), app)
       const delivered = await take(first, 3, { keeps: true })
-      // Closing waits for it.
+      // close() must wait for this pending acknowledgement.
       const acknowledging = first.acknowledge?.(delivered.slice(0, 1))
       await Promise.all([first.close(), acknowledging])
       const again = await take(await readerOf(logAt(broker.url), app), 2)
@@ -106,7 +106,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       const reader = await readerOf(logAt(broker.url, { invisibleMs: 4_000 }), app)
       const delivered = await take(reader, 2, { keeps: true })
       await publish(logAt(broker.url), `${app}.commands`, [step('c0', 3)])
-      // The third comes only when the first two come again.
+      // The broker delivers the third message only when it redelivers the first two messages.
       const later = await take(reader, 1, { keeps: true })
       expect(later.map(idOf)).toEqual(['c0-3'])
       await reader.acknowledge?.([...delivered, ...later])
@@ -342,7 +342,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       const routes = await session.routes(`${app}_commands`, 'read').finally(() => session.lifetime.end())
       return routes.map(({ proxies }) => proxies[0]?.host).toSorted()
     }
-    // A proxy inside a broker sends its clients to the other one; a proxy of its own serves both.
+    // A proxy that is embedded in a broker redirects its clients to the other broker. A standalone proxy serves both brokers itself.
     await expect.poll(() => hostsBy(broker.url)).toEqual(['127.0.0.1', '127.0.0.2'])
     await expect.poll(() => hostsBy(proxy.url)).toEqual(['127.0.0.1', '127.0.0.1'])
     await publish(logAt(proxy.url), `${app}.commands`, steps(200, 20))

@@ -1,4 +1,7 @@
-/** Nodes as users start them, with home in PostgreSQL, while nodes and the broker fail. Each command is counted in SQL. */
+/**
+ * Injects faults into the RocketMQ broker and into real node processes whose home is PostgreSQL. Each applied command
+ * inserts a row, so SQL queries reveal lost and duplicate commands.
+ */
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
@@ -28,7 +31,7 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
   })
   afterAll(() => broker?.stop())
 
-  /** An app with its database, whose nodes reach the broker by a way that can be cut. */
+  /** Creates an app and its database. The app's nodes reach the broker through a TCP proxy that the test can cut. */
   async function scene() {
     const app = await newApp(broker)
     const environment = { APP_NAME: app, COUNTERS_URL: await newDatabase('postgres') }
@@ -39,7 +42,8 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
     afterTest(() => Promise.all([proxy.close(), database.end()]))
     const applied = async (): Promise<string[]> =>
       (await database.query<{ id: string }>('select id from step order by place')).rows.map(({ id }) => id)
-    // As a producer does: what was not confirmed is sent again. A broker that has restarted may deny its topics for a while.
+    // Resend unconfirmed commands, as a real producer does. After a restart, the broker may report for a while that its topics do
+    // not exist.
     const send = (commands: readonly LogEvent[]): Promise<void> =>
       vi.waitFor(() => publish(logAt(broker.url), `${app}.commands`, commands), pollOptions)
     return {
@@ -54,9 +58,12 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
         afterTest(() => node.stop('SIGKILL'))
         return node
       },
-      /** Each command was applied once and in order, and so is the first copy of each event. Answers how many events came twice. */
+      /**
+       * Checks that each command was applied exactly once and in order. Also checks that the events were published in
+       * order, ignoring duplicates. Returns the number of duplicate events.
+       */
       async mustHave(sent: readonly LogEvent[]): Promise<number> {
-        // A last command of each counter: whatever comes again has come before it.
+        // Send one final command per counter. When that command has been applied, all redeliveries of earlier commands have arrived.
         const all = [...sent, ...[...new Set(sent.map(({ key }) => key))].map((key) => step(key, 0))]
         await send(all.slice(sent.length))
         await expect.poll(async () => new Set(await applied()).size, pollOptions).toBe(all.length)
@@ -87,7 +94,7 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
     const before = await deadLetters()
     expect(before).toMatchObject(broken.map(() => ({ topic: `${app}.commands`, key: 'c' })))
 
-    // It goes to its topic again, is still no command, and is set aside as a new letter.
+    // The redrive republishes the message to its topic. The message is still not a valid command, so it becomes a new dead letter.
     const position = before[0]?.position
     expect(await headrace(['dlq', 'redrive', '--events', `${position}`, '--url', url])).toMatchObject({ code: 0 })
     const newDeadLetters = async (): Promise<unknown[]> => (await deadLetters()).filter(({ id }) => before.every((old) => old.id !== id))
@@ -129,7 +136,7 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
     const isAll = repeatCount({ some: 0, all: 1 }) > 0
     const faults: (() => Promise<unknown>)[] = [
       async () => {
-        // In the middle of calls, either way.
+        // Drop the connections in the middle of requests and responses.
         let pieces = 0
         const stop = proxy.beforeEachPiece(() => ++pieces % 15 === 0 && proxy.drop())
         await pause(2_000).finally(stop)
@@ -146,7 +153,7 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
         await join(name)
       },
       async () => {
-        // It wakes with messages in hand, and believes that it is the owner.
+        // The paused owner resumes with unacknowledged messages, and does not yet know that another node has replaced it.
         const { name, owner, other } = await roles()
         signal(owner, 'SIGSTOP')
         try {

@@ -11,7 +11,7 @@ const requests = [transaction([], []), grantLease(1), renewLease(1n), ageOfLease
 const bytesOf = (random: Random, length: number): Buffer => Buffer.from(Array.from({ length }, () => random.int(256)))
 const integerOf = (random: Random): bigint => bytesOf(random, 8).readBigInt64BE() >> BigInt(random.int(64))
 
-/** Nested as deep as the answers of etcd are, with their numbers of fields. */
+/** Returns a random message whose nesting depth and field numbers are like those of etcd's responses. */
 function messageOf(random: Random, depth = 4): Buffer {
   const field = (): Field => [random.between(1, 11), depth > 0 && random.chance(0.5) ? messageOf(random, depth - 1) : integerOf(random)]
   return encode(Array.from({ length: random.int(5) }, field))

@@ -1,4 +1,4 @@
-/** etcd as operators set it up: with users, with TLS, with few streams. */
+/** Tests etcd in configurations that operators use: with authentication, with TLS, and with a low limit on concurrent streams. */
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { inspect } from 'node:util'
@@ -24,7 +24,10 @@ async function started(...options: Parameters<typeof startEtcd>): Promise<Server
   return server
 }
 
-/** Needs all that locks use: leases, transactions, and a watch. */
+/**
+ * Passes a lock from one client to a waiting client. This exercises every etcd feature that locks use: leases,
+ * transactions and a watch.
+ */
 async function handOver(from: Locks, to: Locks): Promise<void> {
   const lease = await from.acquire('key')
   const waiting = to.acquire('key')
@@ -35,7 +38,7 @@ async function handOver(from: Locks, to: Locks): Promise<void> {
   expect(performance.now() - releasedAt, 'woken by a push').toBeLessThan(12_000)
 }
 
-/** The commands of docs/engines/etcd.md. */
+/** Creates a user and enables authentication, with the commands from `docs/engines/etcd.md`. */
 async function addUser(run: (...args: string[]) => Promise<unknown>): Promise<void> {
   await run('user', 'add', 'root:root')
   await run('user', 'add', `app:${password}`)
@@ -126,7 +129,7 @@ describe.skipIf(missing !== null)(`etcd${missing === null ? '' : ` (${missing})`
     const locks = locksAt(server.url)
     const leases = await Promise.all(Array.from({ length: 1_100 }, (_, key) => locks.tryAcquire(`key:${key}`)))
     expect(leases).not.toContain(null)
-    // More than one page.
+    // Listing this many locks needs more than one page of results.
     expect(await locks.list({ max: 2_000 })).toHaveLength(1_100)
     await handOver(locks, locksAt(server.url))
   })

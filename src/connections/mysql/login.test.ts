@@ -1,4 +1,7 @@
-/** A password without TLS, which `mysql2` withholds since 3.26.1 when MySQL asks for it after a restart. */
+/**
+ * Tests password authentication without TLS. After a restart, MySQL asks for the full password, and `mysql2` 3.26.1 and
+ * later refuses to send it by default.
+ */
 import mysql2 from 'mysql2/promise'
 import { expect, it } from 'vitest'
 import { isConnectionRejected } from '../../databases/failure-contract.ts'
@@ -6,7 +9,7 @@ import type { MysqlDriver } from './driver.ts'
 import { mysqlError } from './errors.ts'
 import { mysqlTarget } from './url.ts'
 
-/** The installed client with the default of that version. */
+/** The installed `mysql2` client, changed to default to `allowPublicKeyRetrieval: false` as version 3.26.1 does. */
 const driver: MysqlDriver = {
   ...mysql2,
   createPool(options) {

@@ -1,4 +1,4 @@
-/** What a lost or read-only connection to PostgreSQL is: the same for databases, queues and locks. */
+/** Tests that databases, queues and locks all detect and handle a lost or read-only PostgreSQL connection in the same way. */
 import pg from 'pg'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
@@ -51,7 +51,7 @@ function locks(where: { url: string } | { pool: PostgresPool }): User {
   return { write: () => engine.acquire({ ...request, key: `k${names++}` }), close: () => engine.close() }
 }
 
-/** No more than the type asks for. */
+/** Wraps a pool so that it exposes only the members that the `PostgresPool` type requires. */
 function poolWrapper(pool: pg.Pool): PostgresPool {
   return {
     query: (query) => pool.query(query as pg.QueryConfig),
@@ -77,7 +77,10 @@ const users: Readonly<Record<string, (url: string) => User | Promise<User>>> = {
   'locks on what looks like a pool': (url) => locks({ pool: poolWrapper(poolOfApp(url)) }),
 }
 
-/** Stops the monotonic clock for this test, so that the trust in a connection lasts until the returned function advances the clock. */
+/**
+ * Stops the monotonic clock for this test. A connection is therefore not checked again until the test advances the
+ * clock with the returned function.
+ */
 function stopClock(): (ms: number) => void {
   let now = performance.now()
   const clock = vi.spyOn(performance, 'now').mockImplementation(() => now)
@@ -111,7 +114,10 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
   })
   afterAll(() => admin.end())
 
-  /** Sessions that begin meanwhile stay read-only, as those of the old primary do after a switchover. */
+  /**
+   * Makes the database read-only while `run` executes. Sessions that start during that time stay read-only afterwards,
+   * like sessions on the old primary after a switchover.
+   */
   async function whileReadOnly(run: () => Promise<unknown>): Promise<void> {
     await admin.query(`alter database ${admin.database} set default_transaction_read_only = on`)
     try {
@@ -122,7 +128,10 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
   }
 
   describe.each(Object.entries(users))('of %s', (_, open) => {
-    /** The socket stays open behind an answer that is put in: only its words tell what it means. */
+    /**
+     * Opens the component through a proxy that can replace the server's next response. The socket stays open after an
+     * injected response, so the client must classify the error by its content alone.
+     */
     async function opened() {
       const proxy = { connections: 0, nextResponse: null as Buffer | null }
       const through = await interceptedUrl(url, (piece, direction) => {

@@ -1,4 +1,4 @@
-/** Headrace's tables in a database whose encoding lacks characters. */
+/** Tests Headrace's tables in a PostgreSQL database whose encoding cannot represent every Unicode character. */
 import fc from 'fast-check'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
@@ -74,7 +74,7 @@ describe.skipIf(missing !== null).each(['WIN1252', 'EUC_JP'])(`in a database in 
     expect((await home.outcomes([outcome.id])).get(outcome.id)).toEqual(outcome)
     expect(await home.deadLetters(page)).toEqual([deadLetter])
     expect(await home.events(10)).toMatchObject([event])
-    // Earlier releases look for a key by this text.
+    // A key that the encoding can represent must be stored unescaped, because earlier releases look it up in that form.
     expect(await at.sql(`select from headrace.headrace_blocked_key where key = '"é"'`)).toHaveLength(1)
   })
 

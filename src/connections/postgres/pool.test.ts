@@ -12,7 +12,7 @@ import { ConnectionPool } from './pool.ts'
 
 const missing = serverMissing('postgres')
 
-/** One call that opens a connection, and what closes it. */
+/** A pair of functions: `run` makes a call that opens a connection, and `close` cleans up afterwards. */
 type Call = readonly [run: () => Promise<unknown>, close: () => Promise<unknown>]
 
 const calls: Readonly<Record<string, (url: string) => Call | Promise<Call>>> = {
@@ -30,7 +30,7 @@ const calls: Readonly<Record<string, (url: string) => Call | Promise<Call>>> = {
     pool.on('error', () => {})
     const locks = createLocks(postgresLocks({ pool, timeoutMs: 20_000 }))
     await (await locks.tryAcquire('k'))?.release()
-    // The session that listens needs another connection.
+    // Occupy the pool's idle connection, so that the session that listens for notifications must open a new connection.
     const busy = await pool.connect()
     busy.on('error', () => {})
     return [
@@ -69,7 +69,7 @@ describe.skipIf(missing !== null)(`a session that PostgreSQL ends as it begins${
       await expect.poll(async () => (await sessions()).some((pid) => !before.includes(pid))).toBe(true)
       await admin.query(`select pg_terminate_backend(pid) ${others}`)
       await expect.poll(sessions).toEqual([])
-      // That the session is ready, and that it is over, arrive as one.
+      // The message that the session is ready and the termination error reach the client together.
       proxy.heal()
       await running
       expect(unhandled).toEqual([])

@@ -22,7 +22,7 @@ async function failure(work: Promise<unknown>): Promise<HeadraceError> {
 }
 
 async function withConnection<T>(options: RedisConnectionOptions, use: (connection: RedisConnection) => Promise<T>): Promise<T> {
-  // A busy machine is no fault of the server.
+  // Use long timeouts, so that a busy test machine is not mistaken for a failing server.
   const connection = new RedisConnection({ timeoutMs: 20_000, connectTimeoutMs: 20_000, ...options })
   try {
     return await use(connection)
@@ -95,7 +95,8 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
       await responds(connection)
       const response = ping(connection)
       await new Promise(setImmediate)
-      // The server answers in the order in which it was asked: with this answer (it wants a password), ours is there.
+      // Redis responds in the order of the requests. So once `redis-cli` has its response (an authentication error), the response
+      // to the test's ping has also arrived.
       execFileSync('redis-cli', ['-p', String(server.port), 'ping'])
       blockEventLoop(150)
       expect(await response).toBe('PONG')
@@ -169,7 +170,7 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
       await subscriber.subscribe('news')
       const closed = new Promise((resolve) => subscriber.once('end', resolve))
       subscriber.once('ready', () => {
-        // What it has just asked for is not answered any more.
+        // Block the responses, so that the commands that the subscriber has just sent get no response.
         proxy.hold('down')
         void connection.close()
         proxy.drop()

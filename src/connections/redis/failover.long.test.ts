@@ -1,4 +1,7 @@
-/** What is built on Redis finds its server again: after a failover behind one address, a silence, a slow or refused subscription. */
+/**
+ * Tests that the locks, the cache and the cache bus reconnect to Redis after a failover behind one address, an
+ * unresponsive connection, or a slow or refused subscription.
+ */
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { Redis } from 'ioredis'
@@ -24,7 +27,10 @@ async function redis({ onTestFinished }: TestContext) {
   return { port: server.port, url: server.url, admin }
 }
 
-/** An address whose old connections stay where they are when it moves. */
+/**
+ * Starts a proxy that acts as a stable address for Redis. When the test changes the target port, existing connections
+ * stay with the old server.
+ */
 async function addressOf({ onTestFinished }: TestContext, port: number) {
   const sockets = new Set<Socket>()
   const proxy = { port, subscribeDelayMs: 0 }
@@ -93,7 +99,7 @@ describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === nul
     await locks.using('k', () => {})
     await until(() => cache.invalidate('k', 2))
     await until(async () => expect(await next.admin.keys('headrace:cache:*:k}')).toHaveLength(1))
-    // One each for locks and store, and two for the bus.
+    // Expect four channels: one for the locks, one for the cache store, and two for the cache bus.
     await until(async () => expect(await next.admin.pubsub('CHANNELS')).toHaveLength(4))
   })
 

@@ -1,4 +1,7 @@
-/** Locks, cache and bus on what others have set up: the options of a client, the rights of a user, the policy of a server. */
+/**
+ * Tests the locks, the cache and the cache bus under settings that Headrace does not control: client options, user
+ * permissions, and the server's eviction policy.
+ */
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
@@ -33,7 +36,7 @@ function forTest<Client extends RedisClient>(client: Client): Client {
   return client
 }
 
-/** Every call of the engine. */
+/** Calls every method of the Redis lock engine, and checks the results. */
 async function useLocks(options: RedisConnectionOptions, key: string): Promise<void> {
   const engine = redisLocks({ timeoutMs, ...options })
   onTestFinished(() => engine.close())
@@ -122,7 +125,7 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
     ])('serves them in a cluster with %j', async (options) => {
       const client = clusterClient(options)
       await once(client, 'ready')
-      // Its connections to the nodes open at their first call.
+      // A cluster client connects to each node only on the first call, so ping every node to open the connections.
       await Promise.all(client.nodes().map((node) => node.ping()))
       await useAll({ client })
     })
@@ -155,7 +158,7 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
   })
 
   it('says what to pass in place of the url of a node of a cluster', async () => {
-    // The slot of this key is on the last node.
+    // The hash slot of this key belongs to the last node of the cluster, and the URL points to the first node.
     await expect(locksOn({ url: cluster.servers[0]?.url }).acquire('a')).rejects.toMatchObject({
       code: 'engine-refused',
       message: expect.stringContaining('new Cluster('),
@@ -163,7 +166,10 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
   })
 
   describe('with the rights that the manual names', () => {
-    /** Redis 7.0 does not know the right for CLIENT SETINFO, and the client does without it. */
+    /**
+     * Returns the commands that the server denied, except CLIENT SETINFO. Redis 7.0 has no permission for that command,
+     * and the client works without it.
+     */
     const denied = async (node: Redis) =>
       ((await node.call('acl', 'log')) as unknown[][]).filter((entry) => !entry.includes('client|setinfo'))
 

@@ -1,6 +1,7 @@
 /**
- * strace makes one fsync of a SQLite file fail: a second one would succeed, and say
- * nothing of the pages that the first has lost. Home has test/crash/fsync.long.test.ts.
+ * Tests that nothing is written to a SQLite file after an fsync has failed. strace makes one fsync fail. A second fsync
+ * would succeed, and would not report the pages that the first fsync lost. The same test for home is
+ * `test/crash/fsync.long.test.ts`.
  */
 import { mkdtempSync, readFileSync, realpathSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -14,7 +15,7 @@ const noStrace = whyNoStrace()
 const syncs = 'fsync,fdatasync'
 
 class Writes extends LineProcess<{ readonly end: string }> {
-  /** The n-th fsync of `failing` fails, and no other. */
+  /** Starts the writer process under strace, so that only the n-th fsync of the file `failing` fails. */
   static start(user: string, file: string, failing: string, n: number): Writes {
     const watch = ['-o', `${file}.calls`, '-P', failing, '-e', `trace=${syncs}`]
     const under = ['strace', '-D', '-f', '--seccomp-bpf', '-qq', ...watch, '-e', `inject=${syncs}:error=EIO:when=${n}`]
@@ -28,7 +29,7 @@ afterAll(async () => {
 })
 
 describe.skipIf(noStrace !== null)(`nothing is written to a SQLite file after a failed fsync${skipSuffix(noStrace)}`, () => {
-  // The first ones are those of opening. The file itself is synced only when its log is moved into it.
+  // The numbers skip the first fsyncs, which happen while the file is opened. The database file itself is synced only at a WAL checkpoint.
   describe.each([
     ['of its log', '-wal', 9],
     ['of a checkpoint', '', 3],

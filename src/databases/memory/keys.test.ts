@@ -6,14 +6,17 @@ import type { SqlValue } from '../contract.ts'
 import { keyConformance } from '../test-support/key-conformance.ts'
 import type { MemorySql } from './database.ts'
 
-/** Columns in memory have no types: they convert nothing, and compare numbers, moments and bytes by what they hold. */
+/**
+ * Compares two values as the in-memory database does. Its columns have no types and convert nothing. Numbers, dates and
+ * byte arrays are compared by value.
+ */
 function isEqual(left: SqlValue | undefined, right: SqlValue | undefined): boolean {
   if (left instanceof Uint8Array && right instanceof Uint8Array) return Buffer.compare(left, right) === 0
   const isNumber = (value: unknown): value is number => typeof value === 'number' || typeof value === 'bigint'
   return isNumber(left) && isNumber(right) ? left <= right && left >= right : left !== null && isDeepStrictEqual(left, right)
 }
 
-/** The plain statements of the suite. */
+/** Emulates the raw SQL statements that the key conformance suite runs. */
 const sql: MemorySql = (text, [first = null, second = null], tables) => {
   const table = /\w+_\d+/.exec(text)?.[0] ?? ''
   const rows = tables.rows(table)

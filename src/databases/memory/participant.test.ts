@@ -6,7 +6,7 @@ import type { Session } from './store.ts'
 const tables = { item: { key: 'id' }, pair: { key: ['a', 'b'] } }
 const store = new MemoryStore('shop', tables)
 
-/** What a database without SQL and without Headrace's tables does not promise. */
+/** The names of the conformance tests that are skipped, because the in-memory database has neither SQL nor Headrace's tables. */
 const notPromised = new Set([
   'says which tables are missing, and how to make them',
   'finds nothing wrong with a database that is set up, and can be set up twice',

@@ -1,4 +1,4 @@
-/** A database in memory does what a server does when a client is lost, or two meet at a row. */
+/** Tests that the in-memory database behaves like a real server when a client disconnects, and when two transactions contend for a row. */
 import { expect, it } from 'vitest'
 import { type MemoryOptions, MemoryParticipant, MemoryStore } from '../../entries/memory.ts'
 

@@ -1,4 +1,7 @@
-/** The options of the handle, and what the server may refuse: passwords, rights, read-only, too many connections. */
+/**
+ * Tests the options of a MySQL handle, and the cases in which the server refuses a request: a wrong password, missing
+ * privileges, read-only mode, and too many connections.
+ */
 import { inspect } from 'node:util'
 import mysql2 from 'mysql2/promise'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
@@ -121,7 +124,7 @@ describe.skipIf(missing !== null)(`what MariaDB refuses${missing === null ? '' :
     return participant
   }
   const begin = (participant: Participant, gid = newGid()) => participant.begin({ gid, statementTimeoutMs: 20_000 })
-  /** However many time limits the machine lets pass. */
+  /** Begins a branch, and retries after every retryable error. A slow machine may cause any number of timeouts. */
   const begun = async (participant: Participant): Promise<Branch> => {
     for (;;) {
       try {

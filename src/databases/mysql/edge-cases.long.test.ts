@@ -1,4 +1,4 @@
-/** What MySQL and MariaDB do that a participant must not fall for, each on a real MariaDB. */
+/** Tests the pitfalls of MySQL and MariaDB that a participant must handle. Every test runs on a real MariaDB server. */
 import mysql2 from 'mysql2/promise'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { pause } from '../../std/async/backoff.ts'
@@ -121,7 +121,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await codeOf(next.raiseEpochs(owned(3), true))).toBe('sql-busy')
     await admin.query('rollback')
 
-    // The wait for its row is longer than a statement may take here.
+    // The takeover must also work when the wait for the locked epoch row exceeds the statement timeout.
     const hasty = await open({ statementTimeoutMs: 500 })
     await begin(dead, newGid(), { epochs: owned(3) })
     await hasty.raiseEpochs(owned(4), true)
@@ -204,7 +204,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
       await retry(() => other[end](gid), 5_000)
       expect(await numberOf(id)).toBe(end === 'commitPrepared' ? 1 : undefined)
       proxy.heal()
-      // The one that stood still finds out, and agrees.
+      // The paused participant resumes and makes the same call, which must succeed too.
       await retry(() => one[end](gid))
     }
   })
@@ -214,7 +214,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     const [gid, id] = [newGid(), newId()]
     const branch = await begin(one, gid)
     await branch.database.insertMany('item', [{ id, n: 1 }])
-    // Its marker is written, and its session says nothing more.
+    // Simulate a session that writes its commit marker and then stops sending.
     await (branch.client as mysql2.PoolConnection).query(
       `insert into headrace_branch (gid, participant, committed, session) values ('${gid}', 'wallet', true, connection_id())`,
     )
@@ -366,7 +366,8 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     const session = await sessionOf(branch)
     const errorCode = codeOf(branch.database.sql`select sleep(60)`)
     await expect.poll(() => sleeping(session)).toHaveLength(1)
-    // That it is gone would not tell: SLEEP ends by itself when it finds its connection closed.
+    // Count the server's KILL commands. The end of the statement would prove nothing, because SLEEP also ends when it notices
+    // that its connection is closed.
     const kills = async (): Promise<number> => Number((await rows("show global status like 'Com_kill'"))[0]?.['Value'])
     const before = await kills()
     await Promise.all([branch.abort(), errorCode])
@@ -445,13 +446,13 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await second.abort()
     await branch.commit()
     expect(await numberOf(id)).toBe(1)
-    // The statement went in one call with XA START, and did not run without it.
+    // The insert was sent in the same call as XA START. It must not have run after XA START failed.
     expect(await numberOf(outside)).toBeUndefined()
   })
 
   it('writes nothing outside of a transaction where the server refuses XA START', async () => {
     const pool = mysql2.createPool({ uri: server.url, multipleStatements: true })
-    // As a node of Galera does.
+    // Make every XA START fail, as it does on a Galera node.
     pool.on('connection', (connection) => {
       const client = connection as unknown as { query(request: { sql: string }, done: unknown): unknown }
       const query = client.query.bind(client)
@@ -464,7 +465,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
       write,
       ({ database }, id) => database.sql`insert into item (id, n) values (${id}, 1)`,
       raw,
-      // After a failure that was caught.
+      // The next two cases write after an earlier statement whose error is caught.
       async (branch, id) => {
         await branch.database.sql`select 1`.catch(() => undefined)
         await write(branch, id)
@@ -477,7 +478,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     try {
       for (const attempt of attempts) {
         const id = newId()
-        // It knows no table yet.
+        // Use a new participant, which has not cached any table definition yet.
         const one = await mysql('wallet', { pool }).connect()
         opened.push(one)
         const branch = await begin(one)
@@ -523,7 +524,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
         const branch = await begin(one, gid)
         await branch.database.insertMany('item', [{ id, n: 1 }])
         await branch.prepare()
-        // Without its session, anybody may end it.
+        // Close the session that prepared the branch, so that any other session could roll the branch back.
         await one.close()
         expect.soft(await attempt(other, gid), when).toBe('gid-taken')
         expect.soft(await codeOf(retry(() => other.commitPrepared(gid))), when).toBe('nothing')
@@ -580,7 +581,10 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
   })
 
   describe.each(['addMany', 'updateMany'] as const)('%s with keys that the server must group, while it waits for a row', (method) => {
-    /** Stops at `Zoë`, runs `meanwhile`, and goes on. */
+    /**
+     * Runs the update until it blocks on the locked row `Zoë`, calls `meanwhile`, and then releases the lock. Returns
+     * the update's row count.
+     */
     const waiting = async (ids: string[], meanwhile: () => Promise<unknown>): Promise<number> => {
       const one = await open()
       const [holder, branch] = [await begin(one), await begin(one)]
@@ -735,7 +739,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await codeOf(branch.rollbackToSavepoint())).toBe('engine-timeout')
     await branch.abort()
     const next = await begin(one)
-    // A KILL that comes late would hit its next statement.
+    // The connection must not be reused, because a delayed KILL would hit the next statement on it.
     expect(await sessionOf(next)).not.toBe(session)
     await next.abort()
   })
@@ -754,7 +758,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     const one = await open({ poolMax: 1 })
     for (const [overrides, seconds] of [
       [{ statementTimeoutMs: 5_000 }, 4],
-      // MySQL waits a second at least.
+      // MySQL's minimum lock wait timeout is one second, while MariaDB allows zero.
       [{ lockTimeoutMs: 50 }, mysqld() === null ? 0 : 1],
       [{ statementTimeoutMs: 1_500 }, 1],
     ] as const) {
@@ -764,14 +768,14 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     }
   })
 
-  /** For sessions that begin during this test. */
+  /** Changes global server settings until the current test finishes. They apply to sessions that begin during the test. */
   const withDefaults = async (settings: Readonly<Record<string, string | number>>): Promise<void> => {
     for (const [name, value] of Object.entries(settings)) {
       onTestFinished(async () => void (await admin.query(`set global ${name} = default`)))
       await admin.query(`set global ${name} = ?`, [value])
     }
   }
-  /** MariaDB has the old names of these settings. */
+  /** The prefix of the transaction settings. MariaDB uses the old names, such as `tx_isolation`. */
   const transaction = mysqld() === null ? 'tx' : 'transaction'
   const template = (text: string): TemplateStringsArray => Object.assign([text], { raw: [text] })
 
@@ -800,7 +804,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await branch.database.selectIn('item', 'id', ['日本', '🦜'])).toEqual(both)
     await branch.commit()
     expect(await numberOf('🦜')).toBe(1)
-    // What follows a COMMIT on its connection commits by itself.
+    // Statements that run on a connection after its COMMIT must still autocommit.
     await one.raiseEpochs([{ deployment: 'defaults', partition: 0, epoch: 1 }])
     const { gid } = await one.decideAbort(newGid(), ['wallet'])
     expect(await rows(`select gid from headrace_decision where gid = '${gid}'`)).toHaveLength(1)
@@ -851,7 +855,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     const insert = await client.prepare('insert into item (id, n) values (?, 1)')
     await insert.execute([id])
     await branch.commit()
-    // In a timer, an error that is thrown would end the process.
+    // These calls must reject instead of throwing synchronously. A synchronous error in a timer callback would crash the process.
     const calls = [client.query('select 1'), insert.execute([late])]
     expect(await Promise.all(calls.map(codeOf))).toEqual(['transaction-closed', 'transaction-closed'])
     expect([await numberOf(id), await numberOf(late)]).toEqual([1, undefined])
@@ -970,7 +974,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
 
   it('check tells of branches that stay prepared, and of settings that lose commits', async () => {
     const one = await open()
-    // Somebody else is trying the same.
+    // Simulate a concurrent check, which has started a branch with the XA id that `check` uses.
     const checking = await mysql2.createConnection(server.url)
     await checking.query("xa start 'headrace_check','wallet'")
     await admin.query(
@@ -987,7 +991,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
         message: expect.stringContaining('innodb_flush_log_at_trx_commit = 2'),
       })
       expect(findings.find(({ name }) => name === 'branches')).toMatchObject({ level: 'ok' })
-      // Branches of others are never touched.
+      // A participant never lists the prepared branches of other programs, so recovery does not touch them.
       expect(await one.prepared('')).toEqual([])
     } finally {
       checking.destroy()

@@ -8,7 +8,10 @@ import { mysql } from './database.ts'
 
 const missing = serverMissing('mariadb')
 
-/** Beside a number, the server takes the texts of a column for numbers. */
+/**
+ * Describes a text column with the given collation. Raw SQL gets each key as a string, because the server converts a
+ * column's text to numbers when it compares the column with a number.
+ */
 const text = (collation: string, more: Omit<ColumnUnderTest, 'type'>): ColumnUnderTest => ({
   type: `varchar(40) collate ${collation}`,
   plain: String,
@@ -19,7 +22,7 @@ const columns: readonly ColumnUnderTest[] = [
   text('utf8mb4_bin', { keys: [...keys.texts, ...keys.numbersForTexts], values: values.texts }),
   text('utf8mb4_general_ci', { keys: keys.texts }),
   text('utf8mb4_unicode_ci', { keys: keys.texts }),
-  // In the first, `i` is `j`; in the second, `aa` is `å`.
+  // In the Roman collation, `i` equals `j`. In the Danish collation, `aa` equals `å`.
   text('utf8mb4_roman_ci', { keys: ['iam', 'jam', 'JAM', 'ham'] }),
   text('utf8mb4_danish_ci', { keys: ['Aarhus', 'Århus', 'arhus'] }),
   text('utf8mb3_general_ci', { keys: ['Ann', 'ann', 'Köln', 'koln', '日本', '?', '\ufffd'], invalidKeys: ['🦜'] }),
@@ -34,7 +37,7 @@ const columns: readonly ColumnUnderTest[] = [
   { type: 'decimal(22, 2)', keys: keys.decimals, values: values.decimals },
   { type: 'bit(1)', keys: keys.booleans, invalidKeys: [2], values: readAs(fc.boolean(), Number) },
   { type: 'bit(64)', keys: [5, 5n, 53, 2n ** 64n - 1n, 2n ** 64n - 2n], values: readAs(fc.constantFrom(0, 49, 2 ** 40, 2n ** 64n - 1n)) },
-  // Plain SQL compares a FLOAT as a double, and prints six digits of it.
+  // Raw SQL compares a FLOAT as a double, and returns only six of its digits.
   {
     type: 'float',
     keys: [0.5, '0.50', 0.1, 0.3, 0.1 + 0.2, 0, -0, 7n, 1e21],
@@ -50,7 +53,7 @@ const columns: readonly ColumnUnderTest[] = [
   { type: 'boolean', keys: keys.booleans, values: readAs(fc.boolean(), Number) },
   { type: 'char(36)', keys: keys.uuids, values: values.uuids },
   { type: 'json', values: values.json },
-  // What only one of the two servers has.
+  // Only MariaDB has the `uuid` type, and only MySQL has the `utf8mb4_0900_ai_ci` collation.
   ...(mysqld() === null
     ? [{ type: 'uuid', keys: [...keys.uuids, 'a0eebc999c0b4ef8bb6d6bb9bd380a11'], invalidKeys: ['none'], values: values.uuids }]
     : [text('utf8mb4_0900_ai_ci', { keys: keys.texts })]),

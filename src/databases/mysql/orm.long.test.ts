@@ -47,7 +47,7 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user whos
           connectTimeoutMs: 20_000,
         }).connect()
         await participant.migrate()
-        // The other tests here go on with it.
+        // The suite must not close the participant, because the other tests in this file continue to use it.
         return {
           participant: { begin: (start) => participant.begin(start), reader: participant.reader, close: async () => {} },
           schema: other,

@@ -1,4 +1,7 @@
-/** A branch that MariaDB says it has ended, while it keeps its rows and locks: made on a real server, again and again until it happens. */
+/**
+ * Tests orphaned branches: MariaDB reports such a branch as committed or rolled back, but keeps its rows and locks. The
+ * tests repeat the race that causes this on a real server until it occurs.
+ */
 import mysql2 from 'mysql2/promise'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -8,7 +11,7 @@ import { mysql } from './database.ts'
 
 const missing = serverMissing('mariadb')
 const unknownXid = 1397
-/** One in three is forgotten. */
+/** The maximum number of attempts to create an orphaned branch. About one attempt in three succeeds. */
 const attemptsMax = 500
 
 describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === null ? '' : ` (${missing})`}`, () => {
@@ -22,11 +25,14 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
     mysql('wallet', {
       url: server.url,
       schema: 'create table if not exists item (id varchar(50) primary key)',
-      // Shorter than any wait for a lock.
+      // This timeout is shorter than any lock wait.
       statementTimeoutMs: 900,
     }).connect()
 
-  /** Prepares branches, and ends each while its session goes away, until the server has said so of one and not done it. */
+  /**
+   * Prepares a branch, and commits or rolls it back while its session is disconnecting. Repeats until the server
+   * reports success without ending the branch, and returns that branch's gid.
+   */
   async function createOrphan(action: 'commit' | 'rollback'): Promise<string> {
     while (attempts++ < attemptsMax) {
       const gid = `t_${attempts}`
@@ -73,7 +79,7 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
   }
 
   type QueryCallback = (...args: unknown[]) => void
-  /** Puts something between a pool and the server when it sends XA COMMIT. */
+  /** Intercepts every XA COMMIT that the pool sends. `between` decides whether to send the statement, and when to deliver the response. */
   function onCommits(pool: mysql2.Pool, between: (send: (callback: QueryCallback) => void, callback: QueryCallback) => void): void {
     pool.on('connection', (connection) => {
       const query = connection.query.bind(connection) as unknown as (options: { sql: string }, callback: QueryCallback) => void
@@ -84,7 +90,7 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
     })
   }
 
-  /** Again while the error says that it is worth it, as recovery does. */
+  /** Retries the call for as long as its error is retryable, as recovery does. */
   async function retry<T>(call: () => Promise<T>): Promise<T> {
     for (;;) {
       try {
@@ -115,7 +121,7 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
     await prepare(one, gid)
     await one.close()
     const third = await open()
-    // Between the server's answer and the next statement.
+    // Delete the commit marker after the server has responded to XA COMMIT, and before the participant sends its next statement.
     onCommits(pool, (send, callback) => send((...args) => void retry(() => third.forget([gid])).then(() => callback(...args))))
     const other = await mysql('wallet', { pool }).connect()
     await retry(() => other.commitPrepared(gid))
@@ -129,7 +135,7 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
     await prepare(one, gid)
     await one.close()
     let lies = 1
-    // The server says that it is done, the branch is there still, and so is its name.
+    // Fake a successful response to the first XA COMMIT. The branch stays prepared, and the server still lists its XA id.
     onCommits(pool, (send, callback) => (lies-- > 0 ? callback(null, {}, undefined) : send(callback)))
     const other = await mysql('wallet', { pool }).connect()
     await retry(() => other.commitPrepared(gid))
@@ -173,7 +179,7 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
 
   describe.skipIf(onlyOn('MariaDB'))(`on a server whose sessions are often listed${onlyOn('MariaDB')}`, () => {
     beforeAll(async () => {
-      // A list of sessions that is long and often read keeps those that leave waiting.
+      // A long process list that is read frequently delays disconnecting sessions, which makes the race more likely.
       for (let index = 0; index < 300; index++) watchers.push(await mysql2.createConnection(server.url))
       for (const watcher of watchers.slice(0, 6))
         void (async () => {
@@ -216,7 +222,7 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
         await retry(() => other.commitPrepared(gid))
         expect(await isThere(gid), gid).toBe(true)
       }
-      // None had to be recalled.
+      // Recovering an orphaned branch writes this placeholder marker. The marker is absent, so no branch was orphaned.
       expect(await retry(() => other.marker('headrace_known'))).toBe(null)
       await other.close()
     })

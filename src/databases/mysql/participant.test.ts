@@ -60,7 +60,8 @@ for (const pool of ['its own pool', 'a pool of the user', 'a pool that takes one
         await (client as mysql2.PoolConnection).query('insert into item (id, n) values (?, ?)', [id, n])
       },
       releaseClient: (client) => (client as mysql2.PoolConnection).release(),
-      // A person ends the session that prepared it first: as long as it lives, nobody else can end the branch.
+      // Ends a prepared branch as an operator would. The session that prepared the branch must be killed first, because no other
+      // session can end the branch while that session exists.
       async byHand(end, gid, participant) {
         const client = await mysql2.createConnection(urlOf(server.port, 'shop'))
         try {
@@ -76,7 +77,8 @@ for (const pool of ['its own pool', 'a pool of the user', 'a pool that takes one
         }
       },
       restart: (how) => server.restart({ hard: how === 'kill -9' }),
-      // Answer by answer, a commit never arrives while answers are held back: that case needs the others.
+      // Only pools that send several statements at once get the proxy. A pool that waits for each response would never send its
+      // commit while the proxy withholds responses.
       ...(pool === 'a pool that takes one statement at a time' ? {} : { proxy: () => proxy }),
     })
   })

@@ -1,4 +1,7 @@
-/** After a restart of the server, or a failover, the number of a session is that of a stranger. */
+/**
+ * Tests that a participant does not kill unrelated sessions. After a server restart or a failover, a session id that
+ * the participant remembers can belong to another client.
+ */
 import { once } from 'node:events'
 import { type AddressInfo, connect as connectTo, createServer } from 'node:net'
 import { pipeline } from 'node:stream'
@@ -42,7 +45,7 @@ it.skipIf(missing !== null)(
     for (let attempts = 0; attempts < 2; attempts++) expect(await codeOf(one.settle('kept'))).toBe('sql-busy')
     await areUnharmed()
 
-    // While a backup keeps one commit waiting, the server tells all others that it knows no such branch.
+    // While a backup's global read lock blocks one XA COMMIT, MariaDB reports the branch as unknown to all other sessions.
     const backup = await connect()
     await backup.query('flush tables with read lock')
     const committing = (async () => {
@@ -51,7 +54,7 @@ it.skipIf(missing !== null)(
     await expect
       .poll(async () => (await backup.query(`select 1 from information_schema.processlist where info like 'xa commit%'`))[0])
       .toHaveLength(1)
-    // MySQL lets them wait instead, for ten seconds each.
+    // MySQL instead blocks each further commit attempt for ten seconds, so the test makes only one attempt there.
     for (let attempts = 0; attempts < (mysqld() === null ? 4 : 1); attempts++) {
       expect(await codeOf(other.commitPrepared('kept'))).toBe('sql-busy')
       await pause(300)
@@ -66,7 +69,7 @@ it.skipIf(missing !== null)(
 it.skipIf(missing !== null)('ends no statement of a stranger on the server that its address has moved to', async () => {
   const [old, next] = await Promise.all([startMariadb(), startMariadb()])
   onTestFinished(async () => void (await Promise.all([old.stop(), next.stop()])))
-  // As a name in DNS: connections that are open stay where they are.
+  // This proxy acts like a DNS name: after the target changes, open connections stay on the old server.
   let { port } = old
   const address = createServer((client) => pipeline(client, connectTo(port, '127.0.0.1'), client, () => {})).listen(0, '127.0.0.1')
   onTestFinished(() => void address.close())

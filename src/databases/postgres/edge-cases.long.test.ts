@@ -1,4 +1,4 @@
-/** What PostgreSQL does that would surprise, each as a promise of the participant. */
+/** Tests surprising behaviours of PostgreSQL. Each test states what the participant guarantees in that case. */
 import { inspect } from 'node:util'
 import pg from 'pg'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
@@ -46,7 +46,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     return participant
   }
 
-  /** Changes a setting of the server, and of its open sessions, for one test. */
+  /** Changes a server setting until the end of the current test. The change also applies to open sessions. */
   const reload = async (setting: string, value: string): Promise<void> => {
     const alter = async (change: string, becomes: string): Promise<void> => {
       await admin.query(`alter system ${change}`)
@@ -86,7 +86,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     const branch = await one.begin({ gid, ...start })
     const client = branch.client as pg.PoolClient
     await client.query("insert into item (id, n) values ('failed', 1)")
-    // The failure is the client's own: Headrace did not see it.
+    // This statement fails on the raw client, so Headrace does not see the failure.
     await expect(client.query('select nothing')).rejects.toThrow()
     expect((await refusal(branch.prepare())).code).toBe('sql-failed')
     expect(await one.prepared(gid)).toEqual([])
@@ -159,7 +159,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
       await branch.database.insertMany('item', [{ id: gid, n: 1 }])
       await branch.prepare()
     }
-    // A namesake in another database sees nothing of it.
+    // A participant with the same name in another database does not see the prepared branch of `left`.
     const namesake = await open('left', { url: urlOf(server, 'other') })
     expect(await namesake.prepared(gid)).toEqual([])
     await expect(namesake.commitPrepared(gid)).rejects.toMatchObject({ code: 'transaction-heuristic' })
@@ -345,7 +345,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await third.database.insertMany('shape', [{ id: 'b', at }])
     await third.commit()
     await admin.query('alter table shape alter column at type timestamp')
-    // A reader looks again by itself.
+    // The reader reloads the column types and retries automatically.
     expect(await one.reader.selectIn('shape', 'at', [at], { columns: ['id'] })).toEqual([{ id: 'b' }])
   })
 
@@ -366,7 +366,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
         create type state as enum ('new', 'paid', 'lost'); create table bill (id integer primary key, s state)`)
       await write(0)
       const migrations = [
-        // The way to take a value out of an enum.
+        // This is the usual way to remove a value from an enum.
         `alter type state rename to state_old; create type state as enum ('new', 'paid'); ${replaced}`,
         `alter type state rename to state_old; create domain state as text; ${replaced}`,
         'alter table bill alter column s type text; drop domain state',
@@ -374,7 +374,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
       for (const [nth, migration] of migrations.entries()) {
         await admin.query(migration)
         const first = await write(2 * nth + 1).catch((error: unknown) => error)
-        // Where no statement is kept, a type of the same name is as good as the old one.
+        // The first write may succeed. Without cached prepared statements, a new type with the same name works like the old type.
         if (first !== undefined) expect(first).toMatchObject({ code: 'sql-conflict', retryable: true })
         await write(2 * nth + 2)
       }
@@ -392,7 +392,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
       expect(await branch.database.insertMany('small', [{ id: 1, n: 1 }])).toBe(1)
       expect(await branch.database.addMany('small', 'id', [{ id: 1, n: 1 }])).toBe(1)
       await branch.commit()
-      // Such an operator takes a smallint for an integer: the change of the column is seen all the same.
+      // The added operator accepts a smallint as an integer. The change of the column type must still be detected.
       await admin.query('alter table small alter column id type integer')
       const next = await one.begin({ gid: newGid(), ...start })
       expect((await refusal(next.database.insertMany('small', [{ id: 2, n: 1 }]))).code).toBe('sql-conflict')
@@ -501,7 +501,10 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await one.rollbackPrepared(gid)
   })
 
-  /** However many short time limits the machine lets pass. */
+  /**
+   * Begins a branch, and retries after retryable errors. A slow machine can exceed the short timeouts of these tests
+   * any number of times.
+   */
   const begun = async (participant: Participant): Promise<Branch> => {
     for (;;) {
       try {
@@ -638,7 +641,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     const error = await refusal(one.begin({ gid: newGid(), ...start }))
     expect([error.code, error.retryable]).toEqual(['engine-timeout', true])
     await branch.abort()
-    // The one who gave up does not keep the connection that came for it.
+    // The call that timed out must release the connection that the pool hands to it later.
     await (await begun(one)).abort()
     await one.close()
     expect((await theirs.query('select 1 as one')).rows).toEqual([{ one: 1 }])
@@ -672,7 +675,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await next.raiseEpochs(owned(2), true)
     expect((await refusal(branch.commit())).retryable).toBe(true)
     await otherDeployment.commit()
-    // Locks have no room for numbers from 2^31: there they begin anew.
+    // A lock key cannot hold an epoch of 2^31 or more, so the number in the key wraps around at that value.
     const last = await dead.begin({ gid: newGid(), epochs: owned(2 ** 31 - 1, 'long'), ...start })
     await next.raiseEpochs(owned(2 ** 31, 'long'), true)
     expect((await refusal(last.commit())).retryable).toBe(true)
@@ -681,7 +684,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await person.query('begin; select from headrace.headrace_epoch for update')
     expect((await refusal(next.raiseEpochs(owned(3), true))).code).toBe('sql-busy')
 
-    // The way to the server may also be lost while an owner raises its epoch: it tries again under the same one.
+    // An owner can also lose its connection while it raises its epoch. The owner then retries with the same epoch.
     const proxy = await TcpProxy.to(server.port)
     const starting = await ready({ url: `postgres://postgres@127.0.0.1:${proxy.port}/shop`, lockTimeoutMs: 60_000 })
     const raising = refusal(starting.raiseEpochs(owned(4)))

@@ -26,7 +26,7 @@ const types = `
 
 const moments = readAs(values.moments('0001-01-01T00:00:00'))
 
-/** Types whose values are given and read as their text. */
+/** Column types whose values are written and read in their text form, each with sample values. */
 const printed: Readonly<Record<string, readonly string[]>> = {
   cash: ['(1.5,EUR)', '(,)', '(2,"a ""b"", c")'],
   fee: ['(1.5,EUR)', '(,)'],
@@ -233,7 +233,7 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user', 'P
 
     const affected = /^(text|double precision|timestamp(tz)?|date|interval|bytea)$/
     keyConformance(poolKind, {
-      // What finds a key is the same statement on each way.
+      // Keys are tested only on Headrace's own pool, because the statements that look up a key are the same for every kind of pool.
       columns: columns
         .filter(({ type }) => affected.test(type))
         .map(({ keys, ...column }) => (poolKind === 'its own pool' && keys !== undefined ? { ...column, keys } : column)),
@@ -249,9 +249,10 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user', 'P
           ...tables.map(({ create }) => create),
         ].join(';')
         participant = await migrated({ ...(pool === undefined ? { url: pooler?.url ?? url } : { pool }), schema })
-        // Only so does it get past what the client asks for when it connects.
+        // The client requests its own encoding when it connects, which overrides the database's setting. Only a SET in the
+        // session changes the encoding.
         await pool?.query('set client_encoding = latin1')
-        // The other tests here go on with it.
+        // `close` does nothing, because the other tests in this group still use the participant.
         return { begin: (start) => participant.begin(start), close: async () => {} }
       },
     })

@@ -1,4 +1,7 @@
-/** Statements that connections keep parsed, and several of them in one message, on a real PostgreSQL. */
+/**
+ * Tests the prepared statements that each connection caches, and the sending of several statements in one message. The
+ * tests run on a real PostgreSQL server.
+ */
 import type { EventEmitter } from 'node:events'
 import pg from 'pg'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
@@ -67,7 +70,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     const first = await begin(one)
     expect(await codeOf(read(first))).toBe('sql-conflict')
     await first.abort()
-    // The plans of the other connections went with it.
+    // The conflict has also invalidated the prepared statements of the other connections.
     const again = [await begin(one), await begin(one), await begin(one)]
     for (const branch of again) expect(await read(branch)).toEqual([{ id: 'a', v: 1, more: 2 }])
     await Promise.all(again.map((branch) => branch.commit()))
@@ -149,7 +152,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     )
     expect(rows.length).toBe(1)
     await branch.abort()
-    // Also fewer than one message uses.
+    // The limit may also be lower than the number of statements in one message.
     const few = (await open({ url, poolMax: 1, preparedStatementsMax: 1 })) as PostgresParticipant
     const part = (text: string): PipelineStatement => ({ text, values: [], cacheable: true, rows: true })
     for (let nth = 0; nth < 4; nth++)
@@ -191,7 +194,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     await warm.abort()
     const next = await begin(one)
     const known = codeOf(next.database.insertMany('item', [{ id, n: 1 }]))
-    // Sent before the first is answered, and by no name that was closed.
+    // This statement is sent before the first statement's response arrives, and uses none of the deallocated statement names.
     const behind = codeOf(next.database.sql`insert into item (id, n, note) values (${`${id}b`}, 1, 'sent behind it')`)
     expect(await known).toBe('sql-conflict')
     expect(await behind).not.toBe('nothing')
@@ -287,7 +290,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     const id = newGid()
     const branch = await begin(one)
     await branch.database.insertMany('item', [{ id, n: 1 }])
-    // The answer is held back: what was sent arrives.
+    // Block only the responses. The commit still reaches the server.
     proxy.hold('down')
     const errorCode = codeOf(branch.commit())
     await expect.poll(() => numberOf(id), { interval: 5 }).toBe('1')
@@ -306,7 +309,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     proxy.hold('down')
     const errorCode = codeOf(branch.commit())
     await expect.poll(() => numberOf(id), { interval: 5 }).toBe('1')
-    // As a pooler does that has lost the server.
+    // Simulate the error that a connection pooler sends when it has lost its connection to the server.
     const errorFields = { severity: 'FATAL', code: 'XX000' }
     connection.emit('errorMessage', Object.assign(new Error('connection to database closed'), errorFields))
     proxy.drop()

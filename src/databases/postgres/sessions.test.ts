@@ -1,4 +1,4 @@
-/** Sessions of PostgreSQL that others end, refuse, or share among their clients. */
+/** Tests PostgreSQL sessions that the server terminates or refuses, and sessions that a connection pooler shares among its clients. */
 import { execFileSync } from 'node:child_process'
 import { chownSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -44,7 +44,7 @@ describe.skipIf(missing !== null)(`a session of PostgreSQL${missing === null ? '
 
   it('that the server ends right after it was opened ends nobody’s process', async () => {
     const proxy = await TcpProxy.to(server.port)
-    // The server's greeting and its farewell arrive together.
+    // Hold back the responses, so that the server's startup messages and its termination error arrive together.
     proxy.hold('down')
     const url = `postgres://postgres@127.0.0.1:${proxy.port}/postgres?options=-c%20idle_session_timeout%3D1`
     try {
@@ -161,7 +161,7 @@ describe.skipIf(missing !== null)(`behind PgBouncer${missing === null ? '' : ` (
     const branch = await participant.begin(start())
     const ended = codeOf(branch.database.sql`select pg_sleep(19)`)
     await expect.poll(sleeping).toHaveLength(1)
-    // The process that takes new connections, and so cancel requests.
+    // The postmaster is the server process that accepts new connections, including cancel requests.
     const postmaster = Number.parseInt(readFileSync(join(server.directory, 'postmaster.pid'), 'utf8'), 10)
     process.kill(postmaster, 'SIGSTOP')
     const aborted = branch.abort()

@@ -1,4 +1,7 @@
-/** What SQLite does that would surprise a coordinator, each as a promise of the participant. */
+/**
+ * Tests behaviours of SQLite that a transaction coordinator would not expect. Each test states what the participant
+ * guarantees in that case.
+ */
 import { chmodSync, copyFileSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -42,7 +45,7 @@ async function open(name = 'shop', options: { readonly file?: string; readonly s
   return participant
 }
 
-/** Another program on the file. */
+/** Opens a separate connection to the file, which simulates another program. */
 function other(file = path()): DatabaseSyncInstance {
   const database = openToWrite(file)
   others.push(database)
@@ -76,7 +79,7 @@ describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
     const branch = await begin(one)
     const client = branch.client as DatabaseSyncInstance
     expect(client.prepare('pragma journal_mode').get()).toEqual({ journal_mode: 'wal' })
-    // 2 is FULL: with NORMAL a power cut takes acknowledged commits.
+    // The value 2 means FULL. With NORMAL, a power cut can lose acknowledged commits.
     expect(client.prepare('pragma synchronous').get()).toEqual({ synchronous: 2 })
     expect(client.prepare('pragma foreign_keys').get()).toEqual({ foreign_keys: 1 })
     await branch.abort()
@@ -87,12 +90,12 @@ describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
     const branch = await begin(first)
     await add(branch, 'a')
     await branch.commit()
-    // Another program keeps the log from going away with its last user.
+    // SQLite deletes the WAL when the last connection closes. This extra connection prevents that.
     const keeper = other()
     keeper.prepare('select 1 from item').get()
     await first.close()
     await open()
-    // The file without its log.
+    // Copy the database file without its WAL.
     copyFileSync(path(), join(folder, 'alone.sqlite'))
     expect(other(join(folder, 'alone.sqlite')).prepare('select id from item').all()).toEqual([{ id: 'a' }])
   })
@@ -121,7 +124,8 @@ describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
       const failing =
         undo === 'a trigger' ? add(branch, 'x', -1) : branch.database.sql`insert or rollback into item (id, n) values ('kept?', 2)`
       expect(await codeOf(failing), undo).toBe('sql-failed')
-      // The savepoint is gone with the transaction: this would be true at once, and alone.
+      // The savepoint was lost with the transaction. If the branch continued, its next write would commit immediately, outside
+      // any transaction.
       expect((await refusal(branch.rollbackToSavepoint())).message, undo).toContain('can only be rolled back')
       expect(await codeOf(add(branch, 'alone')), undo).toBe('sql-failed')
       expect(await codeOf(branch.commit()), undo).toBe('sql-failed')
@@ -260,7 +264,7 @@ describe('a SQLite file of a coordinator has one writer at a time', () => {
     const controller = new AbortController()
     const leaving = codeOf(begin(one, { signal: controller.signal }))
     const queued = begin(one)
-    // All of them stand in line by then.
+    // After this turn of the event loop, all three writers are queued.
     await new Promise(setImmediate)
     controller.abort()
     expect(await leaving).toBe('wait-aborted')
@@ -278,7 +282,7 @@ describe('a SQLite file of a coordinator has one writer at a time', () => {
     otherConnection.exec('begin immediate')
     expect(await codeOf(begin(one, { statementTimeoutMs: 100 }))).toBe('sql-busy')
     const waiting = begin(one)
-    // Held up by a busy_timeout, this process would not come to end the other's transaction.
+    // If SQLite's `busy_timeout` blocked the event loop, the test could never commit the other connection's transaction.
     for (let turn = 0; turn < 20; turn++) await new Promise((resolve) => setTimeout(resolve, 1))
     otherConnection.exec('commit')
     await (await waiting).abort()
@@ -409,7 +413,7 @@ describe('a SQLite file that cannot be used is refused in plain words', () => {
     const warnings = captureWarnings(/HEADRACE_OPEN_FILES/)
     chmodSync(path(), 0o444)
     chmodSync(folder, 0o777)
-    // Nothing is forbidden to root.
+    // File permissions do not apply to root, so switch to an unprivileged user.
     const isRoot = process.getuid?.() === 0
     if (isRoot) process.seteuid?.(65_534)
     try {
@@ -462,7 +466,7 @@ describe('transactions on a file of the user', () => {
   it('leave nothing when SQLite undoes one by itself: a full disk, a conflict clause, a trigger', async () => {
     const store = sqliteTransactions({
       file: path(),
-      // Past its last page, SQLite says that the disk is full.
+      // SQLite reports a full disk when the file would grow beyond `max_page_count`.
       schema: `${schema}; create table if not exists big (text text); pragma max_page_count = 60;
         create trigger if not exists guard before insert on item when new.n < 0 begin select raise(rollback, 'no'); end;`,
     })

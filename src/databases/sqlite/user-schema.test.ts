@@ -1,4 +1,7 @@
-/** Steps of a schema: each is applied once, whole, and nobody can change one behind the back of a file that has it. */
+/**
+ * Tests the migration steps of a user's schema. Each step must be applied once and atomically. A step that was changed
+ * after a file applied it must be refused.
+ */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
@@ -10,7 +13,7 @@ import { sqlite } from './database.ts'
 const first = `create table item (id text primary key not null, n bigint not null, note text);
   create table part (id text primary key not null, item text not null references item (id) on delete cascade)`
 const second = 'alter table item add column price integer not null default 7'
-/** Builds a table anew, as SQLite's documents advise for what `alter table` cannot do. */
+/** A migration step that rebuilds a table, as the SQLite documentation recommends for changes that `alter table` cannot make. */
 const third = `create table item_new (id text primary key not null, n integer not null, note text, price integer not null);
   insert into item_new select * from item; drop table item; alter table item_new rename to item`
 
@@ -91,7 +94,7 @@ describe('the steps of a schema', () => {
     const before = bytesIn(dataDir)
     await expect(open(dataDir, steps)).rejects.toMatchObject({ code: 'schema-differs', message: expect.stringMatching(expectedMessage) })
     expect(bytesIn(dataDir)).toEqual(before)
-    // A formatter may have been at work.
+    // A change of whitespace, for example by a code formatter, does not count as a changed step.
     await open(dataDir, [first.replaceAll(/\s+/g, '\n  '), second])
   })
 

@@ -1,11 +1,11 @@
-/** Keys and values of the kinds that users have, for the columns that engines hand to `key-conformance.ts`. */
+/** Realistic sample keys and values. Each engine's tests use them to describe their columns to the suite in `key-conformance.ts`. */
 import fc from 'fast-check'
 import type { SqlValue } from '../contract.ts'
 
 const bytes = (...values: number[]): Uint8Array => Uint8Array.from(values)
 const at = (text: string): Date => new Date(`${text}Z`)
 
-/** Those that some column takes for one key stand side by side. */
+/** Sample keys for each kind of column. Values that some column type treats as the same key are adjacent in their list. */
 export const keys = {
   texts: [
     'Ann',
@@ -51,7 +51,7 @@ export const keys = {
     '2026-03-01 12:00:00.1',
     at('2026-03-01T12:00:00.900'),
     at('2026-03-01T12:00:01.000'),
-    // The clocks of Berlin show 02:30 at both.
+    // Both instants are 02:30 local time in Berlin, because daylight saving time ends between them.
     at('2026-10-25T00:30:00.000'),
     at('2026-10-25T01:30:00.000'),
   ],
@@ -62,7 +62,10 @@ export const keys = {
   json: ['{"a":1,"b":2}', '{"b": 2, "a": 1}', '{"a":1.0,"b":2}', '[1]', '"1"', '1', 'null'],
 } satisfies Record<string, readonly SqlValue[]>
 
-/** Values that are read as `read` makes them; without it, as they are. */
+/**
+ * Generates pairs of a value to write and the value that is expected when it is read back. `read` computes the expected
+ * value, which by default equals the written value.
+ */
 export const readAs = <T extends SqlValue>(
   written: fc.Arbitrary<T>,
   read: (value: T) => SqlValue = (value) => value,
@@ -83,17 +86,17 @@ export const values = {
     readAs(fc.maxSafeInteger()),
     readAs(fc.oneof(int64, int64.map(String)), (value) => (Number.isSafeInteger(Number(value)) ? Number(value) : BigInt(value))),
   ),
-  /** With two places. */
+  /** Decimal strings with two fractional digits. */
   decimals: readAs(fc.tuple(int64, fc.integer({ min: 10, max: 99 })).map(([whole, cents]) => `${whole}.${cents}`)),
   doubles: readAs(fc.double({ noNaN: true, noDefaultInfinity: true }).map(noMinusZero)),
-  /** Those that four bytes hold, and that need all their digits. */
+  /** Numbers that a 4-byte float can store exactly, including numbers that need all of its digits. */
   floats: readAs(fc.oneof(fc.integer({ min: -16777215, max: 16777215 }), fc.constantFrom(1234567.5, 0.5))),
   moments: (min = '1000-01-01T00:00:00', max = '9999-12-31T23:59:59') =>
     fc.oneof(moment(min, max), moment('2026-01-01T00:00:00', '2027-01-01T00:00:00')),
   days: readAs(moment('1000-01-01T00:00:00', '9999-12-31T00:00:00').map((date) => date.toISOString().slice(0, 10))),
   bytes: readAs(fc.uint8Array({ maxLength: 16 })),
   uuids: readAs(fc.uuid({ version: 4 })),
-  /** As the servers print it. */
+  /** JSON documents, formatted the way the database servers print them. */
   json: readAs(
     fc.oneof(
       fc.constantFrom('null', '"a\\"b\\\\"', '[1, 2]', '{"a": "ä"}'),

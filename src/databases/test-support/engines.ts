@@ -1,4 +1,4 @@
-/** Every SQL engine with a database of its own, for tests that are the same on all of them. */
+/** Lists the SQL engines, for tests that run unchanged on all of them. Each engine can create a separate database for a test. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -14,24 +14,24 @@ import { postgres } from '../postgres/database.ts'
 import { sqlite } from '../sqlite/database.ts'
 
 export interface OpenOptions extends ConnectOptions {
-  /** Where the server is reached. Default: directly. */
+  /** The port to connect to, such as the port of a proxy. Default: the server's own port. */
   readonly port?: number
-  /** For connecting, and for calls outside of a branch. */
+  /** The timeout for connecting, and for calls outside a branch. */
   readonly limitMs?: number
-  /** SQL that follows the schema. */
+  /** Additional SQL that runs after the default schema. */
   readonly extraSchema?: string
 }
 
-/** A migrated database with the table `item (id)`. What is opened is closed with the test. */
+/** A migrated database with the table `item (id)`. Every participant that `open` returns is closed when the test finishes. */
 export interface TestDatabase {
-  /** None without a server. */
+  /** The port of the database server. Undefined if the engine has no server. */
   readonly port?: number
   open(openOptions?: OpenOptions): Promise<Participant>
 }
 
 export interface Engine {
   readonly name: string
-  /** Why it cannot be tested here; null when it can. */
+  /** The reason why the engine cannot be tested on this machine, or null if it can be tested. */
   readonly skipReason: string | null
   readonly hasServer: boolean
   createDatabase(): Promise<TestDatabase>
@@ -41,7 +41,7 @@ const schema = 'create table if not exists item (id varchar(60) primary key)'
 const schemaOf = ({ extraSchema }: OpenOptions): string => (extraSchema === undefined ? schema : `${schema}; ${extraSchema}`)
 
 let gidCounter = 0
-/** Also among all tests that share a server. */
+/** Returns a global transaction id that is unique among all tests that share a server. */
 export const newGid = (): string => `e_${process.pid}_${Date.now().toString(36)}_${gidCounter++}`
 
 interface Settings {
@@ -82,7 +82,10 @@ function closedWithTest(participant: Participant): Participant {
   return participant
 }
 
-/** The pool ends after the participant, as its user would end it. How long that takes is up to the pool. */
+/**
+ * Makes the participant's `close` also end the pool afterwards, as the pool's user would. `close` does not wait for the
+ * pool, because the pool decides how long that takes.
+ */
 function withPool(participant: Participant, pool: { end(): Promise<void> }): Participant {
   const close = participant.close.bind(participant)
   return Object.assign(participant, {
@@ -111,6 +114,6 @@ export const engines: readonly Engine[] = [
   { name: 'SQLite', skipReason: null, hasServer: false, createDatabase: inFile },
 ]
 
-/** The name of a test or a group on an engine, with the reason when it is skipped. */
+/** Returns the title of a test or a test group for an engine. If the engine is skipped, the title includes the reason. */
 export const titleOf = ({ name, skipReason }: Engine, what: string): string =>
   `${name}: ${what}${skipReason === null ? '' : ` (skipped: ${skipReason})`}`

@@ -1,9 +1,9 @@
 /**
- * Keys and values on every engine, as properties over the types of its columns.
+ * Property tests for keys and values, which run on every engine for each of its column types.
  *
- * Two values are one key when the column says so. The engine is asked that value
- * by value, with plain SQL. Random calls of all verbs must then do what a model
- * does, which takes their rows one by one and knows nothing but those answers.
+ * Two values are the same key if the column compares them as equal. The suite first uses plain SQL to find out how the
+ * engine compares each value. It then makes random calls to all database methods, and compares the results with a
+ * model. The model applies the rows one by one, and relies only on the comparisons that the engine reported.
  */
 import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -13,15 +13,18 @@ import type { Database, Row, SqlValue } from '../contract.ts'
 import type { Participant } from '../participant-contract.ts'
 
 export interface ColumnUnderTest {
-  /** As `create table` takes it. */
+  /** The column type, as written in `create table`. */
   readonly type: string
-  /** Values that the column takes; those that may be one key stand side by side. None: it cannot be a key. */
+  /**
+   * Sample keys that the column accepts. Values that may compare as equal must be adjacent. Omit this field if the
+   * column cannot be a key.
+   */
   readonly keys?: readonly SqlValue[]
-  /** Values that the column cannot hold: they find nothing. */
+  /** Values that the column cannot store. A lookup of such a value must match no row. */
   readonly invalidKeys?: readonly SqlValue[]
-  /** How plain SQL gives a value, where the engine would else convert the column to the type of the value. */
+  /** Converts a value before it is bound in plain SQL. Needed if the engine would otherwise convert the column to the type of the value. */
   readonly plain?: (value: SqlValue) => SqlValue
-  /** What is written, and what must be read. */
+  /** Generates pairs of a value to write and the value that must be read back. */
   readonly values?: fc.Arbitrary<readonly [written: SqlValue, read: SqlValue]>
 }
 
@@ -35,9 +38,9 @@ type Opened = Pick<Participant, 'begin' | 'close'>
 
 export interface KeysUnderTest {
   readonly columns: readonly ColumnUnderTest[]
-  /** A participant that has these tables, empty. It is closed after the tests. */
+  /** Opens a participant whose database contains the given tables, all empty. The suite closes the participant after the tests. */
   open(tables: readonly TableUnderTest[]): Promise<Opened>
-  /** Whether a unique key takes any number of nulls. Default: true. */
+  /** True if a unique key accepts any number of nulls. Default: true. */
   readonly nullKeys?: boolean
 }
 
@@ -47,7 +50,7 @@ export function keyConformance(engine: string, { columns, open, nullKeys = true 
   describe(`keys and values (${engine})`, () => {
     let participant: Opened
     let branches = 0
-    /** Nothing is kept, so the tables are empty again afterwards. */
+    /** Runs `run` in a branch and then aborts the branch, so the tables are empty again afterwards. */
     const withRollback = async <T>(run: (database: Database) => Promise<T>): Promise<T> => {
       const gid = `keys_${process.pid}_${Date.now().toString(36)}_${branches++}`
       const branch = await participant.begin({ gid, statementTimeoutMs: 20_000 })
@@ -103,14 +106,17 @@ function tablesOf({ type, keys }: ColumnUnderTest, columnIndex: number): TableUn
   return [table('plain', ['tag']), ...(keys === undefined ? [] : [table('one', ['k']), table('pair', ['g', 'k'])])]
 }
 
-/** A value, and what the engine says of it. Keys are told apart by numbers. */
+/** A sample value, together with how the engine stores and compares it. Each distinct key is identified by a number. */
 interface Key {
   readonly value: SqlValue
-  /** What the column makes of it. */
+  /** The value as the column stores it. */
   readonly stored: SqlValue
-  /** The key that it is once it is stored; null: it is equal to nothing. */
+  /** The number of the key that this value equals once it is stored. Null if the stored value is not equal to any value. */
   readonly same: number | null
-  /** The keys that it finds: not its own, if the column has rounded it. */
+  /**
+   * The numbers of the keys that a lookup of this value matches. If the column rounds the value when storing it, the
+   * value does not match its own key.
+   */
   readonly finds: readonly number[]
 }
 
@@ -137,14 +143,14 @@ const lookupMethods = ['select', 'update', 'add', 'delete'] as const
 
 interface Call {
   readonly method: (typeof writeMethods)[number] | (typeof lookupMethods)[number]
-  /** `g` is the other column of a key of two. */
+  /** The input rows of the call. `g` is the value of the other column in a two-column key. */
   readonly rows: readonly { readonly key: Key; readonly g: number }[]
-  /** It finds rows by `k` alone, also where that is a part of the key. */
+  /** True if the call matches rows by the column `k` alone, even if `k` is only part of the table's key. */
   readonly byPartialKey: boolean
 }
 
 function callsOf(storable: readonly Key[], all: readonly Key[]): fc.Arbitrary<Call[]> {
-  // Neighbours, so that they meet often.
+  // Choose keys that are adjacent in the list, so that the calls often use keys that compare as equal.
   return fc.nat(all.length - 1).chain((first) => {
     const call = (methods: readonly Call['method'][], keys: readonly Key[]): fc.Arbitrary<Call> => {
       const key = fc.nat(4).map((step) => keys[(first + step) % keys.length] as Key)
@@ -155,7 +161,7 @@ function callsOf(storable: readonly Key[], all: readonly Key[]): fc.Arbitrary<Ca
   })
 }
 
-/** Each verb with all keys at once. */
+/** Returns a fixed series of calls that uses each database method with all keys at once. */
 function everyMethod(storable: readonly Key[], all: readonly Key[]): Call[] {
   const call = (method: Call['method'], keys: readonly Key[]): Call => ({
     method,
@@ -164,7 +170,7 @@ function everyMethod(storable: readonly Key[], all: readonly Key[]): Call[] {
   })
   return [
     call('upsert and add', storable),
-    // For a few keys a server may choose another plan.
+    // Also select a few keys at a time, because the server may choose a different query plan for a short list.
     ...all.flatMap((_, first) => (first % 3 === 0 ? [call('select', all.slice(first, first + 5))] : [])),
     ...lookupMethods.map((method) => call(method, all)),
     call('insert or ignore', storable.toReversed()),
@@ -180,7 +186,7 @@ interface ModelRow {
   n: number
 }
 
-/** A table that takes rows one by one. */
+/** An in-memory model of a table, which applies input rows one by one. */
 class Model {
   rows: ModelRow[] = []
   readonly #paired: boolean
@@ -189,7 +195,7 @@ class Model {
     this.#paired = paired
   }
 
-  /** What the verb resolves with; null: it fails. */
+  /** Applies a call to the model, and returns the result that the database method must resolve with. Returns null if the call must fail. */
   apply(method: Call['method'], inputRows: readonly ModelRow[], byBoth: boolean): ModelRow[] | number | null {
     const finds = (row: ModelRow, old: ModelRow): boolean => row.key.finds.includes(old.key.same ?? -1) && (!byBoth || old.g === row.g)
     const found = this.rows.filter((old) => inputRows.some((row) => finds(row, old)))
@@ -307,7 +313,7 @@ async function writeAndRead(database: Database, table: string, pairs: readonly (
       `${method} of ${fc.stringify(written)}. ${reproductionHint}`,
     ).toEqual(read)
   }
-  // A row alone may travel in another form than rows together.
+  // Insert the first row separately, because an engine may send a single row in a different form than several rows.
   await database.insertMany(table, rows.slice(0, 1))
   await database.insertMany(table, rows.slice(1))
   await check('insert')

@@ -1,24 +1,24 @@
-/** What the verbs of a database mean on every engine (databases/contract.ts), as tests. */
+/** Tests that the database methods behave on every engine as `databases/contract.ts` specifies. */
 import assert from 'node:assert/strict'
 import type { Database, ReadDatabase } from '../contract.ts'
 import { codeOf } from '../../testing/assertions.ts'
 import type { TestRunner } from '../../testing/lock-conformance.ts'
 
-/** A database with the tables `item` and `pair` (home/test-support/harness.ts), both empty. */
+/** A database with the empty tables `item` and `pair`, as defined in `home/test-support/harness.ts`. */
 export interface DatabaseUnderTest {
   /** Begins a transaction. */
   begin(): Promise<{ readonly database: Database; commit(): Promise<unknown>; abort(): Promise<void> }>
-  /** Reads what is committed. */
+  /** Reads only committed data. */
   readonly reader: ReadDatabase
 }
 
-/** Runs a case on a database of its own. */
+/** Registers a test case that runs on its own database. */
 export type OnDatabase = (name: string, run: (subject: DatabaseUnderTest) => Promise<void>) => void
 
 const item = (id: string, n: number | bigint, note: string | null = null) => ({ id, n, note })
 
 export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, engine: string, onDatabase: OnDatabase): void {
-  /** Runs the case in a transaction, commits it, and then reads. */
+  /** Registers a test case that runs `write` in a transaction, commits the transaction, and then runs `read`. */
   const inTransaction = (
     name: string,
     write: (database: Database) => Promise<void>,

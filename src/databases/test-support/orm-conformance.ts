@@ -1,4 +1,7 @@
-/** What the verbs do with tables as an ORM makes them: an id of its own, a natural key, ids that the database makes, schemas. */
+/**
+ * Tests the database methods on tables such as an ORM creates: tables with a surrogate id and a natural key, tables
+ * with generated ids, and tables in other schemas.
+ */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { Database, Row } from '../contract.ts'
 import type { Participant } from '../participant-contract.ts'
@@ -7,15 +10,17 @@ type Opened = Pick<Participant, 'begin' | 'close' | 'reader'>
 
 export interface OrmUnderTest {
   /**
-   * A participant with these tables, empty, and the name of the schema of the last one:
+   * Returns a participant whose database has the following empty tables, and the name of the schema that contains
+   * `Invoice`:
    *
    * - `stat (id text primary key, name text unique, calls int, created int)`
-   * - `sale (id: a number that the database makes, code text unique, note text)`
-   * - `token (id: a random text that the database makes, code text unique, note text)`
+   * - `sale (id: a number that the database generates, code text unique, note text)`
+   * - `token (id: a random string that the database generates, code text unique, note text)`
    * - `member (id as in sale, mail text, visits int, deleted int, unique (mail) where deleted is null)`
    * - `address (id as in sale, mail text, visits int, main int default 0, unique (mail) where main = 1)`
    * - `box (id as in sale, owner text, n int, unique (owner) where n < 3)`
-   * - `phone (id as in sale, owner text, home int, work int, n int, unique (owner) where home = 1, unique (owner) where work = 1)`
+   * - `phone (id as in sale, owner text, home int, work int, n int, unique (owner) where home = 1, unique (owner) where
+   *   work = 1)`
    * - `<schema>.Invoice (id as in sale, "invoiceNumber" text unique, "State": 'OPEN' or 'PAID', cents int)`
    */
   open(): Promise<{ readonly participant: Opened; readonly schema: string }>
@@ -36,7 +41,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
     }, 60_000)
     afterAll(() => participant?.close())
 
-    /** Nothing is kept, so the tables are empty again afterwards. */
+    /** Runs `run` in a branch and then aborts the branch, so the tables are empty again afterwards. */
     const withRollback = async <T>(run: (database: Database) => Promise<T>): Promise<T> => {
       const branch = await participant.begin({
         gid: `orm_${process.pid}_${Date.now().toString(36)}_${branches++}`,
@@ -118,7 +123,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
     )
 
     for (const table of ['sale', 'token']) {
-      /** Each returned id finds the row that has the given note. */
+      /** Asserts that each returned id belongs to the row that has the note at the same position in `notes`. */
       const expectOwn = async (database: Database, returned: readonly (Row | null)[], notes: readonly (string | null)[]): Promise<void> => {
         const ids = returned.map((row) => row?.['id'] ?? null)
         const found = new Map((await database.selectIn(table, 'id', ids)).map(({ id, note }) => [id, note]))
@@ -126,7 +131,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
       }
 
       test(`an insert returns the id that the database has made for each row: ${table}`, async (database) => {
-        // More than one statement takes on any engine.
+        // On every engine, the 950 rows need more than one statement.
         for (const count of [0, 1, 2, 950]) {
           const notes = Array.from({ length: count }, (_, at) => `${count - at}`)
           const rows = notes.map((note) => ({ note }))
@@ -187,7 +192,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
         expect(returned.map(({ visits }) => visits)).toEqual([94, 32, 94, 128])
         const all = await database.selectIn('member', 'mail', ['ann'], { columns: ['mail', 'visits', 'deleted'] })
         expect(sorted(all, 'visits')).toEqual([member(1, 5), member(128, 6), member(32, 6), member(94, null)])
-        // By their default, these are outside of the index.
+        // The column `main` defaults to 0, so these rows are not covered by the partial index.
         await database.upsertMany(
           'address',
           'mail',

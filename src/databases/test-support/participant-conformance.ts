@@ -1,13 +1,12 @@
 /**
- * What every participant of a global transaction promises
- * (databases/participant-contract.ts), as tests on a real server. A driver's test gives
- * the ways to open the participant, to break what lies between, and to do by
- * hand what a person might do:
+ * Tests the guarantees of every participant in a global transaction (`databases/participant-contract.ts`), on a real
+ * server. Each driver's test supplies a harness that opens participants, disrupts their connections, and performs an
+ * operator's manual actions:
  *
  *   participantConformance({ describe, it }, 'postgres', harness)
  *
- * Every case works under gids and ids of its own, so cases may share a server.
- * What an engine cannot do is left out of its harness, and shows as skipped.
+ * Every test case uses its own gids and row ids, so the cases can share a server. A harness omits the features that its
+ * engine lacks, and the cases that need those features are shown as skipped.
  */
 import assert from 'node:assert/strict'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -17,39 +16,45 @@ import { codeOf } from '../../testing/assertions.ts'
 import type { TcpProxy } from '../../testing/tcp-proxy.ts'
 
 export interface OpenParticipantOptions {
-  /** Its connections go through `proxy()`. Default: false. */
+  /** If true, the participant connects through the harness's `proxy()`. Default: false. */
   readonly proxied?: boolean
-  /** 'missing': on a database that has none of Headrace's tables. Default: 'migrated'. */
+  /** With 'missing', the participant is opened on a database that has none of Headrace's tables. Default: 'migrated'. */
   readonly tables?: 'migrated' | 'missing'
-  /** The name of the participant. Default: 'left'. All names mean the same database. */
+  /** The name of the participant. Participants with different names still use the same database. Default: 'left'. */
   readonly name?: string
 }
 
 export interface ParticipantHarness {
   /**
-   * Opens one more participant, as another process would, on one database that
-   * has Headrace's tables and `item (id text primary key not null, n bigint not
-   * null, note text)` and `pair (a text, b bigint, n bigint not null, primary
-   * key (a, b))`. The suite closes it.
+   * Opens a new participant, as another process would. The suite closes the participant. All participants use the same
+   * database, which contains Headrace's tables and these two:
+   * - `item (id text primary key not null, n bigint not null, note text)`
+   * - `pair (a text, b bigint, n bigint not null, primary key (a, b))`
    */
   open(options?: OpenParticipantOptions): Promise<Participant>
-  /** Removes the rows of `item` and `pair`. */
+  /** Deletes all rows from the tables `item` and `pair`. */
   empty(): Promise<void>
-  /** Changes a table beside all participants, as a migration of the app does. Left out: there is no SQL. */
+  /** Alters a table without going through any participant, as an app's migration does. Omit this method if the engine has no SQL. */
   alter?(sql: string): Promise<void>
-  /** Adds a row to `item` through the client of a branch. */
+  /** Inserts a row into the table `item` through the raw client of a branch. */
   insertRaw(client: unknown, id: string, n: number): Promise<void>
-  /** Gives the client of a branch back, or closes it, as one does with a client of one's own. Left out: there is no way to. */
+  /**
+   * Releases or closes the raw client of a branch, as an app would do with its own client. Omit this method if the
+   * client has no such operation.
+   */
   releaseClient?(client: unknown): void
-  /** Ends a prepared branch as a person would, at the prompt of the engine. Left out: the engine cannot prepare. */
+  /**
+   * Commits or rolls back a prepared branch manually, as an operator would at the engine's SQL prompt. Omit this method
+   * if the engine cannot prepare.
+   */
   byHand?(end: BranchEnd, gid: string, participant: string): Promise<void>
-  /** Ends the server and starts it again on the same data. Left out: there is no server. */
+  /** Stops the server and restarts it on the same data. Omit this method if the engine has no server. */
   restart?(how: 'gently' | 'kill -9'): Promise<void>
-  /** What lies between a proxied participant and the server. Left out: there is no network. */
+  /** Returns the TCP proxy between a proxied participant and the server. Omit this method if the engine does not use the network. */
   proxy?(): TcpProxy
-  /** Whether several branches write side by side. Default: true. */
+  /** True if several branches can write concurrently. Default: true. */
   readonly concurrent?: boolean
-  /** Whether it makes Headrace's tables by itself, so that they are never missing. Default: false. */
+  /** True if the participant creates Headrace's tables automatically, so that they are never missing. Default: false. */
   readonly migratesItself?: boolean
 }
 
@@ -58,9 +63,9 @@ export interface ParticipantRunner {
   readonly it: ((name: string, run: () => Promise<void>) => void) & { readonly skip?: (name: string, run: () => Promise<void>) => void }
 }
 
-/** For what must not run out, however long the machine stands still. */
+/** The statement timeout for branches that must not time out. It is long enough to outlast pauses of the test machine. */
 const statementTimeoutMs = 20_000
-/** How long a call that asks for another call is repeated, in milliseconds. */
+/** The maximum time for which a call is retried after retryable errors, in milliseconds. */
 const maxElapsedMs = 30_000
 
 let nameCounter = 0
@@ -73,7 +78,10 @@ export function participantConformance(runner: ParticipantRunner, engine: string
   const { concurrent = true, migratesItself = false } = harness
 
   type Open = (options?: OpenParticipantOptions) => Promise<Participant>
-  /** A case with participants of its own, closed afterwards; skipped where the harness lacks what it needs. */
+  /**
+   * Registers a test case, and closes the participants that the case opened when it finishes. The case is skipped if
+   * the harness lacks a feature in `needs`.
+   */
   const guarantee = (
     name: string,
     needs: readonly (keyof ParticipantHarness | 'concurrency' | 'missing tables')[],
@@ -169,7 +177,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
         (branch) => Promise.all([branch.savepoint(), branch.database.insertMany('item', [item(added, 1)])]),
       ]
       for (const call of calls) {
-        // It knows no table yet, so the call has the longest way.
+        // A new participant has not cached any table definitions, so the call needs the largest number of round trips.
         const other = await open()
         const branch = await begin(other, newGid())
         await branch.savepoint()
@@ -191,9 +199,10 @@ export function participantConformance(runner: ParticipantRunner, engine: string
         const { client } = branch
         await harness.insertRaw(client, first, 1)
         await branch[end]()
-        // As a handler does that goes on after its time limit.
+        // Simulate a handler that keeps running after its timeout.
         await harness.insertRaw(client, late, 1).catch(() => undefined)
-        // Code that goes on may await the first of several calls: what is refused must not end the process, and is told once.
+        // Such a handler may await only the first of several calls. The refused calls must not crash the process, and must be
+        // reported only once.
         const reported: unknown[] = []
         const record = (error: unknown): unknown => reported.push(HeadraceError.is(error) ? error.code : error)
         const { emitWarning } = process
@@ -235,7 +244,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       harness.proxy?.().hold('up')
       const committing = branch.commit()
       await yieldTurns(5)
-      // As a handler does that left a call unawaited.
+      // Simulate a handler that did not await one of its calls.
       const errorCode = codeOf(harness.insertRaw(client, late, 1))
       harness.proxy?.().heal()
       await committing
@@ -377,7 +386,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
         await harness.alter?.(`create table ${table} (id int not null primary key, code int)`)
         try {
           await write(({ database }) => database.insertMany(table, [{ id: 1, code: 5 }]))
-          // A migration of the app, beside a node that goes on.
+          // Simulate a migration of the app that runs while a node keeps working.
           await harness.alter?.(
             `alter table ${table} drop column code; alter table ${table} add column code varchar(20);
              update ${table} set code = '123'; insert into ${table} (id, code) values (2, '123 b')`,
@@ -696,7 +705,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.deepEqual([await amountOf(left, leftId), await amountOf(left, rightId)], [1, 1])
       await left.forget([gid])
       assert.deepEqual([await left.marker(gid), await right.marker(gid)], [null, 'committed'])
-      // One has prepared, and the other has not come so far.
+      // One participant has prepared its branch of this transaction, and the other participant has not.
       const half = newGid()
       await prepareOne(right, half, newId())
       assert.equal(await codeOf(left.rollbackPrepared(half)), 'nothing')
@@ -1001,7 +1010,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       const branch = await begin(one, newGid(), { epochs: [owned(1, 0, deployment)] })
       await branch.database.insertMany('item', [item(id, 1)])
       const raising = retry(() => other.raiseEpochs([owned(2, 0, deployment)]))
-      // The owner goes on writing while the newer one waits for it.
+      // The current owner can keep writing while the newer owner waits to raise the epoch.
       for (let n = 0; n < 5; n++) await branch.database.addMany('item', 'id', [{ id, n: 1 }])
       assert.equal(await isStillPending(raising), true)
       await branch.commit()
@@ -1048,7 +1057,10 @@ function begin(participant: Participant, gid: string, overrides: Partial<BranchS
   return participant.begin({ gid, statementTimeoutMs, ...overrides })
 }
 
-/** A branch with a short time limit, of which `run` has kept it. */
+/**
+ * Returns an open branch that has a short statement timeout, and in which `run` has succeeded. If `run` times out on a
+ * slow machine, the function retries with a new branch.
+ */
 function beginWithShortTimeout(participant: Participant, run: (branch: Branch) => Promise<unknown>): Promise<Branch> {
   return retry(async () => {
     const branch = await begin(participant, newGid(), { statementTimeoutMs: 300 })
@@ -1092,7 +1104,7 @@ async function errorOf(running: Promise<unknown>): Promise<HeadraceError> {
   throw new Error('It did not fail.')
 }
 
-/** Calls again while the error says that another call is worth it, as recovery does. */
+/** Retries `call` while it fails with a retryable error, as recovery does, for at most `forMs` milliseconds. */
 export async function retry<T>(call: () => Promise<T>, forMs = maxElapsedMs): Promise<T> {
   const started = performance.now()
   for (;;) {
@@ -1105,7 +1117,10 @@ export async function retry<T>(call: () => Promise<T>, forMs = maxElapsedMs): Pr
   }
 }
 
-/** Commits what `run` does, in another transaction when a table was changed under it. */
+/**
+ * Runs `run` in a branch and commits the branch. Retries in a new branch after a retryable error, such as the conflict
+ * that an altered table causes.
+ */
 function commitWithRetry(participant: Participant, run: (branch: Branch) => Promise<unknown>): Promise<void> {
   return retry(async () => {
     const branch = await begin(participant, newGid())
@@ -1126,19 +1141,22 @@ async function eventually(holds: () => Promise<boolean>): Promise<void> {
   }
 }
 
-/** Whether it is still under way after a time in which it would long have ended, were it not held up. */
+/** Returns true if the promise is still pending after 400 ms. An operation that is not blocked would finish much sooner. */
 async function isStillPending(running: Promise<unknown>): Promise<boolean> {
   const waiting = Symbol('waiting')
   const timer = new Promise((resolve) => setTimeout(() => resolve(waiting), 400))
   return (await Promise.race([running, timer])) === waiting
 }
 
-/** Lets the event loop turn: what is ready to be sent is handed to the socket. */
+/** Waits for `count` turns of the event loop, so that data that is ready to be sent is written to the socket. */
 async function yieldTurns(count: number): Promise<void> {
   for (let turn = 0; turn < count; turn++) await new Promise((resolve) => setImmediate(resolve))
 }
 
-/** As code of the app that forgets a call. False where there is none to forget: those of SQLite throw at once. */
+/**
+ * Sends a query without awaiting it, as faulty app code might. Returns false if the client has no asynchronous `query`
+ * method, like the SQLite client, whose calls throw synchronously.
+ */
 function sendUnawaited(client: unknown): boolean {
   const { query } = client as { query?: (text: string) => unknown }
   query?.('select 1')

@@ -1,4 +1,4 @@
-/** Old templates give the inputs that 0.1.0 made of them with the same seed. */
+/** Checks that the deprecated templates of `headrace load` generate the same inputs as in release 0.1.0, given the same seed. */
 import { expect, test } from 'vitest'
 import { createRandom } from '../../std/random.ts'
 import { templateAsExpression } from './template.ts'

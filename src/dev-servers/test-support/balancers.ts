@@ -1,4 +1,4 @@
-/** HAProxy and nginx with a configuration of the test, as their owner would run them. */
+/** Runs HAProxy or nginx as an operator would, with a configuration that the test supplies. */
 import { writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
@@ -6,8 +6,8 @@ import { programPath } from '../binaries.ts'
 import { type Server, startServer } from '../server-process.ts'
 
 /**
- * `configuration` is made for the folder and the port of the server, and stands
- * in balancer.conf there. Of nginx it is what stands in `http { … }`.
+ * Starts HAProxy or nginx. `configuration` receives the server's folder and port, and its result is written to
+ * balancer.conf in that folder. For nginx, `configuration` returns only the contents of the `http { … }` block.
  */
 export function startBalancerProgram(
   program: 'haproxy' | 'nginx',

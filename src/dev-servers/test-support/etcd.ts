@@ -1,4 +1,4 @@
-/** etcd for a test: one member, or a cluster whose members can be cut off from each other. */
+/** Starts etcd for a test, either as a single member or as a cluster whose members can be isolated from each other. */
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
@@ -8,23 +8,26 @@ import { programPath } from '../binaries.ts'
 import { freePort, type Server, startServer } from '../server-process.ts'
 
 export interface EtcdServerOptions {
-  /** Its client port speaks TLS; `args` name the certificates. */
+  /** If true, the client port uses TLS. Pass the certificates in `args`. */
   readonly secure?: boolean | undefined
-  /** More arguments of etcd, such as `['--auth-token-ttl', '1']`. */
+  /** Additional command-line arguments for etcd, such as `['--auth-token-ttl', '1']`. */
   readonly args?: readonly string[] | undefined
 }
 
 export interface EtcdCluster {
-  /** Names all members. */
+  /** A connection URL that lists all members of the cluster. */
   readonly url: string
   readonly members: readonly Server[]
-  /** The same url, with this member first. */
+  /** Returns a connection URL that lists all members of the cluster, with the given member first. */
   urlFrom(member: Server): string
-  /** Waits until there is one. */
+  /** Waits until the cluster has a leader, and returns the leader. */
   leader(): Promise<Server>
-  /** The member reaches no other, and no other reaches it; clients still do. Returns what heals that. */
+  /**
+   * Blocks all traffic between this member and the other members. Clients can still reach the member. Returns a
+   * function that restores the traffic.
+   */
   isolate(member: Server): () => void
-  /** Takes the member out of the cluster for good. */
+  /** Removes the member from the cluster permanently. */
   remove(member: Server): Promise<void>
   stop(): Promise<void>
 }
@@ -32,16 +35,16 @@ export interface EtcdCluster {
 const maxElapsedMs = 60_000
 const urlAt = (port: number): string => `http://127.0.0.1:${port}`
 
-/** Runs etcdctl on this member, and gives what it prints. */
+/** Runs etcdctl against this member, and returns its standard output. */
 export async function etcdctl(member: Pick<Server, 'port'>, ...args: readonly string[]): Promise<string> {
   const all = ['--endpoints', `127.0.0.1:${member.port}`, '--dial-timeout', '20s', '--command-timeout', '20s', ...args]
   return (await promisify(execFile)(programPath('etcdctl'), all, { env: { ...process.env, ETCDCTL_API: '3' } })).stdout
 }
 
-/** Starts a cluster of one member. */
+/** Starts an etcd cluster with a single member. */
 export function startEtcd({ secure = false, args = [] }: EtcdServerOptions = {}): Promise<Server> {
   const noPeers = ['--listen-peer-urls', urlAt(0), '--initial-advertise-peer-urls', urlAt(0), '--initial-cluster', `alone=${urlAt(0)}`]
-  // It elects itself after a few ticks, so those are short.
+  // A single member elects itself as leader after a few heartbeat intervals, so short intervals make it start faster.
   return startMember('alone', secure, [...noPeers, '--heartbeat-interval', '20', '--election-timeout', '200', ...args])
 }
 
@@ -68,7 +71,7 @@ function startMember(name: string, secure: boolean, args: readonly string[]): Pr
   })
 }
 
-/** Starts three members. */
+/** Starts an etcd cluster with three members. */
 export async function startEtcdCluster(): Promise<EtcdCluster> {
   const network = new PeerNetwork()
   const peers = await Promise.all(['a', 'b', 'c'].map(async (name) => ({ name, ...(await network.add()) })))
@@ -83,7 +86,7 @@ export async function startEtcdCluster(): Promise<EtcdCluster> {
   )
   const members = starts.flatMap((start) => (start.status === 'fulfilled' ? [start.value] : []))
   const stop = async (): Promise<void> => {
-    // A leader that ends gently waits for a successor.
+    // Kill the members, because a leader that shuts down gracefully waits for a new leader.
     await Promise.all(members.map((member) => member.kill().then(() => member.stop())))
     await network.close()
   }
@@ -104,7 +107,7 @@ export async function startEtcdCluster(): Promise<EtcdCluster> {
     async remove(member) {
       const { id } = await statusOf(member)
       const other = members.find((each) => each !== member) as Server
-      // Refused until the members have been connected for five seconds.
+      // Retry, because etcd refuses to remove a member until the members have been connected for five seconds.
       await retry(async () => (await etcdctl(other, 'member', 'list')).includes(id) && etcdctl(other, 'member', 'remove', id))
     },
     stop,
@@ -127,7 +130,10 @@ async function retry<T>(call: () => Promise<T>): Promise<T> {
   }
 }
 
-/** Members reach each other through a gate in front of each. A request names the gate of its sender, so both ways can be cut. */
+/**
+ * Routes the traffic between etcd members through one proxy in front of each member. Each request contains the address
+ * of its sender's proxy, so both the incoming and the outgoing traffic of a member can be blocked.
+ */
 class PeerNetwork {
   readonly #proxies: ReturnType<typeof createServer>[] = []
   readonly #links = new Map<Socket, number[]>()

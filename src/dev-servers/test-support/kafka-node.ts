@@ -1,4 +1,7 @@
-/** A Node.js that the client of Kafka runs on, for tests and benches. It is no dependency: it would take the place of `node` in every script. */
+/**
+ * Provides a Node.js version that the Kafka client supports, for tests and benchmarks. That Node.js is not listed in
+ * package.json, because it would then replace `node` in every npm script.
+ */
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -8,7 +11,10 @@ import { testCacheFolder } from '../cache-folder.ts'
 const version = '22.24.0'
 const installMsMax = 300_000
 
-/** The path of this Node.js, or of one that npm fetches once. Null when npm has none for this machine. */
+/**
+ * Returns the path of the current Node.js if the Kafka client supports it. Otherwise installs a supported version once
+ * with npm, and returns its path. Returns null if npm has no build for this machine.
+ */
 export function nodeForKafka(): string | null {
   if (unsupportedNodeReason() === null) return process.execPath
   const name = `node-${process.platform}-${process.arch}`

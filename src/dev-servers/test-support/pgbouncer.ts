@@ -1,19 +1,22 @@
-/** PgBouncer in front of a PostgreSQL server, for a test of what a pooler does to sessions. */
+/** Runs PgBouncer in front of a PostgreSQL server, to test how a connection pooler affects sessions. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { programPath } from '../binaries.ts'
 import { type Server, startServer } from '../server-process.ts'
 
 export interface PgbouncerServerOptions {
-  /** The PostgreSQL server behind it. */
+  /** The URL of the PostgreSQL server that PgBouncer connects to. */
   readonly postgresUrl: string
-  /** Default: 'transaction': a client gets any session for each transaction. */
+  /** The pool mode. Default: 'transaction', in which each transaction of a client may run in a different server session. */
   readonly mode?: 'transaction' | 'session'
-  /** Sessions on the server, at most. Default: 1, so that clients share what they leave in it. */
+  /**
+   * The maximum number of sessions on the PostgreSQL server. Default: 1, so that each client sees the session state
+   * that other clients leave behind.
+   */
   readonly sessionsMax?: number
 }
 
-/** Starts PgBouncer. Clients are let in under any name, without a password. */
+/** Starts PgBouncer. It accepts any user name, and requires no password. */
 export function startPgbouncer(options: PgbouncerServerOptions): Promise<Server> {
   const { postgresUrl, mode = 'transaction', sessionsMax = 1 } = options
   const { hostname, port: serverPort, pathname, username } = new URL(postgresUrl)

@@ -1,13 +1,13 @@
-/** Prometheus, for a test of rules against real nodes. */
+/** Runs Prometheus, to test Prometheus rules against real nodes. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { programPath } from '../binaries.ts'
 import { type Server, startServer } from '../server-process.ts'
 
 export interface PrometheusServerOptions {
-  /** The text of a file of rules. */
+  /** The contents of a Prometheus rule file. */
   readonly rules: string
-  /** What it scrapes, as `host:port`, in one job. */
+  /** The addresses that Prometheus scrapes, as `host:port`. They all belong to one job. */
   readonly targets: readonly string[]
   readonly scrapeMs: number
   readonly scrapeTimeoutMs: number
@@ -25,7 +25,7 @@ export function startPrometheus({ rules, targets, scrapeMs, scrapeTimeoutMs }: P
         scrape_configs: [{ job_name: 'headrace', static_configs: [{ targets }] }],
       }
       writeFileSync(join(directory, 'rules.yml'), rules)
-      // JSON is YAML.
+      // JSON is valid YAML, so no YAML library is needed.
       writeFileSync(join(directory, 'prometheus.yml'), JSON.stringify(settings))
       const args = ['--config.file=prometheus.yml', '--storage.tsdb.path=data', `--web.listen-address=127.0.0.1:${port}`]
       return { program: programPath('prometheus'), args }

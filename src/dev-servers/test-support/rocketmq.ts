@@ -1,7 +1,9 @@
 /**
- * RocketMQ of its own for a test: a broker with its proxy in one process, which is killed and paused,
- * and a name server beside it. The proxy and the port for replicas cannot be told to listen on
- * the loopback address alone. So the proxy asks for a secret, which is new for each name server.
+ * Starts a private RocketMQ for a test. The broker and its proxy run in one process, which the test can kill and pause.
+ * The name server runs in a second process.
+ *
+ * The proxy and the replication port cannot be configured to listen only on the loopback address. The proxy therefore
+ * requires a secret, which is generated for each name server.
  */
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -23,26 +25,26 @@ const stopTimeoutMs = 120_000
 const adminMsMax = 30_000
 const proxyReady = /rocketmq-proxy startup successfully/
 const accessKey = 'key-of-tests'
-/** Codes of RocketMQ's own protocol. */
+/** The request codes of RocketMQ's native protocol. */
 const requestCodes = { updateTopic: 17, updateSettings: 25, route: 105, updateGroup: 200 }
 
 export interface RocketmqServer extends Server {
-  /** The port of the name server, and the secret of the url. */
+  /** The port of the name server, and the secret that the connection URL contains. */
   readonly cluster: { readonly port: number; readonly secret: string }
-  /** Clients can make neither. Default: ordered, with 4 queues. */
+  /** Creates a topic, because RocketMQ clients cannot create topics or consumer groups. Default: a FIFO topic with 4 queues. */
   makeTopic(name: string, options?: { readonly type?: 'FIFO' | 'NORMAL' | undefined; readonly queues?: number | undefined }): Promise<void>
-  /** Default: ordered, with a million retries. */
+  /** Creates a consumer group. Default: ordered delivery, with a million retries. */
   makeGroup(name: string, options?: { readonly isOrdered?: boolean | undefined; readonly retries?: number | undefined }): Promise<void>
 }
 
 export interface RocketmqServerOptions {
-  /** Paths of PEM files. The proxy takes TLS and plain text at one port. */
+  /** The paths of the PEM files for TLS. The proxy accepts both TLS and plain text on the same port. */
   readonly tls?: { readonly certificate: string; readonly key: string } | undefined
-  /** Joins the name server of that broker, as 127.0.0.2. */
+  /** An existing broker. If set, the new broker registers with the same name server, under the address 127.0.0.2. */
   readonly clusterPeer?: RocketmqServer | undefined
 }
 
-/** Null when RocketMQ can run here; else what is missing. */
+/** Returns null if RocketMQ can run on this machine, and otherwise a description of the missing requirement. */
 export const rocketmqMissing = (): string | null => javaMissing(rocketmqArtifacts)
 
 export async function startRocketmq({ tls, clusterPeer }: RocketmqServerOptions = {}): Promise<RocketmqServer> {
@@ -74,7 +76,11 @@ export async function startRocketmq({ tls, clusterPeer }: RocketmqServerOptions 
     await nameServer?.stop()
     throw error
   }
-  /** A broker that starts quickly misses its name server, and tries again only after 10 seconds, or when its permission is set. */
+  /**
+   * Waits until the name server lists the topic for this broker. A broker that starts quickly can fail to reach its
+   * name server. It registers again only after 10 seconds, or when its permission is set, so this function sets the
+   * permission.
+   */
   const register = async (topic: string): Promise<void> => {
     for (const deadline = performance.now() + adminMsMax; performance.now() < deadline; await pause(50)) {
       const route = await sendAdminRequest('127.0.0.1', cluster.port, requestCodes.route, { topic }).catch(() => '')
@@ -96,7 +102,7 @@ export async function startRocketmq({ tls, clusterPeer }: RocketmqServerOptions 
       const group = { groupName, consumeMessageOrderly: isOrdered, retryMaxTimes: retries }
       await sendAdminRequest(host, ports.broker, requestCodes.updateGroup, {}, JSON.stringify(group))
     },
-    // A gentle end takes seconds, and its data is removed.
+    // Kill the processes, because a graceful shutdown takes seconds and the data is deleted anyway.
     async stop() {
       await Promise.all([broker.kill(), nameServer?.kill()])
       await Promise.all([stopBroker(), nameServer?.stop()])
@@ -104,7 +110,7 @@ export async function startRocketmq({ tls, clusterPeer }: RocketmqServerOptions 
   })
 }
 
-/** A proxy in a process of its own, for all brokers of the name server. */
+/** Starts a RocketMQ proxy in a separate process. The proxy serves all brokers that are registered with the name server. */
 export async function startRocketmqProxy({ cluster }: RocketmqServer): Promise<Server> {
   const [jars, remotingPort] = [await classPath(rocketmqArtifacts), await freePort()]
   return startServer({
@@ -141,7 +147,7 @@ function startNameServer(jars: string): Promise<Server> {
   })
 }
 
-/** Its logs are in `logs/rocketmqlogs` of the folder. */
+/** Returns the Java command that runs a RocketMQ component. The component writes its logs to `logs/rocketmqlogs` in `directory`. */
 function javaCommand(jars: string, directory: string, component: string, args: readonly string[]): { program: string; args: string[] } {
   const homes = ['user.home', 'rocketmq.home.dir', 'java.io.tmpdir'].map((name) => `-D${name}=${directory}`)
   const opens = ['java.nio', 'sun.nio.ch', 'jdk.internal.ref'].map((name) => `--add-opens=java.base/${name}=ALL-UNNAMED`)
@@ -167,7 +173,7 @@ function brokerSettings(directory: string, host: string, ports: Ports, secret: s
     mappedFileSizeConsumeQueue: 200_000,
     maxHashSlotNum: 50_000,
     maxIndexNum: 200_000,
-    // A busy machine stands still for longer than a broker waits before it calls itself busy.
+    // A heavily loaded machine can pause for longer than the default timeouts after which a broker reports that it is busy.
     brokerFastFailureEnable: false,
     osPageCacheBusyTimeOutMills: 30_000,
     autoCreateTopicEnable: false,
@@ -184,7 +190,7 @@ function proxySettings(port: number, remotingPort: number, tls: RocketmqServerOp
     remotingListenPort: remotingPort,
     grpcShutdownTimeSeconds: 1,
     minInvisibleTimeMillsForRecv: 1_000,
-    // It remembers that a topic was missing, as after a restart.
+    // The proxy also caches that a topic is missing, for example after a restart, so refresh the cache often.
     topicRouteServiceCacheRefreshSeconds: 1,
     authenticationEnabled: true,
     authenticationMetadataProvider: 'org.apache.rocketmq.proxy.auth.ProxyAuthenticationMetadataProvider',
@@ -192,7 +198,7 @@ function proxySettings(port: number, remotingPort: number, tls: RocketmqServerOp
   }
 }
 
-/** A broker also listens two ports below its own. */
+/** Returns a free port for a broker. A broker also listens on its port minus 2, so that port must be free too. */
 async function freeBrokerPort(attemptsLeft = 20): Promise<number> {
   const port = await freePort()
   const probe = createServer().listen({ port: port - 2, host: '127.0.0.1' })
@@ -206,7 +212,10 @@ async function freeBrokerPort(attemptsLeft = 20): Promise<number> {
   return port
 }
 
-/** One request as `mqadmin` sends it, which would take seconds to start: two lengths, a header of JSON, a body. */
+/**
+ * Sends one admin request in the same format as `mqadmin`, which would take seconds to start. A request consists of two
+ * length fields, a JSON header and a body.
+ */
 async function sendAdminRequest(host: string, port: number, code: number, extFields: object, body = ''): Promise<string> {
   const header = Buffer.from(JSON.stringify({ code, language: 'JAVA', version: 0, opaque: 1, flag: 0, extFields }))
   const bodyBytes = Buffer.from(body)

@@ -1,4 +1,4 @@
-/** Real servers for tests: started on free ports in temporary folders, gone afterwards. */
+/** Starts real servers for tests. Each server uses a free port and a temporary folder, and is removed afterwards. */
 export { programMissing, type ServerKind, serverMissing, skipped } from '../binaries.ts'
 export { kafkaMissing, startKafka, startKafkaCluster } from '../kafka.ts'
 export { type EtcdCluster, etcdctl, startEtcd, startEtcdCluster } from './etcd.ts'

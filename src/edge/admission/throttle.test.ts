@@ -5,7 +5,10 @@ import { Throttle } from './throttle.ts'
 
 const slow = new HeadraceError('queue-slow', 'Too many.', { retryAfterMs: 1_000 })
 
-/** An edge before an owner that lets 100 commands wait and takes some of them each 10 ms, on a clock that the test moves. */
+/**
+ * Simulates an edge and its owner on a fake clock. The owner queues at most 100 commands, and accepts some of the
+ * queued commands every 10 ms.
+ */
 function edge() {
   let now = 0
   let taken = 0
@@ -16,7 +19,11 @@ function edge() {
   return {
     throttle,
     registry,
-    /** Each 10 ms these tenants send a command each, and the owner takes so many. Returns how many it saw and took meanwhile, and of whom. */
+    /**
+     * Runs the simulation for `ms` milliseconds. Every 10 ms, each entry of `tenants` sends one command, and the owner
+     * accepts up to `takes` commands. Returns how many commands the owner received (`seen`) and accepted (`taken`), and
+     * the accepted count per tenant (`of`).
+     */
     offer(tenants: (step: number) => readonly string[], takes: number, ms: number) {
       const before = { seen, taken }
       const of = new Map<string, number>()
@@ -31,7 +38,7 @@ function edge() {
           seen += 1
           waiting.push(tenant)
           if (waiting.length <= 100) continue
-          // As the owner does: the greedy one gives way.
+          // Like the real owner, refuse a command of the tenant that sends the most when the queue is full.
           const greedy = waiting.lastIndexOf('greedy')
           for (const refused of waiting.splice(greedy, 1)) throttle.recordResult('buy', refused, slow)
         }
@@ -107,7 +114,8 @@ describe('an edge before an owner that refuses', () => {
     expect(refused(rate)).toBe('rate-limited')
     for (let sent = 0; sent < 150; sent++) expect(refused(rate, 'buy', 'b')).toBeUndefined()
     expect(refused(rate, 'look')).toBeUndefined()
-    // One tenant is refused: the others have time to show that they are not the ones.
+    // After one tenant is refused, the other tenants share an initial credit of 100 commands. They are throttled only when that
+    // credit is used up.
     expect(refused(slow, 'buy', 'b')).toBeUndefined()
     for (let user = 0; user < 100; user++) throttle.checkRefusal('buy', `user-${user}`)
     expect(refused(slow, 'buy', 'b')).toBe('queue-slow')

@@ -2,7 +2,10 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { LineSplitter } from './line-splitter.ts'
 
-/** All lines of the bytes, cut at the given places; '!' stands for one that is too long. */
+/**
+ * Feeds `bytes` to a splitter in chunks that end at the offsets in `cuts`, and returns all lines. A line that is too
+ * long is returned as '!'.
+ */
 function split(bytes: Buffer, cuts: readonly number[], max: number, trimmed = false): string[] {
   const splitter = new LineSplitter(max)
   const lines: string[] = []

@@ -1,4 +1,7 @@
-/** What the client writes into an address, an edge reads as the same input; and what strangers write is refused by name. */
+/**
+ * Tests how a query's input is read from a URL. The edge must read exactly the input that the client wrote, and must
+ * refuse malformed parameters with a specific error code.
+ */
 import { parse } from 'node:querystring'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'

@@ -8,7 +8,7 @@ afterEach(() => void vi.useRealTimers())
 
 const ready: Readiness = { state: 'ready', reason: null }
 
-/** An owner in another process, which has answered and hangs from now on. */
+/** Sets up a readiness check for an owner in another process. The owner responds once, and then hangs until `back` is resolved. */
 async function hanging(timeoutMs: number) {
   let disk = Promise.resolve()
   const link = { operations: { readiness: () => disk.then(() => ready) } } as Link
@@ -16,7 +16,10 @@ async function hanging(timeoutMs: number) {
   await readiness.check()
   const back = deferred<void>()
   disk = back.promise
-  /** What a check hears within so many milliseconds. */
+  /**
+   * Starts a readiness check and advances the clock by `ms`. Returns the check's result, its error message, or
+   * 'nothing' if the check is still pending.
+   */
   const check = async (ms: number): Promise<unknown> => {
     let result: unknown = 'nothing'
     readiness.check().then(

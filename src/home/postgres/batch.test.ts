@@ -1,4 +1,7 @@
-/** How often a batch waits for PostgreSQL, and what holds where it does not wait. */
+/**
+ * Tests how many round trips to PostgreSQL a batch needs, and that the batch stays correct when it sends a statement
+ * without waiting for the response.
+ */
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { PostgresConnection } from '../../connections/postgres/connection.ts'
@@ -12,7 +15,7 @@ import { behindProxy, opened, store } from './test-support/homes.ts'
 
 const missing = serverMissing('postgres')
 
-/** Sees each message before it is sent, and may change it. */
+/** Calls `see` with each message before the message is sent to PostgreSQL. `see` may change the statements of the message. */
 function onMessage(see: (parts: readonly PipelineStatement[], connection: PostgresConnection) => readonly PipelineStatement[]): void {
   const { sendPipeline } = PostgresConnection.prototype
   const spy = vi.spyOn(PostgresConnection.prototype, 'sendPipeline').mockImplementation(function (
@@ -25,7 +28,10 @@ function onMessage(see: (parts: readonly PipelineStatement[], connection: Postgr
   onTestFinished(() => spy.mockRestore())
 }
 
-/** Of a batch with a new id, on tables that are known. A message that follows one without an answer shares its round trip. */
+/**
+ * Counts the round trips of a batch with a new id, after an earlier batch has loaded the table definitions. A message
+ * that is sent while another message is pending shares that message's round trip.
+ */
 async function roundTrips(work: (batch: Batch, database: Database, id: string) => Promise<unknown>): Promise<number> {
   const home = await opened((await store()).open())
   let own: PostgresConnection | null = null

@@ -1,4 +1,4 @@
-/** Nodes that share a home in PostgreSQL, below the app. */
+/** Tests several nodes that share a home in PostgreSQL. The tests use the home directly, without an app. */
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
@@ -16,7 +16,7 @@ import { shareHome } from '../open.ts'
 const missing = serverMissing('postgres')
 const about: NodeInfo = { host: '127.0.0.1', port: 1, url: null, version: '0', commands: [], seen: 0, fit: true }
 
-/** The options of a new home, which nobody owns yet. */
+/** Creates a migrated home that has no owner yet, and returns its options. */
 async function newHome(url?: string): Promise<HomeOptions> {
   const options = homeAt(url ?? (await newDatabase('postgres')))
   const participant = await (options.databases[0] as ParticipantHandle).connect()
@@ -31,7 +31,7 @@ function homeAt(url: string): HomeOptions {
     dataDir: '.',
     databases: [postgres('stock', { url })],
     home: 'stock',
-    // Longer than the test may last: home answers, so there is nothing to wait for.
+    // This is longer than the test's timeout. Home is available, so no call should wait for it.
     databaseWaitMs: 3_600_000,
     statementTimeoutMs: 30_000,
     outcomeRetentionMs: 60_000,
@@ -54,7 +54,7 @@ async function behindProxy(direct: string): Promise<{ readonly proxy: TcpProxy; 
   return { proxy, url: url.href }
 }
 
-/** Speaks to home past Headrace. */
+/** Opens a direct connection to the home database, bypassing Headrace. */
 async function connected(url: string): Promise<pg.Client> {
   const admin = new pg.Client(url)
   onTestFinished(() => admin.end())
@@ -62,10 +62,10 @@ async function connected(url: string): Promise<pg.Client> {
   return admin
 }
 
-/** Who waits for a lock of anybody. */
+/** Selects the sessions in this database that are waiting for any lock. */
 const waiting = `select 1 from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`
 
-/** Whoever takes home waits with its commit until \`goOn\`. */
+/** Blocks the commit of any node that takes over home, until `goOn` is called. */
 async function holdTaking(admin: pg.Client): Promise<{ goOn(): Promise<unknown> }> {
   await admin.query(`
     create function hold_taking() returns trigger language plpgsql as $$ begin perform pg_advisory_xact_lock(1); return null; end $$;
@@ -75,7 +75,10 @@ async function holdTaking(admin: pg.Client): Promise<{ goOn(): Promise<unknown> 
   return { goOn: () => admin.query('select pg_advisory_unlock(1)') }
 }
 
-/** Two nodes that have joined a new home: each opens it as it is now. */
+/**
+ * Joins two nodes to a new home. Returns one function per node, which opens home based on the cluster state that the
+ * node saw after joining.
+ */
 async function twoNodes(): Promise<(() => Promise<Home>)[]> {
   const options = await newHome()
   const nodes = [await joined(options, 'a'), await joined(options, 'b')]
@@ -135,7 +138,7 @@ describe.skipIf(missing !== null)(`an owner that comes back while another node t
   })
 })
 
-/** Whoever waits for a lock of the session that asks. */
+/** Selects the lock requests that are blocked by the session that runs this query. */
 const waits = 'select 1 from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))'
 
 describe.skipIf(missing !== null)(`a node that stands still while it takes home${skipSuffix(missing)}`, () => {
@@ -170,7 +173,7 @@ describe.skipIf(missing !== null)(`a node that stands still while it takes home$
     await expect.poll(async () => (await admin.query(waits)).rows).toHaveLength(1)
     proxy.hold()
     await admin.query('commit')
-    // The server ends the session after a second.
+    // The server terminates the paused node's session after one second.
     await expect.poll(async () => (await admin.query(begun)).rows).toHaveLength(0)
     proxy.heal()
     await (await taking).close()
@@ -227,7 +230,7 @@ describe.skipIf(missing !== null)(`an owner that has lost its session${skipSuffi
     const home = await owner.open(options, await owner.heartbeat(about))
     onTestFinished(() => home.close())
     const [admin, observer] = [await connected(url), await connected(url)]
-    // Other tests use this server as well.
+    // Restrict the statement to this database, because other tests use the same server.
     const here = '(select oid from pg_database where datname = current_database())'
     await admin.query(
       `select pg_terminate_backend(pid) from pg_locks where locktype = 'advisory' and mode = 'ExclusiveLock' and database = ${here}`,
@@ -254,13 +257,13 @@ describe.skipIf(missing !== null)(`an owner after a failover that lost its last 
     expect((await owner.invalidatedSince(seen)).keys).toEqual([])
     await (await connected(url)).query('update headrace.headrace_home set batch = batch - 1')
     expect((await owner.invalidatedSince(seen)).keys).toBeNull()
-    // The cache could not be emptied, and asks as before.
+    // Simulate a cache that failed to clear itself, and therefore repeats its previous query.
     const lost = await owner.invalidatedSince(seen)
     expect(lost.keys).toBeNull()
     const next = await owner.invalidatedSince(lost.seen)
     expect(next.keys).toEqual([])
     expect((await owner.invalidatedSince(next.seen)).keys).toEqual([])
-    // What was cached after that question may be of batches that this server never had.
+    // Results that were cached after a check against the previous server may come from batches that the current server never received.
     expect((await owner.invalidatedSince({ ...next.seen, server: 'the one before' })).keys).toBeNull()
   })
 })

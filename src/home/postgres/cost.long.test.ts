@@ -1,4 +1,7 @@
-/** A statement about what waits costs what it touches, whatever else waits and whatever the planner believes. Counted in rows. */
+/**
+ * Tests that the cost of a statement on the backlog tables depends only on the rows that it needs, not on the size of
+ * the backlog or on the planner's statistics. The cost is measured in rows read.
+ */
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
@@ -10,7 +13,10 @@ import * as sql from './statements.ts'
 
 const missing = serverMissing('postgres')
 const backlog = 20_000
-/** Of one statement. A walk over a backlog, or over one of its ten long keys, reads more. */
+/**
+ * The most rows that one statement may read. A scan of the whole backlog, or of one of the ten keys with many commands,
+ * exceeds this limit.
+ */
 const rowsMax = 200
 const tables = ['command', 'blocked_key', 'dead_letter', 'event'].map((name) => `headrace.headrace_${name}`)
 const analyze = `analyze ${tables.join(', ')}`
@@ -58,7 +64,10 @@ async function open() {
   const run = async (text: string) => (await client.query(text)).rows
   for (const table of tables) await run(`alter table ${table} set (autovacuum_enabled = off)`)
 
-  /** Half of the commands are behind ten keys, one after the other, and the others have a key each. */
+  /**
+   * Fills the backlog tables. The first half of the commands belongs to ten keys, in consecutive runs. Every other
+   * command has a separate key.
+   */
   const fill = (rows = backlog, { parked = true, blocks = true } = {}) =>
     run(`insert into headrace.headrace_command select i, 'id-' || i,
       to_json(case when i <= ${backlog / 2} then 'long-' || (i - 1) / ${backlog / 20} else 'short-' || i end)::text, ${parked}, '', 1, '{}'
@@ -68,7 +77,10 @@ async function open() {
     insert into headrace.headrace_event select i, '{"topic":"t"}' from generate_series(1, ${rows}) i`)
   const empty = () => run(tables.map((table) => `delete from ${table}`).join(';'))
 
-  /** The statements that cost too much. Those that a connection keeps are kept here, too. */
+  /**
+   * Runs every statement, and returns those that read too many rows. Statements that a real connection would cache as
+   * prepared statements are prepared here too.
+   */
   async function use(): Promise<string[]> {
     const costly: string[] = []
     for (const [call, parts] of Object.entries(calls)) {
@@ -84,7 +96,7 @@ async function open() {
     return costly
   }
 
-  /** What the planner expects each call to cost. */
+  /** Returns the planner's estimated cost of each statement. */
   async function estimates(): Promise<number[]> {
     const costs: number[] = []
     for (const { text, values } of Object.values(calls).flat())

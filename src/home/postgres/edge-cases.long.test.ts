@@ -1,4 +1,7 @@
-/** All that a home promises, where PostgreSQL is not as usual: behind PgBouncer in transaction mode, with serializable transactions, or silent. */
+/**
+ * Tests that home keeps its guarantees in unusual PostgreSQL setups: behind PgBouncer in transaction mode, with
+ * serializable transactions, and with a server that stops responding.
+ */
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { sampledSuite } from '../../../test/support/sampled-suite.ts'

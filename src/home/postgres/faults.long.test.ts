@@ -1,4 +1,7 @@
-/** What a home in PostgreSQL must stand: other owners, lost answers, ended sessions, a server that went back in time. */
+/**
+ * Tests the faults that a home in PostgreSQL must survive: competing owners, lost responses, terminated sessions, and a
+ * server that has reverted to an earlier state.
+ */
 import pg from 'pg'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
@@ -16,7 +19,7 @@ import { initialRotation } from './table-rotation.ts'
 
 const missing = serverMissing('postgres')
 
-/** One command, decided, with a row; resolves when it is true. */
+/** Commits a batch with one command that inserts one row. Resolves when the batch has committed. */
 async function put(home: Home, number: number): Promise<void> {
   const batch = await home.begin(['left'], [`id-${number}`])
   try {
@@ -49,7 +52,7 @@ describe.skipIf(missing !== null)(`an owner that another one has followed${skipS
     })
     for (const write of [() => first.append([entryOf(3)]), () => first.recordAttempt(1), () => first.probe(), () => put(first, 4)])
       expect(await codeOf(write())).toBe('fenced')
-    // By this an owner without commands hears of it.
+    // An idle owner learns that it has been replaced when it tries to delete expired outcomes.
     expect(await codeOf(first.prune())).toBe('fenced')
     expect(await at.sql('select note from item')).toEqual([{ note: 'new' }])
   })
@@ -149,7 +152,7 @@ describe.skipIf(missing !== null)(`a commit whose answer is lost${skipSuffix(mis
     onTestFinished(() => admin.end())
     const epoch = async (): Promise<number> => Number((await at.sql('select epoch from headrace.headrace_home'))[0]?.['epoch'])
     const waits = `select 1 from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`
-    /** The code that a call ends with when home raises the epoch for it, and the answer is lost. */
+    /** Runs a call that makes home raise the epoch, drops the response to that update, and returns the call's error code. */
     const codeWithLostResponse = async (call: () => Promise<unknown>): Promise<string> => {
       const before = await epoch()
       await admin.query('begin; select 1 from headrace.headrace_home for update')
@@ -165,7 +168,7 @@ describe.skipIf(missing !== null)(`a commit whose answer is lost${skipSuffix(mis
     const batch = await home.begin(['left'], [])
     await batch.database('left').insertMany('item', [{ id: 'lost', n: 1, note: null }])
     proxy.drop()
-    // When home answers over a new connection, the batch knows that its own is lost.
+    // Once home has responded on a new connection, the batch has noticed that its own connection is lost.
     await home.deadLetter(1)
     expect(await codeWithLostResponse(() => batch.commit(recordOf({ outcomes: [outcomeOf(entryOf(1))] })))).toBe('engine-unavailable')
     expect(await codeWithLostResponse(() => put(home, 2))).toBe('engine-unavailable')
@@ -189,7 +192,7 @@ describe.skipIf(missing !== null)(`a commit whose answer is lost${skipSuffix(mis
           `select pg_terminate_backend(pid) from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()`,
         )
         await new Promise((resolve) => setTimeout(resolve, pauseMs))
-        // On a busy machine a batch takes longer than that: some must come through.
+        // On a busy machine a batch can take longer than the pause. Lengthen the pause until a batch succeeds.
         pauseMs = done.length > before ? 50 : pauseMs * 1.5
       }
     })()
@@ -209,7 +212,7 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${skipSuffix(missing)}`, 
     const at = await store()
     const home = await opened(at.open())
     for (const number of [1, 2, 3]) await put(home, number)
-    // As a standby that was two batches behind.
+    // Simulate a failover to a standby server that was two batches behind.
     await at.sql(
       `update headrace.headrace_home set batch = batch - 2; delete from item where n > 1; delete from headrace.headrace_outcome_3 where position > 1`,
     )
@@ -266,7 +269,7 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${skipSuffix(missing)}`, 
   it('finds its own row by the index when a long reader has left it behind empty pages', async () => {
     const at = await store()
     await (await at.open()).close()
-    // No version of the row can be removed meanwhile, as beside a reader.
+    // No old version of the row can be removed during this transaction, which has the same effect as a long-running reader.
     await at.sql('do $$ begin for n in 1..4000 loop update headrace.headrace_home set batch = n; end loop; end $$')
     await at.sql('vacuum analyze headrace.headrace_home')
     const client = new pg.Client(at.url)

@@ -1,6 +1,6 @@
 /**
- * A commit of which the server has got all but the end: the way there was lost in
- * the middle of the message. The server keeps the session, which has locked home.
+ * Tests a commit that the server receives only in part, because the network fails just before the end of the message.
+ * The server keeps the session open, and that session holds a lock on home.
  */
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
@@ -16,10 +16,13 @@ import { shareHome } from '../open.ts'
 import { type DatabaseStore, opened, store } from './test-support/homes.ts'
 
 const missing = serverMissing('postgres')
-/** The bytes of Execute, for COMMIT, and of Sync. */
+/** The size in bytes of the last two protocol messages: Execute for the COMMIT, and Sync. */
 const endBytes = 15
 
-/** A way to the server that ends for one connection, or for all of them, in the middle of the message that has this text. */
+/**
+ * Starts a proxy that cuts off the end of the first message containing the text given to `breakAt`. After that, the
+ * proxy forwards nothing on that connection, or on any connection if `all` is true.
+ */
 async function truncatingProxy(at: DatabaseStore, all: boolean) {
   let text: string | null = null
   let isBroken = false
@@ -50,7 +53,7 @@ async function truncatingProxy(at: DatabaseStore, all: boolean) {
     breakAt(where: string) {
       text = where
     },
-    /** Resolves when the server waits for the rest. */
+    /** Resolves when the message has been cut off, so that the server is waiting for the rest. */
     broken: () => expect.poll(() => isBroken, { interval: 5 }).toBe(true),
   }
 }

@@ -7,6 +7,6 @@ import { newStore } from './test-support/homes.ts'
 const missing = serverMissing('postgres')
 
 describe.skipIf(missing !== null)(`home in PostgreSQL${skipSuffix(missing)}`, () => {
-  // Each case has its own database, and mostly waits for the server.
+  // The tests run concurrently, because each test has its own database and spends most of its time waiting for the server.
   homeConformance({ describe, it: it.concurrent }, 'one PostgreSQL database', { databases: ['left'], create: () => newStore() })
 })

@@ -6,7 +6,7 @@ import { nextOwnerName } from './cluster-statements.ts'
 
 const clusterState = (server: string, batch: number): ClusterState => ({ server, batch, ownership: null, secret: '', nodes: [] })
 
-/** As home is after it was taken on each of these servers, at that batch. */
+/** Returns the ownership record after home was taken over on each of the given servers in turn, at the given batch number. */
 function takenOn(servers: Record<string, number>): ClusterState['ownership'] {
   let ownership: ClusterState['ownership'] = null
   for (const [server, batch] of Object.entries(servers)) {

@@ -1,4 +1,4 @@
-/** Where a home in PostgreSQL keeps its outcomes, how it finds them, and how it forgets them. */
+/** Tests how a home in PostgreSQL stores, finds and expires outcomes. */
 import pg from 'pg'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
@@ -21,7 +21,8 @@ import { serializeRotation, type TableRotation, parseRotation } from './table-ro
 const missing = serverMissing('postgres')
 const minute = { outcomeRetentionMs: 60_000 }
 
-// An owner looks for pages to write once a second. Here that second passes when a test says so.
+// Once per second, an owner checks whether it has pages of id fingerprints to write. The tests fake that timer, and advance it
+// with `startPaging`.
 beforeEach(() => {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
   return () => void vi.useRealTimers()
@@ -31,7 +32,7 @@ const startPaging = () => vi.advanceTimersByTime(1_000)
 const turnsOf = async (at: DatabaseStore): Promise<TableRotation> =>
   parseRotation(String((await at.sql('select turns from headrace.headrace_home'))[0]?.['turns']))
 
-/** While no home is open. */
+/** Changes the stored state of the table rotation. Call this only while home is closed. */
 async function changeTurns(at: DatabaseStore, change: (turns: TableRotation) => TableRotation): Promise<void> {
   await at.sql(`update headrace.headrace_home set turns = '${serializeRotation(change(await turnsOf(at)))}'`)
 }
@@ -49,7 +50,7 @@ async function once<T>(at: DatabaseStore, use: (home: Home) => Promise<T>): Prom
 const endSegment = (at: DatabaseStore) =>
   changeTurns(at, (turns) => ({ ...turns, tables: turns.tables.map((turn) => ({ ...turn, inLast: 2 ** 20 })) }))
 
-/** Until so many segments have all their pages of ids. */
+/** Waits until the fingerprint pages of the given number of index segments are completely written. */
 const untilPaged = (at: DatabaseStore, segments: number) =>
   expect
     .poll(() => {
@@ -58,10 +59,10 @@ const untilPaged = (at: DatabaseStore, segments: number) =>
     })
     .toHaveLength(segments)
 
-/** Has an owner write the pages of so many segments. */
+/** Opens home until the owner has written the fingerprint pages of the given number of index segments. */
 const paged = (at: DatabaseStore, segments: number) => once(at, () => untilPaged(at, segments))
 
-/** 600 outcomes in each of three segments: two of the first table, one of the second. */
+/** Writes 600 outcomes to each of three index segments: two segments of the first table, and one of the second table. Returns their ids. */
 async function inThreeSegments(at: DatabaseStore): Promise<string[]> {
   const ids = await once(at, (home) => fill(home, 1, 600))
   await endSegment(at)
@@ -79,7 +80,10 @@ async function connected(at: DatabaseStore, text: string): Promise<pg.Client> {
   return client
 }
 
-/** The outcomes as a new owner has them before it has read any, and the messages that it sends. */
+/**
+ * Returns the outcome store of a new owner that has not loaded any fingerprints yet, and a counter of the messages that
+ * the store sends to the server.
+ */
 async function unread(at: DatabaseStore) {
   const participant = (await postgres('left', { url: at.url }).connect()) as PostgresParticipant
   onTestFinished(() => participant.close())
@@ -96,7 +100,7 @@ async function unread(at: DatabaseStore) {
   return { outcomes, ask: runQuery, sent, reader }
 }
 
-/** How many of these ids a new owner finds once it has read them. */
+/** Returns how many of the given ids a new owner finds after it has loaded the fingerprints. */
 async function foundAfterReading(at: DatabaseStore, ids: readonly string[]): Promise<number> {
   const { outcomes, ask: runQuery, reader } = await unread(at)
   await outcomes.load(reader(), async () => {})
@@ -366,7 +370,7 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${skipSuffix(missing)}`
     const home = await opened(at.open(minute))
     const reader = await connected(at, 'begin; select from headrace.headrace_outcome_3')
     expect(await home.prune()).toBe(10)
-    // As a worker of pg_dump --jobs does, which fails behind a lock that is waited for.
+    // Lock the table as a worker of `pg_dump --jobs` does. Such a worker fails if another session is queued for a conflicting lock.
     const worker = await connected(at, '')
     let isPruned = false
     void home.prune().then(() => (isPruned = true))

@@ -18,7 +18,7 @@ import { sharePostgresHome } from './cluster.ts'
 
 const missing = serverMissing('postgres')
 
-/** What a release does that knows no schema. */
+/** The migration script of an older release that does not support a separate schema for Headrace's tables. */
 const olderMigration = postgresScript(systemTables)
 
 async function database() {
@@ -62,7 +62,7 @@ async function database() {
     problems: (of?: PostgresOptions) => using(async (one) => (await one.check(true)).filter(({ level }) => level !== 'ok'), of),
     schemas: async () =>
       (await sql(`select schemaname from pg_tables where tablename = 'headrace_home' order by 1`)).map((row) => row.schemaname),
-    /** Opens home, and tells how many commits it has had. */
+    /** Opens and closes home, and returns the number of commits that home has had. */
     async visit(of?: PostgresOptions, app?: string): Promise<number> {
       const home = await open(of, app)
       await home.close()
@@ -94,7 +94,7 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
 
   it('stays with the app that has claimed it, also where it is no home', async () => {
     const { using, migrate, move, schemas } = await database()
-    // Not 'shop': another test makes a role of that name on this server.
+    // Do not name the schema 'shop', because another test creates a role with that name on this server.
     const [shop, blog] = [{ headraceSchema: 'store' }, { headraceSchema: 'blog' }]
     await migrate(shop)
     await using((one) => one.decideAbort(claimGidOf('shop'), ['j1']), shop)

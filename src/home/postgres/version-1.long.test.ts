@@ -1,4 +1,4 @@
-/** A home in PostgreSQL with the tables of 0.2.0. */
+/** Tests a home in PostgreSQL that has version 1 of the tables, as created by release 0.2.0. */
 import { randomUUID } from 'node:crypto'
 import { describe, expect, it } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
@@ -13,13 +13,16 @@ import { type DatabaseStore, opened, store } from './test-support/homes.ts'
 const missing = serverMissing('postgres')
 const version = async (at: DatabaseStore) => Number((await at.sql('select max(value) as value from headrace.headrace_meta'))[0]?.['value'])
 
-/** As a node of that release takes home: each time, it looks at the version first. */
+/** Takes over home as a node of release 0.2.0 does, which checks the version of the tables before every takeover. */
 async function olderTakes(at: DatabaseStore): Promise<void> {
   expect(await at.sql("select value::int from headrace.headrace_meta where name = 'tables'")).toEqual([{ value: 1 }])
   await at.sql(`update headrace.headrace_home set owner = '${randomUUID()}', epoch = epoch + 1`)
 }
 
-/** With the outcomes 1 to 3 in an older table, and 4 to 6 in the current one. 1 and 4 are dead letters. */
+/**
+ * Creates a home of version 1, with outcomes 1 to 3 in an older table and outcomes 4 to 6 in the current table.
+ * Commands 1 and 4 are dead letters.
+ */
 async function ofVersion1(): Promise<DatabaseStore> {
   const at = await store()
   const home = await at.open()
@@ -80,7 +83,7 @@ describe.skipIf(missing !== null)(`a home of version 1${skipSuffix(missing)}`, (
     url.username = account
     await expect(at.openWith({}, { url: url.href })).rejects.toThrow('Run headrace migrate with the account that owns them')
 
-    // Beside a home elsewhere, the database needs no upgrade.
+    // The database needs no upgrade if it is only a participant and home is elsewhere.
     const otherParticipant = await postgres('left', { url: url.href }).connect()
     await (await otherParticipant.begin({ gid: 'one', statementTimeoutMs: 10_000 })).abort()
     expect((await otherParticipant.check()).filter(({ level }) => level === 'error')).toEqual([])

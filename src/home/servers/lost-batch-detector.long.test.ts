@@ -1,4 +1,4 @@
-/** A failover of a real PostgreSQL beside a home in a file, to a standby that is behind. */
+/** Tests the failover of a real PostgreSQL server to a lagging standby server, in an app whose home is a SQLite file. */
 import pg from 'pg'
 import { expect, it, onTestFinished } from 'vitest'
 import { z } from 'zod'
@@ -56,7 +56,7 @@ it.skipIf(serverMissing('postgres') !== null).each(['goes on', 'is idle', 'is st
     const dropped = () =>
       expect.poll(() => queryNumbers(primary.url, 'select count(*) as n from headrace.headrace_branch'), longer).toEqual([0])
 
-    // A restart loses nothing.
+    // First check that a server restart is not reported as a loss of batches.
     await take(3)
     await primary.restart({ hard: true })
     await expect.poll(() => take(1).then(() => 'answered', String), longer).toBe('answered')

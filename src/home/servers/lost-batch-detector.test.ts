@@ -1,4 +1,10 @@
-/** A server beside home that loses batches: what the log names. The server is in memory; lost-batch-detector.long.test.ts has a real failover. */
+/**
+ * Tests what is logged when a database server other than home loses batches. The server is simulated in memory.
+ * lost-batch-detector.long.test.ts tests a real failover.
+ *
+ * Each batch leaves a note in home and a commit marker on the server. The owner later replaces the markers with a
+ * watermark, a single row that covers all of those batches.
+ */
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { collectEvents } from '../../../test/support/apps.ts'
 import { cleanUp, commit, crash, newFolder, openTestHome, RemoteDatabase } from '../../../test/support/server-homes.ts'
@@ -24,7 +30,7 @@ function site() {
     return Object.assign(participant, {
       async marked(gids: readonly string[]) {
         comparisons += 1
-        // It fails for a client that is dead.
+        // This call throws if the test has killed the client.
         await participant.marker('none')
         return gids.filter((gid) => markers.get(gid) === 'committed')
       },
@@ -57,7 +63,10 @@ function site() {
       const before = comparisons
       return expect.poll(() => comparisons, soon).toBeGreaterThanOrEqual(before + times)
     },
-    /** Returns what puts Headrace's tables back as they are now. */
+    /**
+     * Takes a snapshot of Headrace's tables on the server. Returns a function that restores the snapshot, which
+     * simulates a failover to a lagging standby server.
+     */
     standby(): () => void {
       const copies = [markers, decisions, prepared].map((table: Map<string, unknown>) => ({ table, rows: [...table] }))
       return () => {
@@ -71,7 +80,7 @@ function site() {
   }
 }
 
-/** With a home whose first batches are on a standby. */
+/** Opens a home and commits two batches. The returned `failOver` reverts the server to the state after those two batches. */
 async function withStandby() {
   const made = site()
   const dataDir = newFolder()
@@ -199,7 +208,8 @@ test('a start on an old backup that writes nothing leaves no false alarm for the
   await write(home, 5)
   await home.close()
   await (await open(backup)).close()
-  // The backup may have drawn a higher epoch. A second start is above it.
+  // The start on the backup may have taken a higher epoch, which makes the first attempt fail. The second attempt gets an epoch
+  // above the backup's.
   await open(dataDir).catch(() => open(dataDir))
   expect(named()).toMatchObject([{ message: expect.stringMatching(/^Home/) }])
 })

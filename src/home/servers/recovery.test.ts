@@ -1,4 +1,7 @@
-/** The start over databases on servers: what a crash left is ended, and what cannot be worked with is refused. */
+/**
+ * Tests the start of an app that has databases on servers. The start resolves the transactions that a crash left in
+ * doubt, and refuses databases that it cannot use.
+ */
 import { cpSync } from 'node:fs'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import {
@@ -69,7 +72,7 @@ describe('a start after a crash', () => {
     const [dataDir, remotes] = [newFolder(), [new RemoteDatabase('a'), new RemoteDatabase('b')]]
     const crashing = await openTestHome({ dataDir, remotes })
     let copy: string | null = null
-    // Dies when the first of the two is committed.
+    // Simulate a crash after only the first of the two databases has committed.
     const [first, second] = remotes as [RemoteDatabase, RemoteDatabase]
     second.fault = (call) => (call === 'commitPrepared' ? 'lost-before' : null)
     await commit(crashing, remotes, 1)
@@ -170,7 +173,7 @@ describe('a start after a crash', () => {
       'database-claimed',
     )
     const before = attempts
-    // Longer than the longest pause between two questions.
+    // Wait longer than the longest delay between two retries.
     await pause(1_500)
     expect(attempts).toBe(before)
   })

@@ -11,7 +11,7 @@ afterEach(() => void vi.useRealTimers())
 const pass = (ms: number): Promise<unknown> => vi.advanceTimersByTimeAsync(ms)
 const down = new HeadraceError('engine-unavailable', 'It is down.')
 
-/** Each probe hangs until the test settles it, unless `respond` does. */
+/** Creates a monitor with fake probes. Each probe stays pending until `respond` or the test settles it. */
 function monitored(respond: (probe: Deferred<void>) => void = () => {}, hasRecentWrite = () => false) {
   const lifetime = new Lifetime()
   onTestFinished(() => lifetime.end())
@@ -31,7 +31,7 @@ it('retries a suspect server in one loop, and stops at close', async () => {
   const { life: lifetime, monitor, probes } = monitored((probe) => probe.reject(down))
   monitor.markSuspect()
   await pass(10_000)
-  // A pause takes 50 to 100 ms.
+  // The delay between two probes is 50 to 100 ms.
   expect(probes.length).toBeGreaterThan(100)
   expect(probes.length).toBeLessThan(150)
   expect(monitor.healthProbe.reason).toBe('It is down.')

@@ -1,4 +1,7 @@
-/** The commit over databases on servers, at its narrow places: databases in memory fail on demand, beside a real home. */
+/**
+ * Tests the critical steps of a commit that spans home and databases on servers. Home is a real SQLite file. The
+ * servers are in-memory databases that fail on demand.
+ */
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
 import {
   cleanUp,
@@ -23,7 +26,7 @@ import type { DecidingHome, Home } from '../contract.ts'
 import { codeOf } from '../../testing/assertions.ts'
 import { claimGidOf } from '../../databases/sql/database-claim.ts'
 
-/** The ids that the file and each of the servers show. */
+/** Returns the ids that are visible in the SQLite file and on each server. */
 const idsIn = (dataDir: string, remotes: readonly RemoteDatabase[]): unknown[][] => [
   idsInFile(dataDir),
   ...remotes.map((remote) => remote.ids()),
@@ -124,7 +127,7 @@ describe('while a database does not show what is decided', () => {
     remotes[0].fault = () => null
     await visible
     expect(remotes[0].ids()).toEqual(['id-1'])
-    // What proves it is forgotten some time later.
+    // Simulate the later deletion of the markers that prove the commit.
     remotes[0].store.markers.clear()
     await commit(home, remotes, 2)
   })
@@ -310,7 +313,10 @@ describe('a slow statement', () => {
   })
 })
 
-/** The same participant, but for one call of its branches, or the inserts, which run out of time. */
+/**
+ * Changes the participant so that the given method of its branches fails with a timeout. If `part` is 'database',
+ * `insertMany` fails instead.
+ */
 function slowIn(part: keyof Branch, participant: Participant): Participant {
   const slow = async (): Promise<never> => {
     throw new HeadraceError('engine-timeout', 'The test lets time run out.')

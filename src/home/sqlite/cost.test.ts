@@ -1,4 +1,7 @@
-/** A call about what waits costs what it touches: by the plans of SQLite, it walks through nothing that it does not need. */
+/**
+ * Tests that the cost of a call on the backlog tables depends only on the rows that it needs. SQLite's query plans must
+ * show no scan of other rows.
+ */
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { allOf, commitOf, deadLetterOf, entryOf, everything } from '../test-support/harness.ts'
 import { AppFile } from './file.ts'

@@ -1,10 +1,10 @@
-/** Home with as many outcomes as a busy day leaves. */
+/** Tests a SQLite home that holds the outcomes of a busy day. */
 import { expect, test } from 'vitest'
 import { commitOf, entryOf, outcomeOf } from '../test-support/harness.ts'
 import { copyAsIfKilled, newFolder, openOn } from './test-support/homes.ts'
 
 const outcomesOfADay = 1_000_000
-/** Of the processor, since the time on the wall says more about the machine. */
+/** The limit for the start, in milliseconds of CPU time. Wall-clock time would depend too much on the load of the machine. */
 const startCpuMsMax = 1_500
 
 test('a start after a kill with a million outcomes takes a moment, and knows them all', async () => {

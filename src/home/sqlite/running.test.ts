@@ -1,4 +1,7 @@
-/** Home while it runs: beside other programs, over files that are taken away, on a full disk, and through all the time it remembers. */
+/**
+ * Tests a SQLite home while it is open: other programs use its files, its files are deleted, the disk fills up, and
+ * outcomes reach the end of their retention time.
+ */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { cpSync, rmSync, statSync } from 'node:fs'
@@ -21,7 +24,10 @@ function other(dataDir: string, name = 'left'): DatabaseSyncInstance {
   return new DatabaseSync(join(dataDir, `${name}.sqlite`), { timeout: 10_000 })
 }
 
-/** A process that holds the lock of who moves the log: byte 121 of its index (https://www.sqlite.org/walformat.html). */
+/**
+ * Starts a process that holds SQLite's checkpoint lock on the file. The lock is byte 121 of the WAL index
+ * (https://www.sqlite.org/walformat.html).
+ */
 async function movingLogOf(path: string): Promise<ChildProcess> {
   const take = `use Fcntl; open(my $file, '+<', $ARGV[0]) or die; my $lock = pack('ssx4qqi', F_WRLCK, 0, 121, 1, 0);
     fcntl($file, F_SETLK, $lock) or die; $| = 1; print "locked"; sleep`
@@ -66,10 +72,10 @@ describe('another program', () => {
     const unavailable = { code: 'sql-busy', details: { away: 'right' } }
     vi.useFakeTimers({ toFake: ['setTimeout', 'performance'] })
     await Promise.all([expect(put(home, two, 1)).rejects.toMatchObject(unavailable), vi.advanceTimersByTimeAsync(1_500)])
-    // No time passes for these.
+    // The fake clock does not advance for the next two batches, so they must finish without waiting.
     await expect(put(home, two, 2)).rejects.toMatchObject(unavailable)
     await put(home, one, 3)
-    // Later it may be another lock, and a short one.
+    // After a while a batch waits again, because the file may by then have a different, short-lived lock.
     await vi.advanceTimersByTimeAsync(3_000)
     const later = put(home, two, 4)
     await vi.advanceTimersByTimeAsync(30)
@@ -85,13 +91,13 @@ describe('another program', () => {
     const home = await openOn(dataDir, two)
     const program = await movingLogOf(join(dataDir, 'right.sqlite'))
     const batch = await home.begin(two, [])
-    // So much redo that the next batch wants to be rid of it.
+    // Write so much redo that the next batch tries to checkpoint the file and delete the redo.
     await batch.database('right').insertMany('item', [{ id: 'big', n: 0, note: 'x'.repeat(17 * 1024 ** 2) }])
     await batch.commit(recordOf({ position: 1 }))
     await put(home, two, 2)
     program.kill()
     const copy = copyAsIfKilled(dataDir)
-    // A power cut takes the log of the file, which commits without fsync.
+    // Simulate a power cut. The secondary file commits without fsync, so its WAL can be lost.
     rmSync(join(copy, 'right.sqlite-wal'))
     await openOn(copy, two)
     expect(rowsIn(copy, 'right')).toEqual(['big', 'id-2'])
@@ -106,7 +112,7 @@ describe('another program', () => {
     const count = program.prepare('select count(*) as n from item')
     expect(count.get()).toMatchObject({ n: 1 })
     const outcomes = Array.from({ length: 2_000 }, (_, index) => ({ ...outcomeOf(entryOf(index + 2)), body: 'x'.repeat(10_000) }))
-    // More than a log may have.
+    // Write more data than the size limit of the WAL.
     for (let start = 0; start < outcomes.length; start += 100) await commitOf(home, { outcomes: outcomes.slice(start, start + 100) })
     expect(count.get()).toMatchObject({ n: 1 })
     program.exec('commit')
@@ -211,7 +217,7 @@ describe('outcomes expire', () => {
     expect(await home.prune()).toBe(0)
     for (const end of ['closed', 'killed']) {
       vi.advanceTimersByTime(25_000)
-      // The first time is written down with the outcomes, and the second compared with it.
+      // The first `prune` stores the current time with the outcomes. The second `prune` compares the time with that stored value.
       expect(await home.prune(), end).toBe(0)
       vi.setSystemTime(Date.now() + 366 * 86_400_000)
       expect(await home.prune(), end).toBe(0)
@@ -265,7 +271,7 @@ describe.skipIf(why !== null)(`a full disk${skipSuffix(why)}`, () => {
     const dataDir = smallDisk(16 * 1024 ** 2, onTestFinished)
     const home = await openOn(dataDir, two)
     await put(home, two, 1)
-    // Enough for what home keeps of the change, and not for the change itself.
+    // Leave enough free space for the redo in home, but not for the change in the secondary file as well.
     const free = fill(dataDir, 1536 * 1024)
     const batch = await home.begin(two, [])
     await batch.database('right').insertMany('item', [{ id: 'big', n: 2, note: 'x'.repeat(1024 ** 2) }])
@@ -307,7 +313,7 @@ describe.skipIf(why !== null)(`a full disk${skipSuffix(why)}`, () => {
         free()
         await home.probe()
       }
-      // Whatever was decided without room for every file is in all of them soon.
+      // A batch may have committed in home while another file had no space for it. After one more batch, every file must contain it.
       number += 1
       await put(home, names, number)
       done.push(number)

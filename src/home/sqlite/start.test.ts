@@ -1,4 +1,4 @@
-/** A start finds out what is wrong with its files, says so, and then leaves every byte as it was. */
+/** Tests that a start detects problems with the SQLite files, reports them, and leaves every byte of the files unchanged. */
 import { chmodSync, copyFileSync, readdirSync, readFileSync, renameSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
@@ -10,7 +10,7 @@ import { bytesIn, copyAsIfKilled, newFolder, openOn, put, rowsIn, tamper } from 
 const one = ['left'] as const
 const two = ['left', 'right'] as const
 
-/** The start must be refused with this code, and change nothing. */
+/** Asserts that opening home fails with the given error code and message, and changes no file. */
 async function refused(dataDir: string, names: readonly string[], code: string, pattern: RegExp, overrides = {}): Promise<void> {
   const before = bytesIn(dataDir)
   await expect(openOn(dataDir, names, overrides)).rejects.toMatchObject({ code, message: expect.stringMatching(pattern) })
@@ -29,7 +29,7 @@ function damage(path: string, at: number): void {
   writeFileSync(path, bytes)
 }
 
-/** Moves the log of a file into it, as SQLite does when it gets long. */
+/** Checkpoints the file's WAL, as SQLite does when the WAL grows long. */
 function checkpoint(dataDir: string, name: string): void {
   const database = new DatabaseSync(join(dataDir, `${name}.sqlite`))
   database.exec('pragma wal_checkpoint(passive)')
@@ -58,7 +58,7 @@ describe('a start after a kill', () => {
     const dataDir = newFolder()
     const database = new DatabaseSync(join(dataDir, `${name}.sqlite`))
     chmodSync(join(dataDir, `${name}.sqlite`), 0o600)
-    // More than the cache holds, so that pages reach the file before the commit.
+    // Write more than the cache holds, so that pages reach the file before the commit.
     database.exec(`${before}; pragma cache_size = 1; begin; create table half (text); insert into half values (zeroblob(500000))`)
     const copy = copyAsIfKilled(dataDir)
     database.close()
@@ -67,7 +67,10 @@ describe('a start after a kill', () => {
     expect(() => tamper(copy, name, 'select * from half')).toThrow('no such table')
   })
 
-  /** The other file has lost the end of its log, or all of it, as in a power cut: it commits without fsync. */
+  /**
+   * Returns a data directory in which the secondary file lacks its last `lacks` batches, because it lost the end of its
+   * WAL or the whole WAL. A power cut can cause this, because a secondary file commits without fsync.
+   */
   async function behind(lacks: 2 | 3): Promise<string> {
     const dataDir = newFolder()
     const home = await openOn(dataDir, two)
@@ -134,7 +137,7 @@ describe('a start is refused, and changes nothing,', () => {
     checkpoint(dataDir, name)
     const old = join(newFolder(), 'old')
     copyFileSync(join(dataDir, `${name}.sqlite`), old)
-    // The next commits begin the log anew, or are behind what was moved.
+    // The next commits either restart the WAL, or are appended after the checkpointed frames.
     for (let number = 2; number <= 100; number++) await put(home, names, number)
     checkpoint(dataDir, name)
     for (let number = 101; number <= 200; number++) await put(home, names, number)
@@ -143,7 +146,7 @@ describe('a start is refused, and changes nothing,', () => {
     copyFileSync(join(copy, `${name}.sqlite`), good)
     copyFileSync(old, join(copy, `${name}.sqlite`))
     await refused(copy, names, 'data-diverged', /old copy with a newer WAL/)
-    // Nothing is lost by the try: with the good file back, all is there.
+    // The failed start has lost nothing: once the correct file is restored, all rows are present.
     copyFileSync(good, join(copy, `${name}.sqlite`))
     await openOn(copy, names)
     expect(rowsIn(copy, name)).toHaveLength(200)
@@ -248,7 +251,7 @@ describe('a start is refused, and changes nothing,', () => {
     rmSync(join(dataDir, 'left.sqlite.lock'))
     for (const name of readdirSync(dataDir)) chmodSync(join(dataDir, name), 0o644)
     chmodSync(dataDir, 0o555)
-    // Nothing is forbidden to root.
+    // File permissions do not apply to root, so switch to an unprivileged user.
     if (process.getuid?.() === 0) {
       process.seteuid?.(65_534)
       onTestFinished(() => process.seteuid?.(0))
@@ -280,7 +283,10 @@ describe('a start is refused, and changes nothing,', () => {
 })
 
 describe('damage to what home remembers', () => {
-  /** A home with outcomes in pages and after them, a waiting command, a dead letter, an event; closed. */
+  /**
+   * Creates a home with 5,000 outcomes and one waiting command, closes it, and returns its data directory. The ids of
+   * the older outcomes are in fingerprint pages, but the newest ids are not.
+   */
   async function filled(): Promise<string> {
     const dataDir = newFolder()
     const home = await openOn(dataDir, one)
@@ -340,7 +346,7 @@ test.for(['rollback', 'replace', 'ignore'])('what a table does on a conflict doe
   await batch.database('right').deleteIn('item', 'id', ids)
   await batch.database('right').insertMany('item', rows('b'))
   await batch.commit(recordOf({ position: 2 }))
-  // A power cut took the last commit of the file, which does not wait for the disk.
+  // Simulate a power cut that loses the last commit of the secondary file, which commits without fsync.
   const copy = copyAsIfKilled(dataDir)
   for (const end of ['', '-wal']) copyFileSync(join(old, `right.sqlite${end}`), join(copy, `right.sqlite${end}`))
   const again = await openOn(copy, ['left', 'right'], { databases })

@@ -11,9 +11,9 @@ const headerBytes = 32
 const frameBytes = 24 + 4096
 
 let folder: string
-/** A log written by SQLite: `commits` holds the number of frames after each commit. */
+/** The bytes of a WAL that SQLite wrote. `commits` holds the number of frames after each commit. */
 let log: Buffer
-/** The file beside it, to which nothing of the log was moved yet. */
+/** The bytes of the database file that belongs to the WAL, before any checkpoint. */
 let file: Buffer
 let commits: number[]
 
@@ -24,7 +24,7 @@ beforeAll(() => {
   database.exec('pragma wal_autocheckpoint = 0')
   database.exec('create table t (n integer primary key, text text not null)')
   commits = [framesOf(path)]
-  // Commits of one frame and of several.
+  // Write commits of different sizes, some with one frame and some with several.
   for (const rows of [1, 1, 4, 1, 9, 1, 3]) {
     database.exec('begin')
     for (let row = 0; row < rows; row++) database.prepare('insert into t (text) values (?)').run('x'.repeat(3_000))
@@ -43,7 +43,7 @@ function framesOf(path: string): number {
   return (readFileSync(`${path}-wal`).length - headerBytes) / frameBytes
 }
 
-/** What is said of the log with these bytes. */
+/** Returns the report of `examineWal` for a WAL with the given bytes. */
 function examined(bytes: Buffer): ReturnType<typeof examineWal> {
   const path = join(folder, 'examined')
   writeFileSync(path, bytes)
@@ -101,7 +101,8 @@ describe('a write-ahead log', () => {
     const lastBegins = commits.at(-2) as number
     const lastEnds = commits.at(-1) as number
     fc.assert(
-      // Not the size in the frame's header: another byte there makes a commit of a frame that is none.
+      // Skip the first 8 bytes of the frame header, which include the database size. Changing that field would turn an ordinary
+      // frame into a commit frame.
       fc.property(fc.integer({ min: lastBegins, max: lastEnds - 1 }), fc.integer({ min: 8, max: frameBytes - 1 }), (frame, offset) => {
         const report = examined(withByteFlipped(frameStart(frame) + offset))
         expect(report?.commitsAfter).toBeLessThanOrEqual(1)
@@ -200,7 +201,7 @@ describe('a write-ahead log', () => {
     expect(report?.badFrame).toBeNull()
     expect(report?.goodFrames).toBeGreaterThan(0)
     expect(report?.goodFrames).toBeLessThan(before)
-    // Torn behind the fresh start, it is still not damaged.
+    // A WAL that is torn after its restart must not count as damaged either.
     copyFileSync(`${path}-wal`, join(folder, 'torn'))
     truncateSync(join(folder, 'torn'), frameStart((report?.goodFrames ?? 1) - 1) + 100)
     expect(examineWal(join(folder, 'torn'))?.badFrame).toBeNull()
@@ -227,7 +228,7 @@ function rowsAfter(frames: number): number {
   return whole === 0 ? -1 : (rowsOfCommits[whole - 1] as number)
 }
 
-/** Rows of the table as SQLite recovers it from this log; -1 when there is no table. */
+/** Returns the number of rows in the table after SQLite has recovered it from the given WAL, or -1 if the table does not exist. */
 function rowsThatSqliteReads(bytes: Buffer): number {
   const path = join(folder, 'recovered.sqlite')
   for (const file of [path, `${path}-wal`, `${path}-shm`]) rmSync(file, { force: true })

@@ -1,6 +1,6 @@
 /**
- * What every home promises (home/contract.ts), as tests. The test of an engine gives
- * the way to make stores and to open homes on them, and the runner it lives in:
+ * The conformance suite for the guarantees that every home must provide (home/contract.ts). Each engine's test file
+ * passes in its test runner, and a harness that creates stores on which homes can be opened:
  *
  *   homeConformance({ describe, it }, 'one SQLite file', { databases: ['left'], create })
  */
@@ -84,7 +84,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       assert.deepEqual(positionsOf(await home.read({ ...everything, after: 17 })), [18, 19, 20])
       assert.deepEqual(positionsOf(await home.read({ ...everything, limit: 2 })), [1, 2])
       assert.deepEqual(positionsOf(await home.read({ ...everything, bytesMax: 35 })), [1, 2, 3])
-      // One that is larger than the size comes all the same, or nothing ever would.
+      // A command that is larger than `bytesMax` is still returned. Otherwise it could never be read.
       assert.deepEqual(positionsOf(await home.read({ ...everything, bytesMax: 1 })), [1])
       assert.deepEqual(await home.read({ ...everything, after: 20 }), [])
     })
@@ -154,7 +154,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
         assert.equal(HeadraceError.is(error) && error.code, 'data-in-use')
         return null
       })
-      // Either nobody else may open home, or the first may not commit any more.
+      // Either the second owner must fail to open home, or the first owner's commit must be fenced.
       assert.equal(await codeOf(batch.commit(recordOf({ outcomes: [outcomeOf(entryOf(1))] }))), second === null ? 'nothing' : 'fenced')
     })
 
@@ -390,7 +390,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
     onStore('wait under their own positions until they are done; then their key is free', async (open) => {
       const home = await open()
       await home.append([entryOf(1), entryOf(2), entryOf(3, { key: 'other' })])
-      // Some were in home, one was only in memory.
+      // Commands 1 and 2 were already stored in home. Command 4 existed only in memory.
       await commitOf(home, {
         position: 4,
         parked: [entryOf(2), entryOf(1, { attempts: 1 }), entryOf(4)],

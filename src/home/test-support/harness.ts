@@ -1,28 +1,32 @@
-/** What the suites of home work with: stores to open homes on, and commands, outcomes and records made by hand. */
+/**
+ * Helpers for the test suites of home: the interface of a store on which homes are opened, and builders for commands,
+ * outcomes and batch records.
+ */
 import type { Row } from '../../databases/contract.ts'
 import type { BatchRecord, Committed, DeadLetter, Entry, Home, StoredOutcome } from '../contract.ts'
 
 export interface OpenHomeOptions {
-  /** Default: a day. */
+  /** How long home keeps outcomes, in milliseconds. The default is one day. */
   readonly outcomeRetentionMs?: number
 }
 
-/** One set of data: what a home was opened on stays there for the next one. */
+/** The persistent data of one test. Data that one home writes to the store is still there when the next home is opened. */
 export interface HomeStore {
   /**
-   * Opens home, with the databases 'left' and 'right' if there are two, each with
-   * `item (id text primary key not null, n bigint not null, note text)` and
-   * `pair (a text, b bigint, n bigint not null, primary key (a, b))`.
+   * Opens home with the database 'left', and also 'right' if the harness has two databases. Each database has these
+   * tables:
+   * - `item (id text primary key not null, n bigint not null, note text)`
+   * - `pair (a text, b bigint, n bigint not null, primary key (a, b))`
    */
   open(options?: OpenHomeOptions): Promise<Home>
-  /** The committed rows of `item`, by id, as a reader sees them. */
+  /** Returns the committed rows of `item` in the given database, ordered by id, as a reader sees them. */
   items(database: string): Promise<Row[]>
-  /** Removes the data; every home on it is closed. */
+  /** Deletes the store's data. It is called after every home on the store has been closed. */
   remove(): Promise<void>
 }
 
 export interface HomeHarness {
-  /** 'left', or 'left' and 'right'. */
+  /** The names of the store's databases: either 'left' alone, or 'left' and 'right'. */
   readonly databases: readonly string[]
   create(): Promise<HomeStore>
 }
@@ -57,15 +61,15 @@ export function recordOf(overrides: Partial<BatchRecord>): BatchRecord {
   return { position: 0, outcomes: [], done: [], parked: [], blocked: [], dead: [], events: [], stale: [], ...overrides }
 }
 
-/** A batch of outcomes alone. */
+/** Commits a batch that changes none of the app's databases, and stores only the given fields of the batch record. */
 export async function commitOf(home: Home, overrides: Partial<BatchRecord>): Promise<Committed> {
   return (await home.begin([], [])).commit(recordOf(overrides))
 }
 
-/** In a home of this identity, the ids of these two positions have one fingerprint. */
+/** A fingerprint collision: in a home with this identity, the ids of the commands at these two positions have the same fingerprint. */
 export const collidingIds = { identity: '00000000-0000-4000-8000-000000000000', positions: [1_100_630, 1_129_294] } as const
 
-/** Outcomes of these positions, in batches. */
+/** Commits `count` outcomes with consecutive positions from `first`, in batches of 500. Returns their ids. */
 export async function fill(home: Home, first: number, count: number, status?: StoredOutcome['status']): Promise<string[]> {
   const outcomes = Array.from({ length: count }, (_, at) => outcomeOf(entryOf(first + at), status))
   for (let at = 0; at < count; at += 500) await commitOf(home, { position: first + count, outcomes: outcomes.slice(at, at + 500) })
@@ -76,8 +80,8 @@ export const positionsOf = (entries: readonly { readonly position: number }[]): 
 
 export const everything = { after: 0, limit: 1_000_000, bytesMax: 1_000_000_000 }
 
-/** The parked commands of these keys. */
+/** Returns the options for `home.parked` that select all parked commands of the given keys. */
 export const allOf = (...keys: string[]) => ({ keys, keyLimit: 1_000_000, limit: 1_000_000, bytesMax: 1_000_000_000 })
 
-/** A case on a store of its own; homes that it leaves open are closed. */
+/** Registers a test that runs on a new store. Any home that the test leaves open is closed afterwards. */
 export type OnStore = (name: string, run: (open: HomeStore['open'], store: HomeStore) => Promise<void>) => void

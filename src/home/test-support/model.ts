@@ -1,6 +1,6 @@
 /**
- * Home against a model of it: random appends, batches, redrives, clean-ups and
- * restarts, done to both, which must agree at every step.
+ * A model-based test of home. It applies random appends, batches, redrives, outcome expiries and restarts to both a
+ * real home and an in-memory model. The two must agree at every step.
  */
 import assert from 'node:assert/strict'
 import { repeatCount } from '../../../test/support/sample.ts'
@@ -22,7 +22,7 @@ class Model {
   readonly outcomes = new Map<string, StoredOutcome>()
   readonly blocked = new Map<string, number | null>()
   position = 0
-  /** Outcomes that were decided since the last clean-up: a redrive forgets one, but home counts it until it expires. */
+  /** The number of outcomes that home should count. A redrive deletes an outcome, but home keeps counting that outcome until it expires. */
   decided = 0
 
   ordered(entries: ReadonlyMap<number, Entry>, key?: string): Entry[] {
@@ -77,10 +77,13 @@ async function append(home: Home, model: Model, random: Random): Promise<void> {
   assert.deepEqual(known, expected)
 }
 
-/** Applies what waits first, or the parked commands of a key: some are done, one may fail, and those of its key behind it are parked. */
+/**
+ * Applies a batch of either the first waiting commands or the parked commands of one key. At most one command fails. If
+ * it blocks its key, the later commands of that key are parked.
+ */
 async function applyBatch(home: Home, model: Model, random: Random): Promise<void> {
   const due = random.chance(0.4) ? random.pick(keys) : null
-  // A key that a dead letter blocks is never due.
+  // A key that is blocked by a dead letter is never retried.
   if (due !== null && model.blocked.get(due) === null) return
   const from = due === null ? model.waiting : new Map(model.ordered(model.parked, due).map((entry) => [entry.position, entry]))
   const batch = model.ordered(from).slice(0, random.between(1, 6))
@@ -93,7 +96,7 @@ async function applyBatch(home: Home, model: Model, random: Random): Promise<voi
     (entry) => isBlocked(entry) || (blocks && failed !== null && entry.key === failed.key && entry.position > failed.position),
   )
   const done = batch.filter((entry) => entry !== failed && !blocked.includes(entry))
-  // Some dead letters have no outcome any more: older versions forgot it.
+  // Some dead letters have no outcome, because older versions let such outcomes expire.
   const isKnown = random.chance(0.7)
   const outcomes = [
     ...done.map((entry) => outcomeOf(entry, random.pick(['committed', 'rejected']))),
@@ -133,14 +136,14 @@ async function suspect(home: Home, model: Model, random: Random): Promise<void> 
   if (!model.blocked.has(first.key)) model.blocked.set(first.key, 0)
 }
 
-/** The retention is none at all: all outcomes go but those of dead letters. */
+/** Expires outcomes. The retention time is zero, so all outcomes are deleted except those of dead letters. */
 async function expireOutcomes(home: Home, model: Model): Promise<void> {
   while ((await home.prune()) > 0);
   for (const { id, position } of model.outcomes.values()) if (!model.dead.has(position)) model.outcomes.delete(id)
   model.decided = model.outcomes.size
 }
 
-/** Redrives or drops a dead letter, or asks for one that is not there. */
+/** Redrives or drops a random dead letter. Sometimes it picks a position that has no dead letter. */
 async function redriveOrDrop(home: Home, model: Model, random: Random): Promise<void> {
   const position = random.pick([...model.dead.keys(), model.position + 1])
   const deadLetter = model.dead.get(position)

@@ -1,4 +1,4 @@
-/** What every home promises of dead letters and outcomes, as tests: a part of conformance.ts. */
+/** The part of home's conformance suite (conformance.ts) that tests dead letters and outcomes. */
 import assert from 'node:assert/strict'
 import type { TestRunner } from '../../testing/lock-conformance.ts'
 import { pause } from '../../std/async/backoff.ts'
@@ -96,7 +96,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
 
     onStore('whose id was applied since are only dropped by a redrive, and one that failed again is tried', async (open) => {
       const home = await open()
-      // As after a retention that forgot the first outcome of each.
+      // Store these dead letters without outcomes, as if their outcomes had expired.
       const deadLetters = [1, 2, 3, 4].map((position) => deadLetterOf(entryOf(position), true))
       await commitOf(home, { position: 4, dead: deadLetters, blocked: [{ key: 'k', retryAt: null }] })
       const again = [1, 2, 3].map((position) => entryOf(position + 4, { id: `id-${position}`, key: 'other' }))
@@ -144,7 +144,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
         dead: entries.map((entry) => deadLetterOf(entry, false)),
         outcomes: entries.map((entry) => outcomeOf(entry, 'failed')),
       })
-      // Wherever the end finds it: it is no failure of home.
+      // Close home at different points during `prune`. The interrupted call must never report a failure.
       for (let turns = 0; turns < 4; turns++) {
         const home = turns === 0 ? first : await open({ outcomeRetentionMs: 0 })
         const pruning = home.prune()
@@ -212,7 +212,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
         while ((await home.prune()) > 0);
       }
       for (let position = 1; position <= 6; position++) {
-        // Now and then nothing comes for so long that all before it may be forgotten.
+        // Before every second command, stay idle long enough for all earlier outcomes to expire.
         if (position % 2 === 0) await pause(retentionMs * 1.2)
         const entry = entryOf(position)
         const batch = await home.begin([], [entry.id])

@@ -1,4 +1,4 @@
-/** Locks on three members of etcd under load, while the leader fails. */
+/** Tests locks under load on a three-member etcd cluster while the cluster's leader fails. */
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { leaderFaults } from '../../../test/support/etcd-faults.ts'
 import { repeatCount, sampled } from '../../../test/support/sample.ts'
@@ -19,7 +19,10 @@ function locksAt(url: string, options: EtcdLocksOptions = {}): Locks {
   return locks
 }
 
-/** Two callers for each key in each client. Some holders neither extend nor release, so that leases run out, too. */
+/**
+ * Generates load with two callers per key in each client, and records safety violations. Some holders neither extend
+ * nor release their lock, so that lease expiry is tested too.
+ */
 function load(clients: readonly Locks[]) {
   const violations: string[] = []
   const grants = clients.map(() => 0)
@@ -31,7 +34,7 @@ function load(clients: readonly Locks[]) {
         const leaves = turn % 10 === 9
         const lease = await locks.acquire(key, leaves ? { ttlMs: 200, extend: false } : {})
         const before = last.get(key)
-        // Between the grant and this line the process may have stood still for longer than the lease.
+        // The process may have been paused for longer than the lease since the lock was granted.
         if (!lease.held) continue
         if (before?.held === true) violations.push(`two holders of ${key}: ${before.token} and ${lease.token}`)
         if (lease.token <= (before?.token ?? 0)) violations.push(`the token of ${key} went from ${before?.token} to ${lease.token}`)
@@ -47,7 +50,7 @@ function load(clients: readonly Locks[]) {
   }
   const callers = clients.flatMap((locks, place) => [...keys, ...keys].map((key) => call(locks, place, key)))
   return {
-    /** Resolves when every client has got further locks. */
+    /** Resolves when every client has been granted more than 30 additional locks. */
     async served(): Promise<void> {
       const before = [...grants]
       await expect.poll(() => Math.min(...grants.map((count, place) => count - (before[place] ?? 0)))).toBeGreaterThan(30)

@@ -15,7 +15,8 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
   })
   afterAll(() => server.stop())
 
-  // What etcd does after clientTtlMs; `faults.long.test.ts` waits for that.
+  // Simulate a crash by deleting the client's key immediately. etcd itself deletes that key only after `clientTtlMs`, which
+  // `faults.long.test.ts` tests.
   const crash = async (engine: LockEngine): Promise<void> => {
     await engine.close()
     await etcdctl(server, 'del', `headrace/client/${engine.client}`)
@@ -25,7 +26,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     crash,
   })
 
-  /** The next request with `key` in it is applied, and its answer is lost. */
+  /** Runs `call`. The next request that contains `key` is applied by the server, but its response is lost. */
   async function withLostResponse<T>(relay: RequestProxy, key: string, call: () => Promise<T>): Promise<T> {
     const [catching, calling] = [relay.intercept(key), call()]
     const caught = await catching
@@ -87,7 +88,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect(performance.now() + (seen?.holders[0]?.remainingMs ?? 0)).toBeGreaterThanOrEqual(requestedAt + remainingMs)
   })
 
-  /** The next request about `key` never arrives, and is sent again. */
+  /** Runs `call`. The next request that contains `key` never reaches the server, so the client sends it again. */
   async function cutOff<T>(relay: RequestProxy, key: string, call: () => Promise<T>): Promise<T> {
     const [catching, calling] = [relay.intercept(key), call()]
     ;(await catching).cut()
@@ -115,7 +116,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     const { held } = await a.release('next', 1)
     caught.cut()
     expect(await breaking).toBe(1)
-    // On a machine that stands still, the repeat may come before the release.
+    // If the machine is paused, the retry of the break may arrive before the release. In that case the next holder keeps the lock.
     expect((await a.engine.status?.('next')) === null).toBe(held)
   })
 
@@ -135,7 +136,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     await a.engine.status?.('back')
     await etcdctl(server, 'del', `headrace/client/${b.engine.client}`)
     await expect.poll(() => b.received).toContain('gap')
-    // The write that leaves neither holder nor waiter.
+    // Intercept the write that would leave the lock with no holder and no waiter.
     const [catching, releasing] = [relay.intercept('],[],[]'), a.release('back', 1)]
     const caught = await catching
     await b.acquire('back', 1)
@@ -149,7 +150,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     const a = clientAt(relay.url)
     const { token } = (await a.acquire('deaf', 1, { permits: 1 })) as { token: number }
     await a.acquire('deaf', 2, { permits: 1 })
-    // The inbox needs a connection of its own.
+    // The watch on the client's notification inbox needs a separate connection, so refusing new connections makes only the inbox fail.
     relay.refuseNew()
     const calls = [a.acquire('deaf', 3), a.engine.extend('deaf', a.id(1), token, 120_000), a.release('deaf', 2)]
     expect(await Promise.allSettled(calls)).toMatchObject([

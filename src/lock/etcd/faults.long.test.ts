@@ -1,4 +1,4 @@
-/** Locks on etcd when time passes, clients die, connections break and data is lost. */
+/** Tests locks on etcd when leases expire, clients die, connections break and data is lost. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { onFinished, poll, trackConcurrentTests } from '../../../test/support/concurrent.ts'
 import { etcdConnection } from '../../connections/etcd/connection.ts'
@@ -49,7 +49,8 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
   it('give the key of a dead holder to a process that has just started, and not before the lease is over', async () => {
     const ttlMs = 3_000
     const a = clientAt(server.url)
-    // The lease of etcd that dates its writes is then older than the grant.
+    // Other clients estimate the age of a write from the etcd lease that the write is attached to. This earlier write makes that
+    // etcd lease older than the grant under test.
     await a.acquire('earlier', 1)
     await pause(2_500)
     const from = performance.now()
@@ -104,7 +105,7 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
     await dead.acquire('stretched', 1, { ttlMs: 2_000 })
     await dead.acquire('stretched', 2, { waitMs: 2_000, ttlMs: 1_000 })
     await dead.engine.close()
-    // Each counts from its own reading, and writes what is left.
+    // Each new client counts the lease down from the moment that it reads the key, and writes the remaining time back to etcd.
     const visit = async (): Promise<string> => {
       const { acquire, release, engine } = clientAt(server.url)
       const { state } = await acquire('stretched', 1)
@@ -148,7 +149,8 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
     proxy.heal()
     await poll(() => b.received).toContain(isCompacted ? 'gap' : b.id(1))
     expect(await b.acquire(key, 1)).toMatchObject({ state: 'granted' })
-    // etcd tells of the compaction only after it has set the watch up. Then the inbox is written a third time, by its opening.
+    // etcd reports the compaction only after it has created the watch. The client then reopens its notification inbox, which is
+    // the third write to the inbox key.
     const writesToInbox = async (): Promise<number> => {
       await b.acquire(key, 2)
       return JSON.parse(await etcdctl(server, 'get', `headrace/client/${b.engine.client}`, '-w', 'json')).kvs[0].version

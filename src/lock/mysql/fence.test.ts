@@ -31,7 +31,10 @@ describe.skipIf(missing !== null)(`the fence in MariaDB${missing === null ? '' :
   })
 
   const touch = (client: mysql.Connection, name: string) => client.query('update duel set n = n + 1 where name = ?', [name])
-  /** Loses a deadlock: the transaction that has written more survives. */
+  /**
+   * Makes the transaction of `client` the victim of a deadlock. The competing transaction writes more rows, because the
+   * server keeps the transaction that has written more.
+   */
   const loseDuel = async (client: mysql.Connection): Promise<void> => {
     await touch(client, 'ours')
     const other = await pool.getConnection()
@@ -88,7 +91,7 @@ describe.skipIf(missing !== null)(`the fence in MariaDB${missing === null ? '' :
     for (const [setUp, calls] of [
       ['SET autocommit = 1', 6],
       ['SET autocommit = 0', 6],
-      // Somebody has left a transaction open.
+      // A previous user of the connection has left a transaction open.
       ['START TRANSACTION', 7],
     ] as const) {
       const alone = mysql.createPool({ uri: url, connectionLimit: 1 })

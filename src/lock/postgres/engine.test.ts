@@ -23,7 +23,8 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
   })
   afterAll(() => admin.end())
 
-  // Closing cuts the connections and releases nothing: to the server it looks like kill -9, once the session has ended.
+  // Simulate a crash. Closing the engine cuts its connections without releasing any lock, so once the session has ended, the
+  // server sees the same state as after `kill -9`.
   const crash = async (engine: LockEngine): Promise<void> => {
     await engine.close()
     const name = `headrace-lock:${engine.client.slice(engine.client.lastIndexOf(':') + 1)}`
@@ -50,7 +51,7 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
       const result = await engine.acquire({ key: 'three', id, permits: 1, limit: 3, ttlMs: 60_000, waitMs: 0, tokenFloor: 0 })
       if (result.state === 'granted') tokens.set(id, result.token)
     }
-    // Both batches stop halfway.
+    // Lock the row of the middle holder, so that the batch of extensions and the batch of releases both block halfway.
     const gate = await admin.connect()
     await gate.query("begin; select from headrace_lock_holder where key = 'three' and id = 'b' for update")
     const calls = Promise.allSettled([
@@ -81,19 +82,20 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
   it('frees a lock that the server grants after the call has run out of time', async () => {
     const [late, other] = [createLocks(postgresLocks({ url, timeoutMs: 100 })), createLocks(postgresLocks({ url, timeoutMs: 20_000 }))]
     for (const key of ['late:a', 'late:b']) await (await other.acquire(key)).release()
-    // It is connected, however many tries that takes.
+    // Make sure that the client is connected. With its short timeout, connecting may take several attempts.
     await (await late.acquire('late:c', { waitMs: 60_000 })).release()
     const touched = async () => (await admin.query("select touched from headrace_lock where key = 'late:b'")).rows
     const before = await touched()
     const blocker = await admin.connect()
     try {
       await blocker.query("begin; select from headrace_lock where key = 'late:a' for update")
-      // The first goes alone, the others together in the next call, which waits for the row.
+      // The first request is sent alone. The next two requests are sent together in one call, which blocks on the locked row.
       const free = late.tryAcquire('late:c').catch(() => null)
       await new Promise(process.nextTick)
       const [waiting, failed] = [late.acquire('late:a', { waitMs: 60_000 }), late.tryAcquire('late:b', { ttlMs: 60_000 })]
       await expect(failed).rejects.toMatchObject({ code: 'engine-timeout' })
-      // It has been given back, and the server has yet to grant it.
+      // Wait until the server has processed the release of the timed-out request. The request itself is still blocked, and is
+      // granted later.
       await expect.poll(touched, { interval: 5 }).not.toEqual(before)
       await blocker.query('rollback')
       expect(await (await waiting).release()).toBe(true)
@@ -161,7 +163,7 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     await expect.poll(async () => (await locks.tryAcquire('still'))?.release()).toBe(true)
     const acquiring = locks.tryAcquire('still')
     await new Promise(setImmediate)
-    // Until the server has given the lock, and has answered everybody in this database.
+    // Block this process until the server has granted the lock and has responded to every session in this database.
     const grantedSql = "select from headrace_lock_holder where key = 'still'"
     const busy = "select from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid() and state = 'active'"
     const waitForReplySql = `do $$ begin while not exists (${grantedSql}) or exists (${busy}) loop perform pg_sleep(0.01), pg_stat_clear_snapshot(); end loop; end $$`
@@ -179,7 +181,7 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     const busy = [await pool.connect(), await pool.connect()]
     await expect(locks.acquire('pool', { waitMs: 200 })).rejects.toMatchObject({ code: 'engine-timeout' })
     for (const client of busy) client.release()
-    // One that came just in time listens until then.
+    // A connection that was acquired just before the timeout is used to listen for notifications until the locks are closed.
     await locks.close()
     for (const client of await Promise.all([pool.connect(), pool.connect()])) client.release()
     await pool.end()
@@ -191,7 +193,7 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     const calls = vi.spyOn(pool, 'connect')
     const locks = createLocks(postgresLocks({ pool, timeoutMs: 60_000 }), { ttlMs: 300_000, waitMs: 60_000 })
     const leases = await Promise.all(Array.from({ length: count }, (_, index) => locks.acquire(`many:${index}`)))
-    // As when the same third of all leases is over.
+    // Extend all leases at once, as happens when their renewal timers fire together after a third of the lease.
     await Promise.all(leases.map((lease) => lease.extend()))
     expect(leases.filter((lease) => !lease.held)).toEqual([])
     expect(await Promise.all(leases.map((lease) => lease.release()))).not.toContain(false)

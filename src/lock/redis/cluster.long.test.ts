@@ -17,7 +17,10 @@ describe.skipIf(missing !== null)(`locks on a Redis Cluster${missing === null ? 
     await cluster.stop()
   })
 
-  /** The driver does not close a client that it was given: the suite has its own for each engine. */
+  /**
+   * The Redis client of each lock engine. An engine does not close a client that was passed in, so the suite creates
+   * and closes one client per engine.
+   */
   const clients = new Map<LockEngine, Cluster>()
   const open = async (options?: { readonly waitersMax?: number }): Promise<LockEngine> => {
     const client = new Cluster(cluster.servers.map(({ host, port }) => ({ host, port })))

@@ -14,7 +14,8 @@ describe.skipIf(missing !== null)(`locks on Redis${missing === null ? '' : ` (${
   })
   afterAll(() => server.stop())
 
-  // Closing cuts the connections and releases nothing: to the server it looks like kill -9, once it has read the end of the stream.
+  // Simulate a crash. Closing the engine cuts its connections without releasing any lock, so once the server has noticed the
+  // disconnect, it sees the same state as after `kill -9`.
   const crash = async (engine: LockEngine): Promise<void> => {
     await engine.close()
     const admin = new Redis(server.url)

@@ -1,4 +1,4 @@
-/** What only Redis can do to its locks: forget, go away, fall silent, refuse. */
+/** Tests locks under faults of the Redis server: the server loses data, goes down, stops responding, or refuses commands. */
 import { inspect } from 'node:util'
 import { Redis } from 'ioredis'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
@@ -9,7 +9,7 @@ import { type Server, serverMissing, startRedis } from '../../dev-servers/test-s
 import { redisLocks, type RedisLocksOptions } from './engine.ts'
 
 const missing = serverMissing('redis')
-/** Patient: a busy machine is no fault of the server. */
+/** Opens locks with long timeouts, so that a busy test machine is not mistaken for a server fault. */
 const open = (url: string, options: Omit<RedisLocksOptions, 'url'> = {}, ttlMs = 20_000): Locks =>
   createLocks(redisLocks({ url, timeoutMs: 10_000, ...options }), { ttlMs, waitMs: 60_000 })
 const failure = (work: Promise<unknown>): Promise<HeadraceError> =>
@@ -85,7 +85,7 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
   it('serve every waiter when the data is flushed and the connections stay', async () => {
     const locks = open(server.url)
     await locks.acquire('k')
-    // Nobody tells them: they ask after two thirds of their own lease.
+    // The waiters are not notified of the flush. They repeat their requests after two thirds of their own lease.
     const waiting = Array.from({ length: 5 }, async () => (await locks.acquire('k', { ttlMs: 1_000 })).release())
     await expect.poll(() => locks.counts.waiting, { interval: 5 }).toBe(5)
     await admin.flushall()
@@ -99,11 +99,13 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
     const waiting = Array.from({ length: 5 }, () => mine.using('k', () => 1))
     await expect.poll(() => mine.counts.waiting, { interval: 5 }).toBe(5)
     await admin.call('client', 'kill', 'type', 'pubsub')
-    // Released while nobody listens: the script finds them dead, and they must come back by themselves.
+    // The lock is released while no waiter is subscribed. The release script treats the waiters as dead, so they must request the
+    // lock again by themselves.
     const start = performance.now()
     await lease.release()
     expect(await Promise.all(waiting)).toHaveLength(5)
-    // Without the word of the gap, they would ask after two thirds of their lease of 20 s.
+    // If the engine did not report that notifications may have been lost, the waiters would repeat their requests only after two
+    // thirds of their 20 s lease.
     expect(performance.now() - start).toBeLessThan(12_000)
     await Promise.all([mine.close(), theirs.close()])
   })
@@ -191,9 +193,10 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
     await first.release()
     await waiting
     const stats = await admin.info('commandstats')
-    // Each script of a lock reads it once. The writes of the index go by time, not by hand-offs.
+    // Count the lock scripts by their GET calls, because each script reads the lock once. Writes to the lock index are left out,
+    // because they depend on elapsed time and not on the number of hand-offs.
     const scripts = Number(/cmdstat_get:calls=(\d+)/.exec(stats)?.[1])
-    // All were in the queue already: what is left is one release each.
+    // All waiters were queued before the statistics were reset, so only one release script per waiter is counted.
     expect(scripts).toBeGreaterThanOrEqual(waiters + 1)
     expect(scripts).toBeLessThanOrEqual(waiters + 10)
     for (const order of served) expect(order).toEqual([...order].sort((a, b) => a - b))

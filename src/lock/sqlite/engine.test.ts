@@ -54,7 +54,8 @@ describe('locks in a SQLite file', () => {
     const request = { key: 'k', permits: 1, limit: 1, ttlMs: 30_000, waitMs: 30_000, tokenFloor: 0 }
     await engine.acquire({ ...request, id: `${engine.client}/1` })
     await engine.acquire({ ...request, id: 'host:1:loop/1' })
-    // Connecting fails, as it does without a free file descriptor, and not because nobody listens.
+    // A symlink loop makes the connection to the waiter's socket fail. As with running out of file descriptors, this error does
+    // not prove that the waiter has stopped listening.
     symlinkSync('loop.sock', join(`${own}-wake`, 'loop.sock'))
     await engine.release('k', `${engine.client}/1`)
     await engine.close()

@@ -23,7 +23,8 @@ const write = (name: string, value: number): void => {
 
 fenceConformance({ describe, it }, 'sqlite', {
   concurrent: false,
-  // A transaction of this client cannot wait: what the suite does in it is done in one go.
+  // `sqliteFenced` accepts only synchronous callbacks, but the suite's callbacks are asynchronous. So the transaction is managed
+  // by hand here, and the suite's statements run in it without waiting for I/O.
   async fenced(lease, run) {
     database.exec('begin immediate')
     try {
@@ -45,7 +46,7 @@ fenceConformance({ describe, it }, 'sqlite', {
           else if (step === 'undo') database.exec('insert or rollback into once values (1)')
           else write(step.write, step.value)
         } catch {
-          // Goes on.
+          // Ignore the error and continue with the next step.
         }
       }
     })

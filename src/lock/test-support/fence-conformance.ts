@@ -1,6 +1,6 @@
 /**
- * What the fence of every database promises, as tests: a write under an old
- * token is refused in its own transaction.
+ * The test suite that the fence of every database must pass. The fence refuses a write that carries an outdated fencing
+ * token, and does so inside the write's own transaction.
  */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -12,50 +12,59 @@ import { createRandom } from '../../std/random.ts'
 import { testSeed as seed } from '../../testing/seed.ts'
 import type { TestRunner } from '../../testing/lock-conformance.ts'
 
-/** A transaction that has passed the fence: one register per name. */
+/** Reads and writes named integer registers inside a transaction that has passed the fencing token check. */
 export interface FencedRegisters {
   read(name: string): Promise<number>
   write(name: string, value: number): Promise<void>
-  /** Gives the connection back, as one does with a connection of one's own. Left out: there is no pool. */
+  /**
+   * Returns the connection to its pool, as a caller would do with a connection that it had acquired itself. Undefined
+   * if the database has no pool.
+   */
   release?(): void
 }
 
 /**
- * What a caller does who goes on whatever fails: a write, a statement that fails,
- * one after which the database has undone the whole transaction, or a COMMIT.
+ * One step of a caller that ignores all errors. The step is a write, a failing statement (`fail`), a statement that
+ * makes the database roll back the whole transaction (`undo`), or a COMMIT (`commit`).
  */
 type UncheckedStep = { readonly write: string; readonly value: number } | 'fail' | 'undo' | 'commit'
 
 export interface FenceHarness {
-  /** Runs a transaction that begins with the fence, on a connection of its own. */
+  /** Runs `run` on a dedicated connection, in a transaction that starts with the fencing token check. */
   fenced<T>(lease: Fenceable, run: (registers: FencedRegisters) => Promise<T>): Promise<T>
-  /** The registers, outside of any transaction. */
+  /** Reads a register outside any transaction. */
   read(name: string): Promise<number>
-  /** The fence without its table; restored afterwards. */
+  /** Calls `run` while the fence's table is missing, and restores the table afterwards. */
   withoutTable(run: () => Promise<void>): Promise<void>
-  /** The fence on a connection that is in no transaction. */
+  /** Runs the fencing token check on a connection that has no open transaction. */
   outsideTransaction: (lease: Fenceable) => Promise<void>
-  /** Runs the steps in the function of the fence that commits, and catches what each of them throws. */
+  /** Runs the steps inside the database's fenced transaction helper, such as `postgresFenced`, and ignores the error of each step. */
   runIgnoringErrors(lease: Fenceable, steps: readonly UncheckedStep[]): Promise<void>
-  /** Whether nothing is written once the transaction has ended: not where each further statement commits alone. */
+  /**
+   * True if statements write nothing once the transaction has ended. False for a database in which each later statement
+   * commits by itself.
+   */
   readonly holdsAfterEnd: boolean
-  /** How to lose the answer to a commit; null where there is no connection. */
+  /** The details that a test needs to drop the response to a commit. Null if the database has no network connection. */
   readonly remote: {
     readonly url: () => string
-    /** The statement that commits. */
+    /** The SQL statement that commits the transaction. */
     readonly commit: string
-    /** How a pooler says that it has lost the server. */
+    /** The bytes of the error that a connection pooler sends when it has lost its connection to the server. */
     readonly lost: Buffer
     fencedThrough(url: string, lease: Fenceable, run: (registers: FencedRegisters) => Promise<void>): Promise<void>
   } | null
-  /** False where transactions run one at a time anyway. */
+  /** True if the database can run several transactions concurrently. */
   readonly concurrent: boolean
 }
 
-/** A lease by hand. */
+/** Creates a fake lease with the given fencing tokens. */
 export const withTokens = (...tokens: readonly (readonly [key: string, token: number])[]): Fenceable => ({ tokens: new Map(tokens) })
 
-/** A proxy that loses the server once it has answered `statement`: clients get `reply` instead, and the end. */
+/**
+ * Starts a proxy that simulates losing the server right after the server has executed `statement`. The proxy sends
+ * `reply` instead of the server's response, and then closes the connection.
+ */
 async function replyDroppingProxy(target: number, statement: string, reply: Buffer): Promise<{ readonly port: number; close(): void }> {
   const server = createServer((client) => {
     const remote = connect(target, '127.0.0.1')
@@ -276,7 +285,8 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
           order.push('newer passes')
           return registers.read(key)
         })
-        // The newer one is at the fence by now, or comes to it later: both must wait.
+        // Give the newer transaction time to reach the fencing token check. Whether it gets there now or later, it must not pass
+        // before the older transaction has ended.
         await new Promise((resolve) => setTimeout(resolve, 50))
         finish()
         await older

@@ -1,4 +1,7 @@
-/** The worker of the lock tests, as an object: calls that answer, and events that are waited for. */
+/**
+ * Wraps the worker process of the lock tests in an object, so that a test can send requests to the worker and wait for
+ * its replies and events.
+ */
 import { LineProcess } from '../../../test/support/line-process.ts'
 
 export interface WorkerOptions {
@@ -27,7 +30,7 @@ export class LockWorker extends LineProcess<Line> {
     return worker
   }
 
-  /** Sends a call; `reply` resolves with its line. */
+  /** Sends a request to the worker. `reply` resolves with the worker's response line. */
   call(request: Readonly<Record<string, unknown>>): { readonly n: number; readonly reply: Promise<Line> } {
     const n = ++this.#count
     this.send({ n, ...request })

@@ -1,18 +1,18 @@
 /**
- * A process that holds and waits for locks, driven over lines of JSON; the lock
- * tests kill it, stop it, and let it run on.
+ * A process that holds and waits for locks, controlled through lines of JSON. The lock tests kill, pause and resume
+ * this process.
  *
  *   in   { n, do: 'acquire', key, ttlMs, waitMs, extend }
- *        { n, do: 'write', lease, value }                   under the fence of the lease
- *        { n, do: 'register', key, ttlMs, fault, seed }     until { do: 'end' }
- *   out  { n, token } or { n, error }                       the answer
+ *        { n, do: 'write', lease, value }                   a write fenced by the lease
+ *        { n, do: 'register', key, ttlMs, fault, seed }     runs until { do: 'end' }
+ *   out  { n, token } or { n, error }                       the response
  *        { n, lost: true, held }                            the lease was lost
- *        { n, rounds, fenced, leasesLost, stale }           what the register saw
+ *        { n, rounds, fenced, leasesLost, stale }           the counters of 'register'
  *
- * Lines go out by synchronous writes: what the parent reads is what this
- * process has said before it died or stood still.
+ * Output lines are written synchronously, so the parent receives everything that the worker printed before it was
+ * killed or paused.
  *
- * Plain JavaScript on the built package, since Node 20 runs no TypeScript.
+ * This file is plain JavaScript and imports the built package, because Node 20 cannot run TypeScript.
  */
 import { writeSync } from 'node:fs'
 import { createInterface } from 'node:readline'
@@ -39,14 +39,15 @@ async function acquire({ n, key, ttlMs, waitMs = 60_000, extend = true }) {
   return { token: lease.token }
 }
 
-/** The value, and the row that it makes in the history. */
+/** The statement that updates the register's value, and records that write in the `history` table. */
 const write =
   'with moved as (update register set value = $1 returning value) insert into history (token, based_on, value, writer) select $2, $3, value, $4 from moved'
 
 /**
- * Reads the register, thinks, and writes it one higher, each in a transaction of
- * its own, as long as the parent lets it. Faults leave the fence out, or give it
- * the same token each time.
+ * Increments the register under a lock, repeatedly, until the parent process sends `end`. Each round reads the register
+ * in one transaction, and writes the next value in a second transaction.
+ *
+ * The fault `no-fence` skips the fencing token check. The fault `token-reused` passes the same token every time.
  */
 async function register({ key, ttlMs, fault, thinkMs, seed }) {
   const random = createRandom(seed)
@@ -61,7 +62,8 @@ async function register({ key, ttlMs, fault, thinkMs, seed }) {
     try {
       const read = await transaction((client) => client.query('select value from register'))
       const basedOn = Number(read.rows[0].value)
-      // Now and then it thinks past its lease, and knows nothing of that: nothing else of this process runs.
+      // Occasionally block the thread for longer than the lease. No other code of this process runs meanwhile, so the process
+      // does not notice that its lease has expired.
       if (random.chance(0.01)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, thinkMs)
       await transaction(async (client) => {
         const now = await client.query('select value from register')

@@ -28,7 +28,7 @@ describe('the expected wait', () => {
     const load = admissionOf()
     load.recordBatch(1, 10)
     load.inHome = 150
-    // Two batches of up to 100, of 10 ms each.
+    // The 200 commands need two batches of 100, and each batch takes 10 ms.
     load.ready = 50
     expect(load.expectedWaitMs).toBe(20)
     load.ready = 51

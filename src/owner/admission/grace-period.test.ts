@@ -1,4 +1,7 @@
-/** Stops that depend on the turns around them. overload.test.ts has the others, on real apps. */
+/**
+ * Tests which stalls start a grace period, during which a backlog is not treated as an overload. These cases depend on
+ * the loop iterations before and after the stall. overload.test.ts covers the other cases with real apps.
+ */
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { GracePeriod, type Pressure } from './grace-period.ts'
 

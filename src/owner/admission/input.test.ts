@@ -20,7 +20,7 @@ async function appOf(commands: readonly AnyCommand[], options: AppOptions = {}):
 const echo = command('echo.any', { input: z.unknown(), key: () => 'k', run: ({ input }) => accept(input) })
 const nested = (levels: number): unknown => JSON.parse('['.repeat(levels) + ']'.repeat(levels))
 
-/** Nothing of a refused command is kept, and the app takes the next one. */
+/** Asserts that the app has stored nothing for a refused command: no waiting command, no outcome and no dead letter. */
 async function untouched(app: App): Promise<void> {
   expect((await app.status()).counts).toMatchObject({ waiting: 0, outcomes: 0, dead: 0 })
   expect(app).toMatchObject({ kind: 'headrace-app' })

@@ -34,7 +34,7 @@ describe('a full app', () => {
     expect(refused.retryAfterMs).toBeGreaterThanOrEqual(1_000)
     expect(admissions.map(({ answer }) => answer)).toEqual(['taken', 'taken', 'taken', 'taken', 'overloaded'])
     expect(await stateOf(n.app, 'note.run', 'x')).toEqual({ state: 'unknown' })
-    // A repeated id is not one more command.
+    // The refusal stored nothing, so the command is applied exactly once when it is resent with the same id.
     await release()
     await Promise.all(taken)
     expect(await n.app.submit(n.run, { key: 'a', value: 5 }, { id: 'x' })).toMatchObject({ status: 'committed' })
@@ -105,7 +105,7 @@ describe('a full app', () => {
   it('refuses when the wait would be longer than expectedWaitMsMax', async () => {
     const n = createNotesApp({ expectedWaitMsMax: 1, batchCommandsMax: 1, memoryCommandsMax: 16 })
     await startForTest(n.app)
-    // A slow batch tells how long the next ones take.
+    // Run one slow batch, because the owner estimates the expected wait from the duration of earlier batches.
     const held = n.app.submit(n.pass, { gate: 'slow' })
     await n.gates.reached('slow')
     await new Promise((resolve) => setTimeout(resolve, 30))
@@ -131,7 +131,7 @@ describe('a full app', () => {
 })
 
 describe('stored outcomes', () => {
-  // Time passes only here, however long the machine takes.
+  // Use a fake clock, so that the results do not depend on the speed of the machine.
   beforeEach(() => {
     vi.useFakeTimers({ toFake: ['performance', 'setInterval', 'clearInterval'] })
   })
@@ -139,7 +139,7 @@ describe('stored outcomes', () => {
     vi.useRealTimers()
   })
 
-  /** The app looks for old ones now and then. */
+  /** Advances the fake clock, and lets the app run its periodic deletion of expired outcomes. */
   const pass = async (ms: number): Promise<void> => {
     await vi.advanceTimersByTimeAsync(ms)
     for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate)

@@ -1,4 +1,4 @@
-/** Tables of cases for load shedding, on a fake clock. overload.test.ts checks what the callers of a real app receive. */
+/** Table-driven tests of load shedding, on a fake clock. overload.test.ts checks what the callers of a real app receive. */
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
 import { entryFor } from '../../../test/support/commands.ts'
@@ -21,11 +21,11 @@ interface Arrival extends Partial<Pick<CommandState, 'stage' | 'inHome' | 'persi
   readonly priority?: Priority
 }
 
-/** In one turn of the owner's loop, commands arrive, the excess is shed, and one batch is written. */
+/** One iteration of the owner's loop: commands arrive, the excess commands are refused (shed), and one batch is written. */
 interface Turn {
   readonly idleMs?: number
   readonly arrivals: number | readonly Arrival[]
-  /** Commands in the backlog whose callers do not wait for the outcome. */
+  /** The number of commands in the backlog whose callers do not wait for the outcome. */
   readonly enqueued?: number
   readonly batchMs?: number
 }
@@ -38,7 +38,10 @@ function commandOf(position: number, { tenant = 'default', priority, ...state }:
   return Object.assign(created, state)
 }
 
-/** Returns the shed commands of each turn, as indexes into the arrivals of that turn. A command of an earlier turn has a negative index. */
+/**
+ * Returns the commands that were shed in each loop iteration, as indexes into the arrivals of that iteration. A command
+ * that arrived in an earlier iteration has a negative index.
+ */
 function shedIn(turns: readonly Turn[], tookOver = false): number[][] {
   const shedder = new LoadShedder(tookOver)
   let waiting: CommandState[] = []
@@ -60,9 +63,9 @@ function shedIn(turns: readonly Turn[], tookOver = false): number[][] {
   })
 }
 
-/** Twice as many commands arrive as a batch takes. */
+/** A loop iteration in which twice as many commands arrive as fit into a batch. */
 const double: Turn = { arrivals: 8 }
-/** After these turns, shedding has begun and no command waits. */
+/** After these loop iterations, load shedding is active and no command is waiting. */
 const overload = times(3, double)
 
 describe('the number of commands that are shed in each turn', () => {

@@ -1,6 +1,6 @@
 /**
- * What callers meet while more commands come than can be written. Real apps, to
- * which each batch brings five times as many commands as the next one takes.
+ * Tests what callers receive while commands arrive faster than they can be written. The tests use real apps. To
+ * overload an app, they send five times as many commands during each batch as fit into the next batch.
  */
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
@@ -22,7 +22,7 @@ const capacity = 20
 const limits = { batchCommandsMax: capacity, memoryCommandsMax: 1_000 }
 const small = Array.from({ length: 9 }, (_, index) => `small-${index}`)
 
-// Here a batch takes as long as a test says, however fast the machine is.
+// Use a fake clock, so that each test controls how long a batch takes, regardless of the speed of the machine.
 beforeEach(() => {
   vi.useFakeTimers({ toFake: ['performance'] })
 })
@@ -30,17 +30,23 @@ afterEach(() => {
   vi.useRealTimers()
 })
 
-/** Requests whose clients wait for the outcome. */
+/** Sends commands as single requests whose clients wait for the outcome, so an overloaded owner may refuse them. */
 const send = (app: App, commands: number, tenant = 'greedy', name = 'note.batch', key = tenant): TestReceipt[] =>
   Array.from({ length: commands }, (_, value) => sendCommand(app, name, { key, value }, { tenant, prompt: true }))
 
-/** The moment at which the next batch is committed, after 30 ms, and the one behind it is not taken yet. */
+/**
+ * Resolves when the next batch has committed, before the owner collects the following batch. Advances the clock so that
+ * the committed batch takes 30 ms.
+ */
 async function batch(): Promise<void> {
   await nextEvent('headrace:batch')
   vi.advanceTimersByTime(30)
 }
 
-/** Sends five times what is taken until somebody is refused. What is sent after the next batch finds nobody waiting. */
+/**
+ * Sends five times the batch size during each batch, until a command is refused. No earlier caller is still waiting
+ * when the test sends its next commands.
+ */
 async function overload(app: App, name?: string): Promise<void> {
   let refused = false
   while (!refused) {
@@ -144,7 +150,7 @@ describe('more than can be written', () => {
 })
 
 describe('what has gathered while nothing was written', () => {
-  /** Twice what is taken comes with each of ten batches. Resolves with the answers that there were. */
+  /** Sends twice the batch size during each of ten batches. Resolves with the distinct statuses and error codes of the responses. */
   async function backlog(app: App): Promise<string[]> {
     const receipts: TestReceipt[] = []
     for (let batches = 0; batches < 10; batches++) {
@@ -157,7 +163,7 @@ describe('what has gathered while nothing was written', () => {
     return [...new Set(results)]
   }
 
-  /** One batch takes so long, as when its server is silent. */
+  /** Simulates a batch that takes `ms` milliseconds, as when its database server does not respond. */
   async function stand(n: Notes, ms: number, commands = 1): Promise<void> {
     const after = nextEvent('headrace:batch')
     send(n.app, commands)
@@ -166,12 +172,12 @@ describe('what has gathered while nothing was written', () => {
     await new Promise(setImmediate)
   }
 
-  /** Another program holds the file, until the result is called. */
+  /** Locks the SQLite file from a second connection, as another program would. Returns a function that releases the lock. */
   function lock(n: Notes): () => void {
     const other = new DatabaseSync(join(n.dataDir, 'sums.sqlite'))
     afterTest(() => other.close())
     other.exec('begin immediate')
-    // The wait for a lock ends by the clock.
+    // Keep the fake clock running, because the wait for a lock ends only when its timeout expires.
     const clock = setInterval(() => vi.advanceTimersByTime(100), 1)
     afterTest(() => clearInterval(clock))
     return () => {

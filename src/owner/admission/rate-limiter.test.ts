@@ -4,7 +4,7 @@ import { codeOf, errorOf, startForTest, sendCommand, temporaryFolder } from '../
 import { accept, command, defineApp, type Rates } from '../../index.ts'
 import { RateLimiter } from './rate-limiter.ts'
 
-/** Counts on a clock that the test moves. */
+/** Creates a rate limiter with a clock that the test advances. */
 function counts(app: Rates, ofBuy: Rates = {}) {
   let now = 5_000
   const rates = new RateLimiter(
@@ -16,7 +16,10 @@ function counts(app: Rates, ofBuy: Rates = {}) {
     () => now,
   )
   return {
-    /** Whether a command may come now; null, or the error. */
+    /**
+     * Checks one command against the rate limits. Counts the command and returns null if it is allowed, and returns the
+     * error otherwise.
+     */
     send(tenant: string, key = 'k', name = 'buy') {
       try {
         rates.check(name, { tenant, key })
@@ -91,7 +94,7 @@ describe('an app with rates', () => {
         app.link.take({ ...message, patient: false, prompt: false, again, suspect: false }, caller)
       })
     for (const again of [false, true, true]) expect(await send(1, again)).toMatchObject({ status: 'committed' })
-    // This one never came before.
+    // This command is flagged as resent, but the owner receives it for the first time.
     expect(await send(2, true)).toMatchObject({ status: 'committed' })
     expect(await codeOf(app.submit(sms, { to: 'ann' }))).toBe('nothing')
     expect(await codeOf(app.submit(sms, { to: 'ann' }))).toBe('rate-limited')

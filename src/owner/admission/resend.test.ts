@@ -1,4 +1,7 @@
-/** A resent command gets the response of its first copy, whatever would refuse it now. */
+/**
+ * Tests that a resent command gets the response of the original command, even if a validation or a limit would refuse
+ * it as a new command.
+ */
 import { join } from 'node:path'
 import { Registry } from 'prom-client'
 import { describe, expect, it, vi } from 'vitest'
@@ -24,7 +27,7 @@ import { deferred } from '../../std/async/deferred.ts'
 
 type Check = 'input' | 'slow input' | 'throwing input' | 'caller' | 'key'
 
-/** An app whose checks pass until the test makes one of them fail. */
+/** Creates an app whose validations all pass until the test sets `state.fails`. From then on, the validation named by `check` fails. */
 function fickle(check: Check, options: AppOptions & { rates?: Rates } = {}) {
   const gates = new Gates()
   const state = { fails: false, applied: 0 }
@@ -166,7 +169,7 @@ describe('a command that a limit would refuse by now', () => {
     const parses = vi.spyOn(JSON, 'parse')
     afterTest(() => parses.mockRestore())
     await expect.poll(() => reads.mock.calls.length).toBeGreaterThan(1)
-    // No event tells that nothing more is read. This is the time of four polls.
+    // No event signals that the reads have stopped, so wait for the duration of four polls.
     await pause(200)
     expect(reads).toHaveBeenCalledTimes(2)
     expect((await n.app.status()).inFlight).toBe(1)
@@ -209,7 +212,7 @@ it('a flood of invalid commands shares its reads of home, and is refused as over
 })
 
 describe('with a queue in front', () => {
-  /** Resolves when the queue has delivered what it had at the start. */
+  /** Starts an app with a command queue. Resolves when the queue has delivered all messages that it contained at startup. */
   async function queued(check: Check, options: Parameters<typeof fickle>[1] = {}) {
     const file = join(temporaryFolder(), 'queue.sqlite')
     const fickleApp = fickle(check, { queuePartitions: 1, ...options })
@@ -246,7 +249,7 @@ describe('with a queue in front', () => {
     afterTest(() => gates.open('g'))
     const enqueue = (id: number, value = id) => codeOf(app.enqueue(put, { value }, { id: `${id}` }))
     await Promise.all(Array.from({ length: 20 }, (_, id) => enqueue(id)))
-    // Command 0 is in memory, and there is no room for command 19.
+    // Command 0 is in the owner's memory. Command 19 is still in the queue, because the memory limit is reached.
     expect(await Promise.all([enqueue(19), enqueue(19, 1), enqueue(20)])).toEqual(['nothing', 'rate-limited', 'rate-limited'])
     expect(await enqueue(0)).toBe('nothing')
     state.fails = true

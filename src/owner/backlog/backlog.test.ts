@@ -1,4 +1,7 @@
-/** What callers hear of what waits: once, whatever ends. */
+/**
+ * Tests the replies that callers receive for commands in the backlog. Each caller gets exactly one reply, even if the
+ * owner fails or stops.
+ */
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { commandFor, entryFor } from '../../../test/support/commands.ts'
 import { type AnyCommand, accept } from '../../app/command.ts'
@@ -27,7 +30,7 @@ function createBacklog(options: Partial<Limits> = {}, tookOver = false) {
       refused: ({ code }) => received.push(`${id} ${code}`),
     })
   }
-  /** Commits a batch, and returns what tells of it. */
+  /** Records a batch as committed. Returns a function that sends the replies to the callers of that batch. */
   const commit = (
     commands: readonly Command[],
     { visible = null, outcome, wasDecided = false }: { visible?: Promise<void> | null; outcome?: StoredOutcome; wasDecided?: boolean } = {},

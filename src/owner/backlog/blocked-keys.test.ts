@@ -3,7 +3,7 @@ import { createNotesApp, startForTest } from '../../../test/support/apps.ts'
 import { BlockedKeys, listBlockedKeys } from './blocked-keys.ts'
 import { keyFindings } from '../health/key-findings.ts'
 
-/** Keys that are due in this order, with so many commands each. */
+/** Creates blocked keys that are due for a retry in the given order. `sizes` maps each key to its number of parked commands. */
 function due(sizes: Record<string, number>): BlockedKeys {
   const keys = new BlockedKeys({ keyParkedMax: 10_000, retryMaxMs: 5_000 }, [], () => {})
   onTestFinished(() => keys.stop())

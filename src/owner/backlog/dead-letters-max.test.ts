@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { codeOf, errorOf, type NotesOptions, createNotesApp, startForTest } from '../../../test/support/apps.ts'
 
-/** An app with room for two dead letters, whose notes fail when their value is negative. */
+/** Starts an app that allows two dead letters. Its note commands fail if their value is negative. */
 async function open(options: NotesOptions = {}) {
   const n = createNotesApp({ deadLettersMax: 2, retries: 0, does: ({ value }) => (value < 0 ? 'throw' : 'accept'), ...options })
   await startForTest(n.app)

@@ -1,4 +1,4 @@
-/** Whoever asks for an id is told that nobody has taken its command only when that is true. */
+/** Tests the status lookup of a command id. The owner reports an id as unknown only if the command was really never accepted. */
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
@@ -21,11 +21,14 @@ import { IdStatus } from './id-status.ts'
 
 const soon = (): AbortSignal => AbortSignal.timeout(10_000)
 
-/** Asks for a command that waits, lets it go on, and hears what became of it. */
+/**
+ * Asserts that a command is pending, calls `goOn` to let it continue, and asserts that a waiting caller then receives
+ * the committed outcome.
+ */
 async function waits(app: App, name: string, id: string, goOn: () => unknown): Promise<void> {
   expect(await stateOf(app, name, id)).toEqual({ state: 'pending' })
   const outcome = waitForOutcome(app, name, id, soon())
-  // Somebody waits for the outcome by now, and that does not make a command of it.
+  // A caller is already waiting for one outcome. That waiter must not make an id that was never sent appear as pending.
   expect(await stateOf(app, name, 'never')).toEqual({ state: 'unknown' })
   await goOn()
   expect(await outcome).toMatchObject({ status: 'committed' })
@@ -45,7 +48,7 @@ describe('a command waits for whoever asks', () => {
     await startForTest(n.app)
     const release = await n.hold()
     sendCommand(n.app, 'note.run', { key: 'a', value: 1 }, { id: 'x', patient: true })
-    // Whoever asks takes the room of one caller, too.
+    // A caller that waits for an outcome also counts toward `inFlightMax`, so only read the status while the app is full.
     expect(await stateOf(n.app, 'note.run', 'x')).toEqual({ state: 'pending' })
     await release()
     expect(await waitForOutcome(n.app, 'note.run', 'x', soon())).toMatchObject({ status: 'committed' })
@@ -126,7 +129,7 @@ it('whoever asks for a dead letter while it is redriven hears that it waits', as
   let [moved, isAcknowledged] = [false, false]
   const ids = new IdStatus({
     commands: new Map([['thing.put', {} as never]]),
-    // As on a server: others see what is committed before the owner has heard of it.
+    // Behave like a database server: other sessions see a commit before the owner receives the confirmation.
     home: {
       waitingAmong: async (ids) => new Map(isAcknowledged ? ids.map((id) => [id, { id, known: 'waiting', digest: '' }]) : []),
       outcomes: async () => new Map(moved ? [] : [['thing.put/default/x', {} as never]]),

@@ -3,7 +3,7 @@ import { type NotesOptions, createNotesApp, startForTest, sendCommand } from '..
 import type { ListedDeadLetter } from '../../link/contract.ts'
 import { forward } from '../../link/forward.ts'
 
-/** An app with a dead letter on each of these keys. Their values count from 0. */
+/** Starts an app with one dead letter for each entry of `keys`. The value in each dead letter's input is its index in `keys`. */
 async function withDeadLetters(keys: readonly string[], options: NotesOptions = {}) {
   const state = { fails: (_value: number): boolean => true }
   const n = createNotesApp({ retries: 0, does: ({ value }) => (state.fails(value) ? 'throw' : 'accept'), ...options })

@@ -1,4 +1,7 @@
-/** What a function of a `run` that was undone can still do to the batch, on servers whose selects can write. */
+/**
+ * Tests that code left running by a rolled-back `run` handler cannot affect the batch, even on a database server where
+ * a SELECT can write.
+ */
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'

@@ -60,7 +60,7 @@ interface Site {
   readonly app: App
   readonly dataDir: string
   readonly file: string
-  /** What the topic holds, in order, per key. */
+  /** Returns the messages in the topic, grouped by key and in order. */
   readonly published: () => Promise<Record<string, unknown[]>>
 }
 
@@ -181,7 +181,7 @@ describe('what a command emits', () => {
     const published = collectEvents('headrace:queue-publish')
     for (const n of [1, 2, 3]) {
       await second.submit(emitting, ['news'])
-      // What is acknowledged would be taken again if it came again.
+      // The queue does not deduplicate against acknowledged messages, so an event that was published twice would be delivered here.
       await expect.poll(async () => (await second.status()).counts).toMatchObject({ events: 0, deadEvents: 1 })
       const messages = (await lease?.take({ messagesMax: 10, bytesMax: 1_000_000, waitMs: 0 })) ?? []
       expect(messages).toHaveLength(n === 1 ? 2 : 1)
@@ -261,7 +261,7 @@ describe('what a command emits', () => {
     await expect.poll(waiting).toBe(2_990)
     const full = await queue.open('full')
     const lease = await full.lease({ group: 'default', partition: 0, ttlMs: 60_000 })
-    // Now there is room for all.
+    // Raise the limit of the topic, so that all waiting events fit.
     await queue.declare({ name: 'full', partitions: 1, groups: ['default'], messagesMax: 10_000 })
     const seen: unknown[] = []
     while (seen.length < 3_000) {

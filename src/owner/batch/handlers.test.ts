@@ -164,7 +164,7 @@ describe('a handler that uses its handle after its end', () => {
       run: async ({ databases, signal }) => {
         await databases.store.insertMany('t', [{ n: 1 }])
         await new Promise((resolve) => signal.addEventListener('abort', resolve))
-        // The batch is being undone by now; wait until it is.
+        // The batch is being rolled back at this point. Wait until the rollback has finished.
         lateCode = new Promise(setImmediate).then(() => codeOf(databases.store.insertMany('t', [{ n: 2 }])))
         return accept()
       },
@@ -369,7 +369,7 @@ describe('a result that', () => {
 })
 
 describe('an error of Headrace that a handler throws', () => {
-  // Each would end the node, or repeat the batch, if the storage itself met it.
+  // If the storage itself raised one of these errors, the node would stop or the whole batch would be retried.
   const codes = ['overloaded', 'fenced', 'storage-failed', 'data-corrupt', 'disk-full', 'sql-busy', 'stopping'] as const
   it.each(codes)('fails that command alone, in run and in load: %s', async (code) => {
     const databases = { store: store() }

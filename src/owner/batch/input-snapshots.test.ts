@@ -56,7 +56,7 @@ it('a rejection that changes the state is found beside a constant that decide() 
   expect(outcomes).toMatchObject([{ status: 'committed' }, { status: 'failed' }])
 })
 
-/** Decides these steps in one batch, before a command that is rejected or fails, and gives the state that was saved. */
+/** Runs each step as a command in one batch, followed by a command that is rejected or fails. Returns the state that was saved. */
 async function savedAfter<Input, State>(
   otherStatus: string,
   load: () => State,
@@ -85,7 +85,10 @@ async function savedAfter<Input, State>(
 }
 
 describe.each(['rejected', 'failed'])('beside a command that is %s, a part of an input in the state', (otherStatus) => {
-  /** The first step puts its input into the state; each of the others has an input of the same kind. */
+  /**
+   * Stores a first input in the state, and applies each of `changes` to it in a separate command, which has a fresh
+   * input of the same shape. Returns the stored input as it was saved.
+   */
   async function changed<Input>(input: () => Input, ...changes: ((held: Input, next: Input) => unknown)[]): Promise<Input | undefined> {
     class Rules {
       check(): void {}
@@ -94,7 +97,7 @@ describe.each(['rejected', 'failed'])('beside a command that is %s, a part of an
       [input, (state, first) => Object.assign(state, { held: first })],
       ...changes.map((change, index): [() => Input, (state: { held?: Input; rules: Rules }, next: Input) => unknown] => [
         input,
-        // A copy of the state has no methods, so the check of purity stops before the second change.
+        // A copy of the state has no methods, so this call makes the purity check stop before the second change.
         (state, next) => [index > 0 && state.rules.check(), change(state.held as Input, next)],
       ]),
     ])

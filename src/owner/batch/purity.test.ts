@@ -2,7 +2,10 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { impureRejections, snapshotState } from './purity.ts'
 
-/** Decides a batch on a state, then asks who was impure: what the pipeline does. */
+/**
+ * Decides a batch against a state and then runs the purity check, as the owner does. Returns the indexes of the
+ * commands that changed the state although they were rejected.
+ */
 function impureIndexes<State, Input>(state: State, inputs: readonly Input[], decide: (state: State, input: Input) => boolean): number[] {
   const before = snapshotState(state)
   const accepted = inputs.map((input) => decide(state, input))
@@ -19,7 +22,7 @@ interface Order {
   readonly sku: string
   readonly buyer: string
   readonly quantity: number
-  /** Where decide() writes before it rejects. */
+  /** The part of the state that decide() modifies before it rejects the order. */
   readonly spoils: 'nothing' | 'map' | 'set' | 'nested' | 'array' | 'addition'
 }
 

@@ -58,7 +58,7 @@ describe('the segments of a batch', () => {
       commandFor(index + 1, { command: index % 2 === 0 ? 'a' : 'b', key: 'one' }),
     )
     expect(segmentsOf(alternating)).toHaveLength(10)
-    // Other keys join these segments; they make no more of them.
+    // The commands of other keys join the existing segments, and create no new segments.
     const others = Array.from({ length: 50 }, (_, index) =>
       commandFor(index + 11, { command: index % 2 === 0 ? 'a' : 'b', key: `other-${index}` }),
     )

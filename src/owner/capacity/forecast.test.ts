@@ -7,7 +7,10 @@ const minute = 60_000
 const hour = 60 * minute
 const most = 200e6
 
-/** A home with a retention of a day, minute by minute. The owner begins at `from`. Gives the hours that it foresees at each minute. */
+/**
+ * Simulates, minute by minute, a home that retains outcomes for one day. The owner starts at hour `from`. Returns the
+ * owner's forecast for each minute: the hours until the outcome limit is reached, or null if it will not be reached.
+ */
 function foreseen(perSecondAt: (hours: number) => number, from: number, until: number): (number | null)[] {
   const totals = [0]
   const forecast = new OutcomeForecast(24 * hour, 24 * hour, from * hour)
@@ -35,7 +38,7 @@ test.each([0, 10, 30])('a rate that fits is never foreseen to reach the limit, b
 test.each([0, 29])('what expires meanwhile is counted, by an owner that began after %i hours', (from) => {
   const hours = foreseen((at) => (at < 30 ? 1_000 : 5_000), from, 31).at(-1) as number
   const truly = (most - 86.4e6) / 4_000 / 3_600 - 1
-  // Without the ages of what it has inherited, an owner errs on the safe side.
+  // An owner does not know the ages of the outcomes that an earlier owner wrote, so its forecast is conservative.
   expect(hours).toBeLessThan(truly + 0.01)
   expect(hours).toBeGreaterThan(truly * (from === 0 ? 0.99 : 0.75))
 })

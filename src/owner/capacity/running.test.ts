@@ -1,4 +1,4 @@
-/** Room, as the operator of a real app hears of it. */
+/** Tests how a running app reports its capacity and its limits to the operator. */
 import { expect, test, vi } from 'vitest'
 import { call } from '../../../test/http/fixture.ts'
 import { afterTest, nextEvent, createNotesApp, startForTest } from '../../../test/support/apps.ts'
@@ -8,7 +8,7 @@ import { listen } from '../../std/diagnostics.ts'
 test('a limit that is near is in the metrics, the doctor and the log, while commands are still taken', async () => {
   const { eventLoopUtilization } = performance
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval', 'performance'] })
-  // The metrics need this function, and the fake one returns nothing.
+  // The metrics need `eventLoopUtilization`, and the version from the fake timers returns nothing.
   Object.assign(performance, { eventLoopUtilization })
   afterTest(() => vi.useRealTimers())
   const n = createNotesApp({ outcomesMax: 1_000 })
@@ -23,7 +23,7 @@ test('a limit that is near is in the metrics, the doctor and the log, while comm
   expect(text).not.toContain('headrace_limit_reached_in_seconds{')
   for (const limit of ['disk', 'memory']) expect(text).toMatch(new RegExp(`headrace_limit_used_ratio{limit="${limit}"} 0\\.\\d`))
   expect(await n.app.link.operations.troubles?.()).toContainEqual(expect.objectContaining({ check: 'room-outcomes', level: 'warn' }))
-  // The log waits until a problem has lasted for five seconds.
+  // A problem is logged only after it has lasted for five seconds.
   await vi.advanceTimersByTimeAsync(5_000)
   expect((await logged).message).toMatch(/^Problem began \(room-outcomes\): 85% of outcomesMax .* Raise outcomesMax/)
   expect(await n.app.submit(n.batch, { key: 'k', value: 1 })).toMatchObject({ status: 'committed' })

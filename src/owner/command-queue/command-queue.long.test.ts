@@ -1,4 +1,7 @@
-/** What a command meets on its way through the queue. What the whole path promises on a queue is in test/command-queue/queue.long.test.ts. */
+/**
+ * Tests the situations that a command can encounter in the command queue. The end-to-end guarantees of an app with a
+ * command queue are tested in test/command-queue/queue.long.test.ts.
+ */
 import { join } from 'node:path'
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { describe, expect, it } from 'vitest'
@@ -56,7 +59,7 @@ const engines: Record<string, { readonly missing: string | null; readonly open: 
   },
 }
 
-/** A queue with the topic of the app 'notes'. */
+/** Creates a queue, and declares the command topic of the app 'notes'. */
 async function place(name = 'sqlite', partitions = 2): Promise<Place> {
   const engine = await (engines[name] as (typeof engines)[string]).open()
   const client = engine()
@@ -65,7 +68,7 @@ async function place(name = 'sqlite', partitions = 2): Promise<Place> {
   return { engine, topic }
 }
 
-/** A key of this partition. */
+/** Returns a key that maps to the given partition. */
 const keyIn = (partition: number): string => ['a', 'b', 'c', 'd', 'e'].find((key) => partitionOf(key, 2) === partition) as string
 
 const message = (id: string, input: unknown, { key = 'another', type = 'note.run' } = {}) => ({
@@ -89,7 +92,10 @@ interface TextInput {
   readonly text: string
 }
 
-/** An app whose command is checked by `validateText`, which may take its time. It writes down what it has applied. */
+/**
+ * Starts an app whose command input is validated by the asynchronous function `validateText`. The app records the text
+ * of each applied command in `applied`.
+ */
 async function checking(
   { engine }: Place,
   validateText: (text: string) => Promise<void>,
@@ -142,7 +148,7 @@ for (const [name, { missing }] of Object.entries(engines)) {
       await second.app.start({ queue: at.engine() })
       await expect.poll(() => second.effects().length).toBe(250)
       const values = second.effects().map(({ value }) => value)
-      // Each partition has its order; what has no key has none.
+      // Messages are ordered within each partition. Messages without a key have no defined order.
       for (const from of [0, 1]) {
         const own = values.filter((value) => value < 200 && value % 2 === from)
         expect(own).toEqual([...own].sort((a, b) => a - b))
@@ -179,7 +185,8 @@ describe('a command in a queue', () => {
     afterTest(() => n.app.stop())
     await n.app.start({ queue: at.engine() })
     const open = await n.hold()
-    // The gate is in one of the partitions, which is full; one of these belongs there, and is in the other.
+    // The command that blocks the owner fills one of the partitions. The next message has a key that maps to that full partition,
+    // but it is published to a different partition.
     const full = partitionOf('gate hold', 2)
     const moves = { ...message('moves', { key: keyIn(full), value: 1 }), partition: -1, key: '' }
     expect(await at.topic.append([moves])).toEqual(['kept'])
@@ -229,7 +236,7 @@ describe('a command in a queue', () => {
       const newer = await version('old', 'new')
       for (const name of ['new', 'old']) await sendCommand(newer, name, {}, { id: name }).persisted()
       await newer.stop()
-      // Nobody has accepted this one: its name is mistyped.
+      // No node has accepted this command, and its name is misspelled.
       await at.topic.append([{ ...message('typo', {}, { type: 'odl' }), partition: 0 }])
       await at.topic.setPaused('apply', false)
       const older = await version('old')
@@ -256,7 +263,7 @@ describe('a command in a queue', () => {
         throw new HeadraceError('input-invalid')
       }
       if (times < 3) return
-      // The first one keeps the owner busy until the others are there.
+      // The validation of the first command keeps the owner busy until the other commands have been delivered.
       if (text === 'a') return delivered.promise
       if (all) together.resolve()
       await together.promise
@@ -405,7 +412,7 @@ describe('a command in a queue', () => {
     const second = createNotesApp({ queuePartitions: 2, dataDir: first.dataDir })
     afterTest(() => second.app.stop())
     await second.app.start({ queue: at.engine() })
-    // Longer than an owner needs to see that nothing comes.
+    // Keep checking for longer than an owner needs to conclude that the queue has nothing to deliver.
     const until = performance.now() + 800
     while (performance.now() < until) {
       expect((await stateOf(second.app, 'note.run', 'kept')).state).toBe('pending')
@@ -423,7 +430,8 @@ describe('a command in a queue', () => {
     await n.app.start({ queue: at.engine() })
     const open = await n.hold()
     const twice = [n.app.submit(n.run, { key: 'a', value: 1 }, { id: 'twice' })]
-    // Who waits for an id counts, and so does a command that was delivered: now the first one was, behind the gate.
+    // `inFlight` counts each waiting caller and each delivered command. So a count of 4 means that the queue has delivered the
+    // first copy, which now waits behind the command that blocks the owner.
     await expect.poll(async () => (await n.app.status()).inFlight).toBe(4)
     twice.push(n.app.submit(n.run, { key: 'a', value: 1 }, { id: 'twice' }))
     await expect.poll(async () => (await n.app.status()).inFlight).toBe(5)
@@ -452,7 +460,7 @@ describe('a command in a queue', () => {
       waitingAmong: { value: (ids: string[]) => home.waitingAmong(ids) },
     }) as Home
     const backlog = new Backlog({ limits: options, commands, firstPosition: 1, counts: await home.counts(), blocked: [] })
-    // Nothing is delivered: the queue has the command, and home its outcome.
+    // Pause the deliveries. The command then stays in the queue, while its outcome is in home.
     await at.topic.setPaused('apply', true)
     const queue = await CommandQueue.open(at.engine(), { definition, backlog, home: failing, checkOwnership: undefined, watch: undefined })
     afterTest(() => queue.close())

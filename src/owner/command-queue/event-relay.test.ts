@@ -49,7 +49,7 @@ it('forgets each event that is published, also one that is published while other
   onTestFinished(() => relay.close())
   await expect.poll(() => forgetting.length).toBe(1)
   slow.resolve()
-  // By then the other one is published as well.
+  // After this turn of the event loop, the event of the topic 'slow' has been published too.
   await new Promise(setImmediate)
   forgetting[0]?.resolve()
   await expect.poll(() => forgetting.length).toBe(2)
@@ -125,7 +125,10 @@ it('publishes an event whose redrive had its effect, and failed', async () => {
 })
 
 describe('while the queue of the events cannot be opened', () => {
-  /** A relay with one event, whose topic is refused with these errors, and then declared. */
+  /**
+   * Opens a relay with one event. Declaring the event's topic fails once with each code in `refusals`, and then
+   * succeeds. Returns the list that collects the ids of the published events.
+   */
   async function begun(failFast: boolean, ...refusals: ErrorCode[]) {
     const published: string[] = []
     let events = [eventOf(1, 'placed')]

@@ -1,4 +1,4 @@
-/** What the relay promises, with both of its feeds: the events of an app, and an outbox. */
+/** Tests the guarantees of the relay with both kinds of feed: the events of an app, and an outbox. */
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
@@ -17,11 +17,14 @@ const item = z.object({ topic: z.string(), key: z.string(), message: z.string() 
 type Item = z.output<typeof item>
 type Topics = EventOptions['topics']
 
-/** A queue in a file that refuses as a broker does: what stands before a message that is too large has arrived by then. */
+/**
+ * A SQLite queue that refuses oversized messages as a message broker does. When an append fails on an oversized
+ * message, the messages before it have already been stored.
+ */
 class Broker {
   readonly folder = temporaryFolder()
   bytesMax = 2_000
-  /** The messages that have arrived, each time, and how often one was refused. */
+  /** The messages that have arrived, including repeats. `refusals` counts how often an oversized message was refused. */
   readonly arrived: string[] = []
   refusals = 0
 
@@ -53,7 +56,7 @@ interface Running {
   dead(): Promise<DeadItem[]>
   redrive(position: number): Promise<boolean>
   drop(position: number): Promise<boolean>
-  /** What its log has been told. */
+  /** Returns the messages that the relay has logged. */
   notices(): string[]
   stop(): Promise<void>
 }

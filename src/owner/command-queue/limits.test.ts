@@ -1,11 +1,11 @@
-/** The limits on what waits behind a blocked key, with a queue in front. */
+/** Tests the limits on commands that are parked behind a blocked key, in an app with a command queue. */
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { afterTest, codeOf, createNotesApp, type NotesOptions, temporaryFolder } from '../../../test/support/apps.ts'
 import { sqliteQueue } from '../../entries/sqlite.ts'
 import { pause } from '../../std/async/backoff.ts'
 
-/** An app whose key 'a' is blocked by a dead letter. */
+/** Starts an app whose key 'a' is blocked by a dead letter. */
 async function blocked(limits: NotesOptions) {
   const file = join(temporaryFolder(), 'queue.sqlite')
   const does: NotesOptions['does'] = ({ value }) => (value < 0 ? 'throw' : 'accept')
@@ -25,7 +25,7 @@ async function blocked(limits: NotesOptions) {
     untilParked: (count: number) => expect.poll(parked, { interval: 5 }).toBe(count),
     enqueue: (key: string, value: number) => codeOf(n.app.enqueue(n.run, { key, value })),
     unblock: () => n.app.deadLetters.drop(position),
-    /** Publishes commands of the key 'a', as another program does. */
+    /** Publishes commands with the key 'a' directly to the queue, as another program would. */
     publish: (...values: number[]) =>
       topic.append(
         values.map((value) => ({
@@ -70,12 +70,13 @@ describe('a blocked key with a queue in front', () => {
   ])('leaves the messages of other programs in the queue while home is at %s', async (_, limit) => {
     const n = await blocked({ ...limit, memoryCommandsMax: 16, batchCommandsMax: 16 })
     const values = Array.from({ length: 90 }, (_, value) => value)
-    // In two parts, because the queue itself holds at most waitingCommandsMax.
+    // Publish in two parts, because the queue itself holds at most `waitingCommandsMax` messages.
     await n.publish(...values.slice(0, 45))
     await n.untilAcknowledged()
     await n.publish(...values.slice(45))
     await expect.poll(n.parked, { interval: 5 }).toBeGreaterThan(45)
-    // No event tells that nothing more is fetched. Both limits allow about 50 commands, and what was fetched by then follows.
+    // No event signals that the owner has stopped fetching, so wait for a fixed time. Both limits allow about 50 commands, and
+    // the messages that were already fetched at that point are parked as well.
     await pause(200)
     expect(await n.parked()).toBeLessThan(90)
     await n.unblock()

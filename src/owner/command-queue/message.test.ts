@@ -1,4 +1,4 @@
-/** Commands that other programs put into the queue. */
+/** Tests the parsing of commands that other programs publish to the queue. */
 import { expect, test } from 'vitest'
 import type { QueueMessage } from '../../queue/contract.ts'
 import { parseMessageBody } from '../../queue/message.ts'

@@ -1,4 +1,4 @@
-/** Real nodes with a queue in front, whose owner loses its sessions to home. A failover takes seconds of real time. */
+/** Tests real nodes with a command queue when the owner loses its database sessions to home. Each failover takes seconds of real time. */
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
@@ -11,7 +11,10 @@ import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { CommandPartition } from './partition.ts'
 
-/** A role for one owner, so that its sessions alone can be limited and ended. `client` is not of that role. */
+/**
+ * Creates a PostgreSQL role for one owner, so that a test can limit and terminate only that owner's sessions. The
+ * returned `client` does not use the new role.
+ */
 async function withOwnRole(url: string) {
   const [client, own] = [await connectClient(url), new URL(url)]
   const role = `owner_of_${own.pathname.slice(1)}`

@@ -1,4 +1,4 @@
-/** What an owner may do with a queue in front while it does not know whether it was followed. */
+/** Tests what an owner may do with the command queue while it does not know whether another node has replaced it. */
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -10,7 +10,7 @@ const settled = async (): Promise<void> => {
 }
 
 describe('what other nodes send', () => {
-  /** An owner whose looks at home end when the test says so. */
+  /** Creates an `OwnershipCheck` whose polls of home finish only when the test resolves them. */
   function owner() {
     const stop = new Lifetime()
     onTestFinished(() => stop.end())
@@ -71,7 +71,7 @@ describe('what other nodes send', () => {
     const { looks: polls, published, send } = owner()
     send('a')
     await settled()
-    // The answer to an earlier question comes first.
+    // The response is slow, as when it has to wait behind the response to an earlier request.
     vi.advanceTimersByTime(1_400)
     polls[0]?.resolve()
     await settled()

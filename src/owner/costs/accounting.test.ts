@@ -15,7 +15,10 @@ interface Stock {
 const schema = 'create table stock (id integer primary key, units integer not null); insert into stock values (1, 10), (2, 10)'
 const common = { input: z.object({ id: z.int() }), key: ({ id }: { id: number }) => id, retries: 0 }
 
-/** Returns a function that lists the costs of a command name, one entry for each attempt from now on. */
+/**
+ * Starts to collect cost events. `of` lists the costs of a command name, with one entry for each batch attempt, and
+ * `sum` adds up one field of these costs.
+ */
 function listenToCosts() {
   const events = collectEvents('headrace:costs')
   const of = (name: string) => events.flatMap(({ costs }) => costs.filter(({ command }) => command === name))
@@ -64,7 +67,8 @@ test.skipIf(noPostgres !== null)(`charges the round trips of each form to its ow
   expect(commands.map(({ name }) => sum(name, 'attempts'))).toEqual([4, 4, 4, 4])
   expect(sum('run', 'roundTrips')).toBe(4 * 3)
   expect(sum('load', 'roundTrips')).toBe(2)
-  // The table commands share their first wave of reads, and the final check of the catalog.
+  // The two table commands share two round trips, and each command is charged half of both: the first wave of reads, and the
+  // final check of the table definitions.
   expect(sum('one-wave', 'roundTrips')).toBe(0.5 + 0.5)
   expect(sum('three-waves', 'roundTrips')).toBe(0.5 + 2 + 0.5)
 })

@@ -1,4 +1,4 @@
-/** Whose fault a failure is, where a command and its server can cause the same error. */
+/** Tests whether a failure is attributed to the command or to the database server, for errors that either of them can cause. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import mysql2 from 'mysql2/promise'
@@ -26,7 +26,7 @@ async function migrate(handle: Handle): Promise<void> {
   await participant.close()
 }
 
-/** Its command sends the statement of its input, and then writes a row. */
+/** Starts an app whose `write` command executes the SQL statement in its input, and then inserts a row. */
 async function shop(stock: Handle, withFile: boolean, limits: AppOptions = {}) {
   const common = { input: z.object({ key: z.string(), text: z.string().optional() }), key: ({ key }: { key: string }) => key, retries: 0 }
   const write = command('write', {
@@ -64,7 +64,7 @@ async function shop(stock: Handle, withFile: boolean, limits: AppOptions = {}) {
       await begin()
       const receipt = await app.enqueue(write, { key: 'a' })
       try {
-        // More tries than it takes to blame a command.
+        // Wait for more retries than the owner would need to attribute the failure to the command.
         await expect.poll(async () => retries.length > 8 || (await app.deadLetters.list()).length > 0, { timeout: 20_000 }).toBe(true)
       } finally {
         await end()
@@ -161,7 +161,7 @@ describe.skipIf(noPostgres !== null).each(roles)(`PostgreSQL %s${because(noPostg
     })
     const { app, write } = await open(through)
     lost.push(...(role === 'is home' ? ['COMMIT'] : ['PREPARE TRANSACTION', 'COMMIT PREPARED']))
-    // A second insert of its row would fail.
+    // If the command were applied twice, the second insert of its row would fail.
     expect(await app.submit(write, { key: 'a' })).toMatchObject({ status: 'committed' })
     await expect.poll(() => lost).toEqual([])
   })
@@ -199,7 +199,7 @@ describe.skipIf(noMariadb !== null)(`MariaDB is beside home${because(noMariadb)}
     const change = (password: string) => async () => {
       await admin.query(`alter user app@'127.0.0.1' identified by '${password}'`)
       const [sessions] = await admin.query<mysql2.RowDataPacket[]>("select id from information_schema.processlist where user = 'app'")
-      // A session may have ended meanwhile.
+      // Ignore errors, because a session may have ended since it was listed.
       if (password !== '') await Promise.allSettled(sessions.map(({ id }) => admin.query(`kill ${id}`)))
     }
     await (await open()).expectToWait(change('new'), change(''))
@@ -234,7 +234,8 @@ describe.skipIf(noMariadb !== null)(`MariaDB is beside home${because(noMariadb)}
     const error = Buffer.from('\xff\x29\x23#HY000Max connect timeout reached while reaching hostgroup 0', 'latin1')
     const response = Buffer.concat([Buffer.from([error.length, 0, 0, 1]), error])
     let isUnavailable = false
-    // The answer to a statement has the sequence number 1, which no packet of the server has during a login.
+    // The response to a statement has the packet sequence number 1. The server never uses that number during a login, so logins
+    // pass unchanged.
     const through = await interceptedUrl(url, (piece, direction) =>
       isUnavailable && direction === 'down' && piece[3] === 1 ? response : piece,
     )

@@ -1,4 +1,4 @@
-/** Commands whose data PostgreSQL, MySQL or MariaDB refuses. */
+/** Tests commands whose data PostgreSQL, MySQL or MariaDB refuses, for example because of a constraint. */
 import { randomBytes } from 'node:crypto'
 import pg from 'pg'
 import { describe, expect, it } from 'vitest'
@@ -63,7 +63,7 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
           for (const id of raced.splice(0)) await other.query('insert into item (id, file) values ($1, $1)', [id])
         },
       })
-      // The second time the fast form is under a savepoint.
+      // On its second use, the command with `load`, `decide` and `save` runs under a savepoint.
       for (const [place, form] of (['fast', 'fast', 'run'] as const).entries()) {
         raced.push(`raced-${place}`)
         expect(await add(form, [item(`raced-${place}`)])).toEqual(['known'])

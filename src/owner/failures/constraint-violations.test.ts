@@ -1,4 +1,7 @@
-/** Commands whose data is refused, on SQLite and in memory. `constraint-violations.long.test.ts` has the servers. */
+/**
+ * Tests commands whose data the database refuses, on SQLite and on the in-memory database.
+ * `constraint-violations.long.test.ts` covers the database servers.
+ */
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { nextEvent, rowsOf, temporaryFolder } from '../../../test/support/apps.ts'
@@ -24,7 +27,7 @@ describe('on SQLite', () => {
 
   it.each(Object.entries(errorHidingWrites))('knows the constraint when a handler %s the error', async (_, write) => {
     const { add } = await openShop(shop(), { constraints, write })
-    // In one batch: a savepoint of the second form must not undo the failure of the first.
+    // Both handler forms run in one batch. A savepoint of the second form must not clear the failure of the first form.
     expect(await Promise.all(forms.map((form) => add(form, twice(form))))).toEqual([
       [1, 'file-taken', 2],
       [3, 'file-taken', 4],
@@ -36,7 +39,7 @@ describe('on SQLite', () => {
     const { add, dataDir } = await openShop(shop(), {
       constraints,
       withFile: true,
-      // The others go on when one has failed.
+      // The statements run concurrently, so the remaining statements continue after one has failed.
       write: (shop, _, rows) => Promise.all(rows.map(({ id, file }) => shop.run({ sql, params: [id, file] }))),
     })
     expect(await add('fast', twice('a'))).toEqual([1, 'file-taken', 2])
@@ -85,7 +88,7 @@ describe('on SQLite', () => {
     ['abort', "insert into item (id, file) values ('x', 'x') returning id"],
     ['fail', "with given (id) as (values ('x')) insert into item (id, file) select id, id from given returning id"],
   ])('knows the message of raise(%s) in %j', async (action, sql) => {
-    // The message is also that of a failing disk.
+    // The trigger raises the same message as a failing disk, and must not be mistaken for a disk failure.
     const more = `create trigger if not exists no_x before insert on item begin select raise(${action}, 'disk I/O error'); end`
     const { add } = await openShop(shop(more), {
       constraints: { 'disk I/O error': 'no-x' },
@@ -111,7 +114,7 @@ describe('on SQLite', () => {
       constraints,
       onDeadLetter: 'block',
       write(shop, table, rows) {
-        // Twice would break the check.
+        // Modify the input. If the same input were modified twice, `n` would be 0 and violate the check constraint.
         for (const row of rows) Object.assign(row, { n: row['n'] === 1 ? 2 : 0 })
         return shop.insertMany(table, rows)
       },

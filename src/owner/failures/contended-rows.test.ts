@@ -1,4 +1,4 @@
-/** Which rows a statement of the app was about. */
+/** Tests how the owner determines which rows an app's statement was trying to lock. */
 import { expect, it } from 'vitest'
 import type { Database } from '../../databases/contract.ts'
 import { failedCalls } from '../../databases/failure-contract.ts'

@@ -22,10 +22,10 @@ import { accept, command, defineApp } from '../../index.ts'
 import { listen } from '../../std/diagnostics.ts'
 import { createRandom } from '../../std/random.ts'
 
-/** A retry comes at once, so that no test waits for one. */
+/** Retry options with a minimal delay, so that no test has to wait for a retry. */
 const fast = { retryBaseMs: 1, retryMaxMs: 1 }
 
-/** Fails each of these values so many times, then no more. */
+/** Returns a handler behaviour that fails for each value in `times` the given number of times, and then succeeds. */
 function failing(times: Readonly<Record<number, number>>): (note: NoteContext) => 'throw' | 'accept' {
   const left = new Map(Object.entries(times).map(([value, count]) => [Number(value), count]))
   return ({ value }) => {
@@ -54,7 +54,8 @@ for (const form of ['batch', 'run'] as const) {
       expect(statuses.filter((status) => status === 'failed')).toHaveLength(1)
       expect(statuses[37]).toBe('failed')
       expect(valuesOf(n).sort((a, b) => a - b)).toEqual(Array.from({ length: 64 }, (_, value) => value).filter((value) => value !== 37))
-      // decide() names its culprit, run() is undone alone: neither needs more than one further batch.
+      // An error in decide() identifies the failing command, and a failed run() is rolled back alone. Neither form needs more
+      // than one extra batch.
       expect(batches.length).toBeLessThanOrEqual(3)
     })
 
@@ -120,7 +121,7 @@ for (const form of ['batch', 'run'] as const) {
       const even = (from: number): number[] => Array.from({ length: 20 }, (_, index) => from + 2 * index)
       expect(valuesOf(n, 'slow')).toEqual([...even(100), 1, ...even(200)])
       expect(valuesOf(n, 'other')).toEqual([...even(101), ...even(201)])
-      // The other key did not wait for the retry.
+      // The commands of the other key did not wait for the retry.
       const all = n.effects()
       expect(all.findIndex(({ value }) => value === 239)).toBeLessThan(all.findIndex(({ value }) => value === 1))
     })
@@ -128,7 +129,7 @@ for (const form of ['batch', 'run'] as const) {
 }
 
 describe.each([
-  // After the first split, savepoints undo the halves within one transaction.
+  // If `save` throws, the batch is split only once. Savepoints then roll back the failing halves within one transaction.
   { how: 'throws', bad: 0.5, splits: [32] },
   { how: 'hangs', bad: hangsInSave, splits: [32, 16, 8, 4, 2] },
 ])('a command whose save $how', ({ bad, splits }) => {
@@ -150,7 +151,8 @@ describe.each([
 
   it.each([
     { first: 3, applied: [3, 4], dead: 9 },
-    // It fails only after the later command has been judged. In a split, it is in the half before that command.
+    // Command 1 starts to fail only after the failure of the later command 9 has been handled. If the batch is split, command 1
+    // is in the half before command 9.
     { first: 1, applied: [], dead: 1 },
   ])('lets no later failure of a key pass what came before it ($first)', async ({ first, applied, dead }) => {
     useSteppedClock(20)
@@ -213,7 +215,7 @@ describe('a dead letter', () => {
       const held = Array.from({ length: 20 }, (_, index) => n.app.submit(n[form], { key: 'a', value: index + 2 }))
       await release()
       const { position } = await first
-      // Redriven while it is still poisoned, it dies again and goes on holding.
+      // The handler still throws, so the redriven command becomes a dead letter again and keeps blocking its key.
       const diedAgain = nextEvent('headrace:dead-letter')
       await n.app.deadLetters.redrive(position)
       await diedAgain
@@ -281,7 +283,7 @@ describe('a dead letter', () => {
     await n.app.submit(n.run, { key: 'a', value: 1 })
     for (let value = 2; value <= 6; value++) {
       await n.app.enqueue(n.run, { key: 'a', value })
-      // On disk is not yet behind the key: the next batch puts it there.
+      // A command that is stored on disk is not parked yet. Run another batch, which parks the command behind its key.
       await n.app.submit(n.run, { key: 'b', value })
     }
     const refused = await errorOf(n.app.submit(n.run, { key: 'a', value: 7 }, { id: 'seventh' }))
@@ -321,7 +323,7 @@ it('a command whose save fails waits longer before each try, whoever stands behi
   const startedAt = performance.now()
   const outcomes = await Promise.all([0.5, 2, 3].map((value) => n.app.submit(n.batch, { key: 'a', value })))
   expect(outcomes.map(({ status }) => status)).toEqual(['failed', 'committed', 'committed'])
-  // Pauses of 200, 400 and 800 ms, each of which may be half as long.
+  // The retry delays are 200, 400 and 800 ms, and jitter can shorten each delay by up to half.
   expect(performance.now() - startedAt).toBeGreaterThan(700)
 })
 
@@ -346,7 +348,7 @@ describe('a suspect, whose owner died with it,', () => {
     const n = createNotesApp(fast)
     await startForTest(n.app)
     const pair: TestReceipt[] = []
-    // Home keeps another suspect at this moment, and a batch is next.
+    // Send the two commands at the moment when home persists another suspect, just before the next batch.
     const stop = listen('headrace:append', () => {
       stop()
       pair.push(
@@ -395,7 +397,8 @@ describe('a suspect, whose owner died with it,', () => {
     await n.app.submit(n.run, { key: 'a', value: 1 })
     const behind = sendCommand(n.app, 'note.run', { key: 'a', value: 2 }, { suspect: true })
     await behind.persisted()
-    // A suspect is applied when nothing else is left: once another one is through, this one had its chance.
+    // A suspect runs only when no earlier command is left. So once this later suspect has finished, the first suspect would also
+    // have run if its key were not blocked.
     await sendCommand(n.app, 'note.run', { key: 'b', value: 3 }, { suspect: true }).outcome
     expect(valuesOf(n)).toEqual([3])
     const [deadLetter] = await n.app.deadLetters.list()

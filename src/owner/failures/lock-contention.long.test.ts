@@ -1,4 +1,4 @@
-/** Commands beside other transactions that lock the same rows, in another order. */
+/** Tests commands that run concurrently with other transactions which lock the same rows in a different order. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
@@ -33,7 +33,10 @@ async function connect(engine: Engine, url: string): Promise<(text: string) => P
   return async (text) => (await client.query(text)).rows
 }
 
-/** Its commands lock a customer, and then the product. None may fail even once. */
+/**
+ * Starts an app whose commands lock a customer row and then the product row. Retries are disabled, so a single failed
+ * attempt fails the command.
+ */
 async function shopOn(
   engine: Engine,
   {
@@ -86,7 +89,7 @@ async function shopOn(
     ...common,
     timeoutMs: 1_000,
     async run({ databases }) {
-      // As when many take the row in turn: no single wait runs out.
+      // Disable the lock timeout. This simulates many transactions that lock the row one after another, so that no single wait times out.
       await databases.shop.sql`select set_config('lock_timeout', '0', true)`
       await databases.shop.addMany('product', 'id', [{ id: 1, sold: 1 }])
       return accept()
@@ -106,7 +109,10 @@ async function shopOn(
   return { app, plain, fast, opaque, hasty, child, runSql, another: () => connect(engine, url) }
 }
 
-/** The old endpoint: somebody always has the product, and then locks a customer. Resolves once they stand in line. */
+/**
+ * Simulates a legacy endpoint with four sessions, each of which locks the product row and then a customer row in a
+ * loop. The product row is therefore always locked. Resolves once the sessions are queueing for that row.
+ */
 async function oldEndpoint(shop: Awaited<ReturnType<typeof shopOn>>, holdMs = 10, lock = '') {
   const done = { commits: 0, victims: 0 }
   let isOver = false
@@ -146,7 +152,8 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(new Set((await Promise.all(orders)).map(({ status }) => status))).toEqual(new Set(['committed']))
       const { commits, victims } = await stop()
       expect(retries).toEqual([])
-      // MySQL itself cannot wait less than a second, so there a batch does not give way before the server sees a deadlock.
+      // The shortest lock timeout of MySQL (unlike MariaDB) is one second. So on MySQL, the server detects a deadlock before the
+      // batch can back off.
       if (engine === 'postgres' || mysqld() === null) expect(victims).toBe(0)
       expect(await shop.runSql('select sold from product')).toEqual([{ sold: commits + orders.length }])
       const applied = batches.flatMap(({ outcomes }) => [...outcomes.keys()].map(({ entry }) => entry))

@@ -1,4 +1,4 @@
-/** How long batches wait for rows, by a clock that the test moves. */
+/** Tests how long batches wait for locked rows, on a fake clock. */
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { failedCalls } from '../../databases/failure-contract.ts'
 import type { Batch } from '../../home/contract.ts'
@@ -12,10 +12,14 @@ afterEach(() => void vi.useRealTimers())
 
 const commandOf = (key: string) => ({ entry: { key, command: 'add', acceptedAt: Date.now() }, definition: null }) as unknown as Command
 
-/** As for a command that is set aside. */
+/** Returns the delay before the next attempt, calculated in the same way as for a postponed command. */
 const pauseOf = ({ entry }: Command) => Math.max(50, Math.round((Date.now() - entry.acceptedAt) / 10))
 
-/** Commands of one key need a row that another program holds `holdMs` at a time, and changes each time. Gives the waits for turns. */
+/**
+ * Simulates commands of one key that need a contended row. Another program repeatedly locks the row for `holdMs`, and
+ * changes it each time. Returns a function that runs the simulation, and reports the longest lock wait and the share of
+ * time spent waiting.
+ */
 function withContendedRow(holdMs: number) {
   const contention = new LockContention('shop', 500, new Stalls(5_000))
   let written = 0
@@ -54,7 +58,7 @@ function withContendedRow(holdMs: number) {
         if (!contention.recordIfConflict(error, [held])) throw error
       }
     }
-    // The row is free, and a batch writes it.
+    // After the simulation the row is unlocked, and a batch writes it.
     written += 1
     return { share: turns.reduce((a, b) => a + b, 0) / forMs, longestMs: Math.max(...turns) }
   }

@@ -1,4 +1,7 @@
-/** Servers on which commands wait through no fault of theirs: for rows that other programs hold, and for a server that stands still. */
+/**
+ * Tests commands that are delayed for reasons outside their control: rows that other programs have locked, and a
+ * database server that stops responding.
+ */
 import pg from 'pg'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
@@ -17,7 +20,7 @@ const schema = 'create table if not exists account (name text primary key, balan
 const input = z.object({ name: z.string() })
 const retries = 1
 
-/** Counts on rows of PostgreSQL, which is home unless the app has a file as well. */
+/** Starts an app whose commands increment counters in PostgreSQL. PostgreSQL is home, unless `withFile` adds a SQLite file to the app. */
 async function counting(withFile: boolean) {
   const url = await newDatabase('postgres')
   const bank = postgres('bank', { url, schema })
@@ -66,7 +69,7 @@ describe.skipIf(missing !== null)(`a row that another program holds${missing ===
         const held = [1, 2, 3].map(() => app.submit(add, { name: 'held' }))
         const free = Array.from({ length: 20 }, (_, place) => app.submit(add, { name: `free-${place % 7}` }))
         expect(new Set((await Promise.all(free)).map(({ status }) => status))).toEqual(new Set(['committed']))
-        // More often than a command may fail.
+        // Wait for more batches than the command has attempts.
         for (let batches = 0; batches < 2 * (retries + 1); batches++) await nextEvent('headrace:batch')
         expect(await app.deadLetters.list()).toEqual([])
 

@@ -1,4 +1,7 @@
-/** When many commands throw, the work grows with their number, and they share their transactions. */
+/**
+ * Tests batches in which many commands throw. The work must grow about in proportion to the number of commands, and the
+ * failing commands must share transactions.
+ */
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
@@ -11,7 +14,10 @@ type Input = z.infer<typeof input>
 const forms = ['run', 'tables', 'load', 'decide', 'save', 'statement'] as const
 type Form = (typeof forms)[number]
 
-/** Sends the commands as one batch. Each inserts its id, and fails in the place that `form` names. */
+/**
+ * Sends the commands as one batch. Each command inserts its id, and fails at the stage that `form` names if `fails`
+ * returns true for the id.
+ */
 async function send(engine: Engine, form: Form, inputs: readonly Input[], retries: number, fails = (_id: number): boolean => true) {
   const { handle: shop, runExternal } = await openDatabase(engine, 'create table if not exists item (id integer primary key)')
   const work = { checks: 0, handled: 0 }
@@ -91,7 +97,7 @@ for (const engine of ['sqlite', 'postgres'] as const) {
       expect(rows).toEqual([])
       expect(transactions).toBeLessThanOrEqual(8)
       expect(checks).toBeLessThanOrEqual(2 * count)
-      // The search by halves loads a command once for each level.
+      // Bisecting the batch loads each command once per level of the search.
       expect(handled).toBeLessThanOrEqual(2 * count * (form === 'run' || form === 'tables' ? 1 : 2 + Math.log2(count)))
     })
 

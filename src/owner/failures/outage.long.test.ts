@@ -1,4 +1,4 @@
-/** Failures of a server that look like an outage, and concern only some of the commands. */
+/** Tests database server failures that look like an outage, but affect only some of the commands. */
 import pg from 'pg'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
@@ -31,7 +31,7 @@ const input = z.object({
   fault: z.enum(['locks', 'sort', 'table', 'conflict', 'session', 'account', 'readOnly']).optional(),
 })
 
-/** An app on PostgreSQL, which is home unless the app has a file as well. */
+/** Starts an app on PostgreSQL. PostgreSQL is home, unless `withFile` adds a SQLite file to the app. */
 async function shop(withFile: boolean, limits: AppOptions = {}) {
   const url = new URL(await newDatabase('postgres'))
   const direct = await postgres('stock', { url: url.href, schema }).connect()
@@ -148,7 +148,7 @@ describe.skipIf(missing !== null)(`a database beside home that is away${skipped}
     const retries = collectEvents('headrace:retry')
     await Promise.all(Array.from({ length: 40 }, (_, key) => app.enqueue(remote, { key: String(key) })))
     expect(await app.submit(local, { key: 'a' })).toMatchObject(committed)
-    // Twenty batches, as many of what is set aside, and the tries.
+    // The limit allows for twenty batches of new commands, twenty batches of postponed commands, and the initial retries.
     expect(retries.length).toBeLessThan(80)
   })
 
@@ -183,7 +183,7 @@ describe.skipIf(missing !== null)(`the pause before a batch is tried again${skip
     proxy.heal()
     const healedAt = performance.now()
     expect(await outcome).toMatchObject(committed)
-    // The second pause is at least as long as retryBaseMs.
+    // Without an early end, the second retry delay would last at least `retryBaseMs`.
     expect(performance.now() - healedAt).toBeLessThan(4_000)
   })
 

@@ -22,7 +22,7 @@ import {
 import { resolveOptions } from '../../app/options.ts'
 import type { Command } from '../command.ts'
 
-/** What becomes of it, in a word. */
+/** Returns the retry decision for a failed command as one word: 'retry', 'skip' or 'block'. */
 function verdictOf(command: Command, error: unknown): 'retry' | OnDeadLetter {
   const { outcome, blocks } = decideRetry(command, error, limits)
   return outcome === null ? 'retry' : blocks ? 'block' : 'skip'

@@ -17,7 +17,7 @@ import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { accept, command, defineApp } from '../../index.ts'
 
-/** Locks a file of an app as another program would, until the way back is called. */
+/** Locks a SQLite file of the app, as another program would. Returns a function that releases the lock. */
 function lock(file: string): () => void {
   const other = new DatabaseSync(file)
   other.exec('begin immediate')
@@ -32,7 +32,7 @@ function lock(file: string): () => void {
   return release
 }
 
-// Each attempt waits a second for a locked file.
+// Speed up the clock, because each attempt waits one second for a locked file.
 beforeEach(() => useSteppedClock(25))
 
 const fast = { retryBaseMs: 1, retryMaxMs: 5 }
@@ -139,7 +139,7 @@ describe('a home that another program has locked', () => {
     let failures = 1
     const n = createNotesApp({ ...fast, does: ({ value }) => (value === 1 && failures-- > 0 ? 'throw' : 'accept') })
     await startForTest(n.app)
-    // Parked by the time the batch is told of.
+    // The failed command is already parked when the batch event is published.
     let release = (): void => undefined
     const parked = nextEvent('headrace:batch').then(() => {
       release = lock(join(n.dataDir, 'book.sqlite'))
@@ -167,7 +167,8 @@ describe('a home that another program has locked', () => {
 })
 
 describe('a statement that SQLite refuses with the code of a storage failure', () => {
-  // The index has a row that the table lacks, and lacks a row that the table has.
+  // The full-text indexes are deliberately inconsistent with their tables: one has a row that its table lacks, and one lacks a
+  // row that its table has.
   const schema = [
     `create table note (id integer primary key, body text); insert into note values (1, 'never indexed');
      create virtual table search using fts5(body, content='note', content_rowid='id');
@@ -196,7 +197,7 @@ describe('a statement that SQLite refuses with the code of a storage failure', (
     ["select rowid, bm25(word) from word where word match 'common'", 'virtual table'],
     ["select rowid, bm25(word) from word where word match 'common'; -- The end.", 'virtual table'],
     ["select ';', bm25(word) from word where word match 'common' /* never closed", 'virtual table'],
-    // SQLite ignores the text behind a zero character, so this read cannot be wrapped in another.
+    // SQLite ignores all text after a NUL character, so this query cannot be wrapped in another query.
     ["select rowid, bm25(word) from word where word match 'common'\0", 'virtual table'],
     ['insert into counter values (9223372036854775807), (null)', 'AUTOINCREMENT'],
   ])('fails alone: %s', async (sql, cause) => {
@@ -224,7 +225,8 @@ describe('several culprits of one key in one batch', () => {
     })
     await startForTest(n.app)
     const leave = await n.hold()
-    // decide() of the second names it at once; the first breaks save(), and is found by splitting the batch.
+    // The second command throws in decide(), which identifies it immediately. The first command makes save() fail, and is found
+    // only by splitting the batch.
     const dead = nextEvent('headrace:dead-letter')
     const enqueued = [0.5, 2, 3].map((value) => n.app.enqueue(n.batch, { key: 'a', value }))
     await leave()
@@ -251,7 +253,8 @@ describe('several culprits of one key in one batch', () => {
         },
       })
     const dataDir = temporaryFolder()
-    // What an earlier version accepted waits behind its key; by now the schema knows better.
+    // An earlier version of the app accepts the commands and parks them behind their key. The next version has a stricter schema,
+    // which refuses two of them.
     const lenient = picky([], () => {
       throw new Error('not yet')
     })
@@ -267,7 +270,7 @@ describe('several culprits of one key in one batch', () => {
     const deadLetters = await after.deadLetters.list()
     expect(deadLetters.map(({ input }) => JSON.parse(input).value)).toEqual([2])
     expect(await after.deadLetters.blockedKeys()).toMatchObject([{ key: 'a', retryAt: null, parked: 2 }])
-    // The next one dies when its turn comes, and holds the last one.
+    // After the first dead letter is dropped, command 3 becomes a dead letter too, and blocks command 4.
     const second = nextEvent('headrace:dead-letter')
     await after.deadLetters.drop(deadLetters[0]?.position ?? 0)
     await second

@@ -1,4 +1,7 @@
-/** Commands that kill their process, when the next owner is told nothing about the last batch. A death is a copy of the data folder. */
+/**
+ * Tests commands that crash their process, when the next owner has no information about the last batch. To simulate a
+ * crash, the tests copy the data folder and start a new app on the copy.
+ */
 import { cpSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { collectEvents, type Notes, type NotesOptions, createNotesApp, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
@@ -6,7 +9,10 @@ import { collectEvents, type Notes, type NotesOptions, createNotesApp, startForT
 const killer = 13
 const limits = { retries: 1, retryBaseMs: 1, retryMaxMs: 1, batchCommandsMax: 4, memoryCommandsMax: 16 }
 
-/** Starts an app. `death` is the data folder as it was when the killer first ran. Notes with a negative value throw. */
+/**
+ * Starts an app. `state.death` is a copy of the data folder from the moment when the crashing command (value `killer`)
+ * first ran. Note commands with a negative value throw.
+ */
 async function startRun(options: NotesOptions = {}) {
   const state = { isFixed: true, death: null as string | null, copy: temporaryFolder() }
   const n = createNotesApp({
@@ -27,7 +33,7 @@ async function startRun(options: NotesOptions = {}) {
 
 const drained = (n: Notes) => expect.poll(async () => (await n.app.status()).counts.waiting, { interval: 5 }).toBe(0)
 
-/** Stores the notes while the owner is busy. */
+/** Enqueues the note commands while the owner is blocked, so that they are persisted in home before they run. */
 async function store(n: Notes, entries: readonly (readonly [key: string, value: number])[]): Promise<void> {
   const release = await n.hold()
   const stored = entries.map(([key, value]) => n.app.enqueue(n.run, { key, value }))
@@ -80,7 +86,7 @@ describe('a stored command that kills its process becomes a dead letter, and the
     await send({ n, state })
     await drained(n)
     for (let deaths = 1; state.death !== null; deaths++) {
-      // Twice in a batch, and then alone for each of its two attempts.
+      // The command may crash the process twice as part of a batch, and then once in each of its two attempts alone.
       expect(deaths).toBeLessThanOrEqual(4)
       await n.app.stop()
       ;({ n, state } = await startRun({ dataDir: state.death }))
@@ -103,7 +109,8 @@ it('after a crash, parked commands that do not kill the process still run in bat
   await first.n.app.submit(first.n.run, { key: 'b', value: killer })
   const { n } = await startRun({ ...held, dataDir: first.state.death as string })
   const batches = collectEvents('headrace:batch')
-  // The second dead letter puts the three other commands back, after they have been recorded as suspects.
+  // When the second command becomes a dead letter, the three remaining commands are parked again, after they have already been
+  // recorded as suspects.
   for (const waiting of [3, 0]) {
     await n.app.deadLetters.drop((await n.app.deadLetters.list())[0]?.position ?? 0)
     await expect.poll(async () => (await n.app.status()).counts.waiting, { interval: 5 }).toBe(waiting)

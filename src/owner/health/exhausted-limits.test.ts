@@ -1,4 +1,4 @@
-/** An app is not ready while a limit refuses every new command. */
+/** Tests that an app reports itself as not ready while a limit refuses every new command. */
 import { describe, expect, it, vi } from 'vitest'
 import { afterTest, codeOf, createNotesApp, startForTest } from '../../../test/support/apps.ts'
 import { noCounts } from '../../home/contract.ts'

@@ -1,4 +1,4 @@
-/** What the doctor finds on PostgreSQL, by the way in which something is held. */
+/** Tests what the doctor reports on PostgreSQL for the different ways in which a lock can be held. */
 import { randomUUID } from 'node:crypto'
 import { describe, expect, test, vi } from 'vitest'
 import { onFinished, trackConcurrentTests } from '../../../test/support/concurrent.ts'
@@ -27,14 +27,14 @@ async function holding(url: string, text: string): Promise<number> {
   return rows[0].pid
 }
 
-/** Reads the table `report` as a query of the app does, and does not wait for the answer. */
+/** Starts to read the table `report` in a session that looks like an app query, without waiting for the result. */
 async function reading(url: string): Promise<void> {
   const client = await connectClient(url)
   await client.query("set application_name = 'headrace:counters:reads'")
   client.query('select from report').catch(() => undefined)
 }
 
-/** Sends a command, and waits until the first finding says this. */
+/** Sends a command, and waits until the doctor's first finding matches `found`. */
 function cause(app: App, found: RegExp): Promise<Finding> {
   add(app)
   const firstFinding = async (): Promise<Finding> => {
@@ -47,7 +47,7 @@ function cause(app: App, found: RegExp): Promise<Finding> {
 
 trackConcurrentTests()
 
-// Each test waits until a problem has lasted long enough to be reported.
+// The tests run concurrently, because each test must wait until a problem has lasted long enough to be reported.
 describe.skipIf(missing !== null).concurrent(`on PostgreSQL${missing === null ? '' : skipped(missing)}`, () => {
   test('a long reader that keeps expired outcomes on the disk is named, and commands go on', async () => {
     const url = await createDatabase()

@@ -6,7 +6,7 @@ import { Stalls } from './stall-tracker.ts'
 import { TenantCounts } from '../admission/tenant-counts.ts'
 import { HealthChecks, type HealthCheckSources } from './health-checks.ts'
 
-/** The first finding after these stalls. `pass` lets milliseconds go by. */
+/** Returns the doctor's first finding after `happen` has recorded its stalls. `pass` advances the clock by the given milliseconds. */
 async function found(happen: (stalls: Stalls, pass: (ms: number) => void) => void): Promise<Finding | undefined> {
   let now = 0
   const stalls = new Stalls(60_000, () => now)

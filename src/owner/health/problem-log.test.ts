@@ -9,7 +9,13 @@ import { ProblemLog } from './problem-log.ts'
 beforeEach(() => void vi.useFakeTimers())
 afterEach(() => void vi.useRealTimers())
 
-/** `polls` has a character for each poll: x if the problem is seen, p if it is seen after a pause of the process, h if it is hidden. */
+/**
+ * Returns the log messages for a sequence of polls. `polls` has one character per poll:
+ * - `x`: the problem is detected.
+ * - `p`: the problem is detected after the process was paused.
+ * - `h`: another problem hides the problem.
+ * - `.`: no problem is detected.
+ */
 async function logged(polls: string, isClosed = false): Promise<string[]> {
   const notices = collectEvents('headrace:notice')
   const lifetime = new Lifetime()

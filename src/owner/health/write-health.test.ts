@@ -14,7 +14,10 @@ const never = (): Promise<void> => new Promise(() => {})
 const fails = (error: HeadraceError) => (): Promise<void> => Promise.reject(error)
 const fullIn = (database: string): HeadraceError => new HeadraceError('disk-full', `'${database}' is full.`, { details: { database } })
 
-/** An app with the servers 'a' and 'b' beside its home; each command is named by the letters of those that it uses. */
+/**
+ * Creates the write health of an app that has the database servers 'a' and 'b' in addition to home. The name of each
+ * command consists of the letters of the servers that it uses.
+ */
 function watched(...commands: string[]) {
   const lifetime = new Lifetime()
   onTestFinished(() => lifetime.end())

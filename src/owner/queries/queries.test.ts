@@ -141,7 +141,7 @@ describe('a query', () => {
     expect(await codeOf(app.query(wait, { gate: 'c' }))).toBe('overloaded')
     gone.abort()
     expect(await first).toBe('wait-aborted')
-    // It still runs.
+    // The aborted query is still running, so it still counts toward `queriesMax`.
     expect(await codeOf(app.query(wait, { gate: 'c' }))).toBe('overloaded')
     gates.open('a')
     gates.open('b')
@@ -256,7 +256,7 @@ describe('a query with a key', () => {
     const app = await startForTest(defineApp({ name: 'asking', commands: [change], queries: [cached], dataDir: temporaryFolder() }))
     for (let n = 1; n <= 20; n++) {
       await app.submit(change, { id: 'a', n })
-      // Never one older than what was just acknowledged.
+      // A query must never return a result that is older than the write that was just acknowledged.
       expect(await Promise.all([app.query(cached, { id: 'a' }), app.query(cached, { id: 'a' })])).toEqual([n, n])
     }
     expect(loads).toBe(20)
@@ -315,7 +315,7 @@ describe('a query with a key', () => {
     })
     const { definition } = defineApp({ name: 'asking', commands: [change], queries: [get], dataDir: temporaryFolder() })
     const gates = new Gates()
-    // Home has committed, and its answer is on the way.
+    // Delay the response to the commit, so that home has committed but the owner does not know it yet.
     const slowly = withCommit(async (batch, record) => {
       const committed = await batch.commit(record)
       if (record.position > 1) await gates.pass('answer')

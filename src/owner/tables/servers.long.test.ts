@@ -1,4 +1,4 @@
-/** Commands with `tables` on PostgreSQL, MySQL and MariaDB. */
+/** Tests commands that declare `tables`, on PostgreSQL, MySQL and MariaDB. */
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer } from 'node:net'
@@ -94,7 +94,10 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
   })
 })
 
-/** Relays to PostgreSQL. For each transaction that stores outcomes, `counts` gets the number of times that the server was waited for. */
+/**
+ * Starts a TCP proxy to PostgreSQL, and returns its URL. For each transaction that stores outcomes, the proxy appends
+ * the number of round trips to `counts`.
+ */
 async function countingRelay(url: string, counts: number[]): Promise<string> {
   const target = new URL(url)
   const port = Number(target.port)
@@ -103,7 +106,7 @@ async function countingRelay(url: string, counts: number[]): Promise<string> {
     let [sent, responses] = ['', 0]
     client.on('data', (data) => (sent += data.toString('latin1')))
     server.on('data', (data) => {
-      // ReadyForQuery ends the answer to each message, and says whether a transaction is open.
+      // PostgreSQL ends each response with a ReadyForQuery message, which says whether a transaction is open.
       for (const rest of data.toString('latin1').split('Z\0\0\0\u0005').slice(1)) {
         responses += 1
         if (!rest.startsWith('I')) continue
@@ -140,12 +143,12 @@ describe.skipIf(noPostgres !== null)(`a batch on a home in PostgreSQL${skipSuffi
     const twoWaves: Step = async (tables) =>
       accept([await tables.item.get(3), await Promise.all([tables.item.get(2), count(tables, null)])])
     const batchOf = (step: Step) => shop.batch(...Array.from({ length: 64 }, () => step))
-    // The first batch also reads the catalog.
+    // Do not count the first batch, because it also reads the table definitions.
     await batchOf(oneWave)
     counts.length = 0
     const hotRowFirst: Step = async (tables) => accept([await count(tables, null), await tables.item.get(3)])
     for (const step of [noWave, oneWave, twoWaves, hotRowFirst]) await batchOf(step)
-    // A read that follows one of a hot row joins the first wave.
+    // The last batch needs only two round trips, because a read that follows the read of a hot row joins the first wave of reads.
     expect(counts).toEqual([1, 2, 3, 2])
   })
 

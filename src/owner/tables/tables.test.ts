@@ -1,4 +1,4 @@
-/** Commands with `tables` on SQLite, and what does not depend on the engine. */
+/** Tests commands that declare `tables` on SQLite, and the behaviour that does not depend on the database engine. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
@@ -12,7 +12,7 @@ import { count, type Item, items, startItems, tablesOn } from './test-support/co
 
 describe('on SQLite', () => tablesOn('sqlite'))
 
-/** Returns a function that lists the statements on the app's tables since its last call. */
+/** Returns a function that lists the statements that were run on the app's tables since that function was last called. */
 function statements(): () => string[] {
   const run = vi.spyOn(DatabaseMethods.prototype, 'run')
   afterTest(() => run.mockRestore())
@@ -26,7 +26,7 @@ describe('a segment', () => {
       command(name, {
         input: z.int(),
         key: () => 'same',
-        // Each command has its own declarations.
+        // Each command declares the tables separately.
         tables: { item: table<Item>(handle, 'item').key('id'), line: table<{ item: number }>(handle, 'line') },
         async run({ input, tables: { item, line } }) {
           const row = await item.get(input)
@@ -141,7 +141,7 @@ describe('a run', () => {
     const shop = await startItems('sqlite')
     let [calls, callsAtTurn] = [0, 0]
     const startedAt = performance.now()
-    // Each call takes 10 microseconds, on any machine.
+    // Fake the clock, so that each call takes 10 microseconds on any machine.
     afterTest(() => Reflect.deleteProperty(performance, 'now'))
     performance.now = () => startedAt + calls / 100
     const loop: Step = async ({ item }) => {

@@ -1,7 +1,6 @@
 /**
- * Many messages over many keys, of which one in a hundred fails: every message
- * of such a key fails a few tries, and some fail for good. The consumer is
- * replaced in the middle.
+ * Consumes many messages with many keys, of which one key in a hundred fails. Every message of such a key fails a few
+ * attempts, and some of these messages fail permanently. The consumer is replaced halfway through.
  *
  *   QUEUE_MESSAGES=1000000 HEADRACE_SEED=7 npx vitest run src/queue/consumer/failing-keys.long.test.ts
  */
@@ -20,7 +19,7 @@ import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 
 const again = `HEADRACE_SEED=${seed} npx vitest run src/queue/consumer/failing-keys.long.test.ts`
 const keys = 1_000
-/** Every key of this many fails. */
+/** One key in this many keys is a failing key. */
 const failingEvery = 100
 const retries = 3
 const directory = mkdtempSync(join(tmpdir(), 'headrace-test-failing-keys-'))
@@ -47,13 +46,13 @@ const sites: Readonly<Record<string, Site>> = {
   'RabbitMQ': {
     missing: serverMissing('rabbitmq'),
     messages: 10_000,
-    // A prefetch that one failing key would fill, if it held the others back.
+    // The prefetch is small enough that the messages of one failing key would fill it, if that key blocked the other keys.
     queue: async () => createQueue({ ...limits, engine: rabbitmqQueue({ url: await newVirtualHost(), prefetch: 800 }) }),
   },
 }
 
 const fails = (key: number): boolean => key % failingEvery === 0
-/** How often this message of a failing key fails: past `retries` it fails for good. */
+/** Returns how many attempts of a message fail. If the number exceeds `retries`, the message becomes a dead letter. */
 const failuresOf = (key: number, n: number): number => (fails(key) ? 1 + ((key / failingEvery + n) % (retries + 1)) : 0)
 
 for (const [name, site] of Object.entries(sites)) {
@@ -88,14 +87,15 @@ for (const [name, site] of Object.entries(sites)) {
         const handler = ({ id, key, value, attempt }: Delivery<number>): void => {
           const number = Number(key.slice(1))
           const expected = next[number] as number
-          // A consumer that ended may leave what it did to the next one: known, and in order.
+          // A consumer that was closed may leave handled messages to be redelivered to the next consumer. Count such duplicates,
+          // but do not treat them as an ordering error.
           if (value < expected) {
             repeated += 1
             return
           }
           if (value > expected) broken.push(`${id} came where ${number}-${expected} was to come`)
           const failures = failuresOf(number, value)
-          // The last try of one that fails for good is the end of it here.
+          // A message counts as finished when it succeeds, or when its last attempt fails.
           if (attempt > Math.min(failures, retries)) {
             next[number] = value + 1
             first += 1
@@ -123,7 +123,8 @@ for (const [name, site] of Object.entries(sites)) {
         expect(expectedDead.length).toBeGreaterThan(0)
         const deadLetters = await topic.deadLetters({ limit: 10_000 })
         expect(deadLetters.map(({ message }) => message.id).sort(), again).toEqual(expectedDead.sort())
-        // What RabbitMQ was told last it may forget: it answers no acknowledgement.
+        // Allow duplicates on RabbitMQ. The broker does not confirm acknowledgements, so the last acknowledgements of a consumer
+        // may be lost.
         if (queue.engine.capabilities.expires) expect(repeated, again).toBe(0)
       } finally {
         await queue.close()

@@ -17,7 +17,7 @@ describe('a lease that is kept', () => {
     const recordEvent = (what: string) => () => void events.push(what)
     renewal = startLeaseRenewal(lease, ttlMs, recordEvent('lost'), recordEvent('held'))
   }
-  /** Lets the lease be extended after so long. */
+  /** Advances the clock by `ms`, and fires the next renewal timer. */
   const tickAfter = async (ms: number): Promise<void> => {
     now += ms
     vi.advanceTimersToNextTimer()
@@ -63,7 +63,7 @@ describe('a lease that is kept', () => {
       return true
     }
     keep(0)
-    // Each look lets the timers go on, too.
+    // Each poll also advances the fake timers.
     await expect.poll(() => events[0]).toBe('held')
     expect(renewal.isConfirmedHeld).toBe(true)
   })

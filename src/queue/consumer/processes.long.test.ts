@@ -1,4 +1,7 @@
-/** Consumers that are killed and stopped, as processes of their own: their database changes exactly once, in order per key. */
+/**
+ * Kills and pauses consumers that run in separate processes. Each message must still change the consumer's database
+ * exactly once, in order per key.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -15,7 +18,7 @@ import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { QueueWorker, type WorkerOptions } from '../test-support/worker-process.ts'
 
 const engines = ['sqlite', 'postgres', 'rabbitmq'] as const
-/** Those on RabbitMQ have their data in PostgreSQL. */
+/** The reason for skipping each engine, or null. The RabbitMQ tests also need PostgreSQL, because their consumers store data there. */
 const missing = { sqlite: null, postgres: serverMissing('postgres'), rabbitmq: serverMissing('postgres') ?? serverMissing('rabbitmq') }
 const ttlMs = 600
 const directory = mkdtempSync(join(tmpdir(), 'headrace-test-queue-'))
@@ -28,7 +31,7 @@ interface Written {
 interface Site {
   readonly options: () => Pick<WorkerOptions, 'engine' | 'queue' | 'data'>
   readonly queue: () => Queue
-  /** What the database has, in the order of the commits of each key. */
+  /** Returns the messages that the consumers have written to the database, in commit order for each key. */
   readonly history: () => Promise<Written[]>
   readonly ledger: () => Promise<Map<string, number>>
 }
@@ -117,7 +120,7 @@ for (const engine of engines) {
         const options: WorkerOptions = { ...site.options(), topic, partitions: 2, ttlMs }
         for (const at of [20, 90, 160]) {
           const worker = await QueueWorker.start(options)
-          // Its work is written and not committed.
+          // Wait until the handler has written to the database but has not yet committed.
           await worker.waitForLine(({ inside }) => inside !== undefined && numberIn(inside) >= at)
           await worker.kill()
         }
@@ -135,7 +138,10 @@ for (const engine of engines) {
       }
     })
 
-    /** One consumer is stopped past its lease with a message in hand; another does it; then the first goes on. */
+    /**
+     * Pauses a consumer in the middle of a message until its lease has expired. A second consumer handles the message,
+     * and then the first consumer resumes.
+     */
     const stopped = async (name: string, fault?: 'no-inbox'): Promise<{ readonly count: number; readonly error: string | undefined }> => {
       const queue = site.queue()
       const topic = `${name}-${engine}`

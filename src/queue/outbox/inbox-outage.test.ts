@@ -1,4 +1,4 @@
-/** Consumers whose inbox is in a database that takes no writes for a while. */
+/** Tests consumers whose inbox is in a database that temporarily accepts no writes. */
 import { join } from 'node:path'
 import pg from 'pg'
 import { describe, expect, it } from 'vitest'
@@ -95,7 +95,7 @@ describe.skipIf(missing !== null).each(['once', 'fresh'] as const)(`inbox.%s${mi
       await faults[fault](false)
       await expect.poll(() => consumer.stats()).toMatchObject({ handled: 3, dead: 0 })
       expect(seen.handled.filter((each) => each !== 'keyless 1')).toEqual(['a 1', 'b 1'])
-      // Once for each partition.
+      // The outage is reported once for each partition.
       expect(seen.errors).toEqual(['engine-unavailable', 'engine-unavailable'])
     },
   )

@@ -1,4 +1,4 @@
-/** Inbox and outbox on MariaDB. Those of the other databases are beside their queues. */
+/** Tests the inbox and the outbox on MariaDB. The tests for the other databases are in the folders of their queue engines. */
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, it } from 'vitest'
 import { temporaryFolder } from '../../../test/support/apps.ts'

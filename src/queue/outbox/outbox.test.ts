@@ -1,4 +1,7 @@
-/** What every engine promises of an outbox is in `queue/test-support/outbox-conformance.ts`; here are engines that answer as a test needs it. */
+/**
+ * Tests the outbox relay against fake queue engines with scripted responses. The outbox tests that every real engine
+ * must pass are in `queue/test-support/outbox-conformance.ts`.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -13,7 +16,7 @@ import type { Transact } from './inbox.ts'
 import { addToOutbox, type OutboxRelay, outboxSchema, startOutboxRelay } from './outbox.ts'
 import { partitionOf } from '../partition.ts'
 
-/** An outbox with a message for each of these topics. */
+/** Creates an outbox that contains one message for each of the given topics. */
 async function outboxOf(topics: readonly string[]): Promise<Transact> {
   const { transact, close } = sqliteTransactions({ file: join(temporaryFolder(), 'shop.sqlite'), schema: outboxSchema.sqlite })
   afterTest(close)
@@ -145,7 +148,7 @@ it('rests after each read past a topic that waits, also while other messages tri
   const now = performance.now.bind(performance)
   const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + aheadMs)
   afterTest(() => clock.mockRestore())
-  // By this clock each transaction is slow.
+  // Advance the mocked clock, so that each transaction appears to be slow.
   const slow: Transact = (run) => {
     aheadMs += 25
     return transact(run)
@@ -173,7 +176,7 @@ it('repeats no neighbours without end beside a message that makes each append fa
 
 it('reaches a topic behind so many full ones that the pause of one is always over', async () => {
   const transact = await outboxOf([...Array.from({ length: 20 }, (_, n) => `full${n}`), 'free'])
-  // Each append lasts longer than any pause.
+  // Each append advances the mocked clock by more than the longest retry delay.
   let aheadMs = 0
   const now = performance.now.bind(performance)
   const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + aheadMs)
@@ -192,7 +195,7 @@ it('tries a topic again whose pause ends while the relay reads', async () => {
   const shop = sqliteTransactions({ file: join(directory, 'shop.sqlite'), schema: outboxSchema.sqlite })
   const results: Appended[] = ['full', 'kept']
   const engine = { open: async () => ({ partitions: 1, append: async () => results.splice(0, 1) }) } as unknown as QueueEngine
-  // Slower than the first pause of a topic.
+  // Each transaction takes longer than the first retry delay of a topic.
   const transact: Transact = (run) => pause(30).then(() => shop.transact(run))
   await shop.transact((database) => addToOutbox(database, [{ topic: 't', message: 1 }]))
   const relay = startOutboxRelay({ engine, transact, pollMs: 60_000 })

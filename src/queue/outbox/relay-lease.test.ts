@@ -23,7 +23,7 @@ afterEach(() => {
   rmSync(directory, { recursive: true })
 })
 
-/** A relay on a machine whose wall clock is ahead by `aheadMs`. */
+/** Simulates an outbox relay on a machine whose wall clock is ahead by `aheadMs`. */
 function relay(aheadMs = 0) {
   const lease = new RelayLease(ttlMs)
   const machine = {

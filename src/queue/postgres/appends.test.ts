@@ -24,7 +24,8 @@ describe.skipIf(missing !== null)(`appends on PostgreSQL${missing === null ? '' 
       expect(rows).toHaveLength(500)
       const plan = plans.find((each) => each.includes('json_to_recordset'))
       expect(plan).toContain('rows=500')
-      // Rows that a step has looked at and thrown away: of a comparison of all with all, a quarter of a million.
+      // Count the rows that each plan node read and then discarded. Comparing all pairs of the 500 messages would discard about
+      // 250,000 rows.
       const removed = [...(plan ?? '').matchAll(/Rows Removed by (?:Join )?Filter: (\d+)/g)].map(([, count]) => Number(count))
       expect(Math.max(0, ...removed)).toBeLessThanOrEqual(500)
     } finally {

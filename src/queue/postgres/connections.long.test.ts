@@ -1,4 +1,4 @@
-/** The connections of a queue on PostgreSQL, when they fall silent or end at the worst moment. */
+/** Tests how a queue on PostgreSQL handles connections that stop responding or are closed at critical moments. */
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { deferred } from '../../std/async/deferred.ts'
@@ -10,7 +10,10 @@ import { interceptedUrl } from '../test-support/protocol-proxy.ts'
 import { type PostgresQueueOptions, postgresQueue } from './engine.ts'
 
 const missing = serverMissing('postgres')
-/** Far below the time limit that must not be waited for. */
+/**
+ * The longest time that a test waits. It is far below the engine's timeout, so a call that wrongly waits for that
+ * timeout fails the test.
+ */
 const maxElapsedMs = 20_000
 const never = new Promise<never>(() => {})
 const patiently = <T>(call: () => Promise<T>): Promise<T> =>

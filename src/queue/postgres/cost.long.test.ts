@@ -1,4 +1,7 @@
-/** A call costs what it touches, whatever else the tables hold and whatever the planner believes. Counted in rows and pages. */
+/**
+ * Checks that the cost of a queue call depends only on the rows that the call needs, regardless of table sizes and
+ * planner statistics. Cost is measured in rows and pages read.
+ */
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
@@ -10,11 +13,11 @@ const missing = serverMissing('postgres')
 const calls = queueStatements('public')
 const [large, small] = [1, 2]
 const partitions = [-1, 0]
-/** With a long name, few messages fill many pages of an index. */
+/** A long group name makes index entries large, so that a few messages fill many index pages. */
 const group = 'g'.repeat(64)
 const backlog = 12_000
 const tomorrow = Date.now() + 86_400_000
-/** Of one call. A walk over a backlog reads more of either. */
+/** The most rows and pages that one call may read. A scan of the backlog exceeds these limits. */
 const [rowsMax, pagesMax] = [100, 120]
 
 const readSoFar = `select sum(pg_stat_get_xact_tuples_returned(oid))::integer as rows, sum(pg_stat_get_xact_blocks_fetched(oid))::integer as pages
@@ -31,7 +34,7 @@ async function open() {
   const costly: string[] = []
   let ids = 0
 
-  /** In each partition of the large topic: messages that wait, that are delayed and that are dead, and statuses. */
+  /** Fills the large topic with waiting and delayed messages in each partition, and with dead letters and statuses. */
   const fill = () =>
     run(`insert into headrace_queue_message (topic, partition, name, position, id, key, headers, body, published_at, due, origin)
       select topic, partition, name, at, 'old' || at, '', '{}', '1', 1, due, at
@@ -51,7 +54,7 @@ async function open() {
       const [after] = await run(readSoFar)
       await run('commit')
       const [rows, pages] = [after.rows - before.rows, after.pages - before.pages]
-      // Dead letters are counted one by one.
+      // Counting the dead letters reads each dead letter, so the limits are raised by their number.
       const counted = name === 'counts' ? resultRows.reduce((sum, { dead }) => sum + Number(dead), 0) : 0
       if (rows > rowsMax + counted || pages > pagesMax + counted) costly.push(`${name} ${topic}/${partition}: ${rows} rows, ${pages} pages`)
       return resultRows
@@ -92,7 +95,7 @@ async function open() {
     await call('purge', partition, group, Number(last.position) + 2)
   }
 
-  /** The calls that cost too much. */
+  /** Runs the queue calls on every topic and partition, and returns the calls that read too many rows or pages. */
   async function use(): Promise<string[]> {
     for (const topic of [small, large]) for (const partition of partitions) await useAll(topic, partition)
     return costly.splice(0)

@@ -13,7 +13,7 @@ describe.skipIf(missing !== null)(`a crash of PostgreSQL under a queue${missing 
   let topic: QueueTopic
   const closing: (() => Promise<unknown>)[] = []
   beforeEach(async () => {
-    // What does not wait for the disk is not there within the time of a test.
+    // Delay the WAL writer, so that asynchronous commits do not reach the disk during a test.
     server = await startPostgres({ args: ['-c', 'wal_writer_delay=10s'] })
     const engine = postgresQueue({ url: server.url })
     closing.push(

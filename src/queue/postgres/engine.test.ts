@@ -11,7 +11,7 @@ import { createQueue, type Delivery } from '../index.ts'
 import { postgresQueue, postgresQueueCapabilities } from './engine.ts'
 
 const missing = serverMissing('postgres')
-/** A busy machine must not exceed it, even when a hundred calls wait for the pool. */
+/** The timeout must be long enough for a busy machine, even when a hundred calls wait for a pooled connection. */
 const timeoutMs = 60_000
 
 describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
@@ -64,7 +64,7 @@ describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' :
         await isAgain
         times.push(performance.now() - pausedMs - start)
       }
-      // Whoever sleeps over it looks again after a second.
+      // A consumer that misses the notification finds the message only at its next poll, one second later.
       expect(times.filter((ms) => ms > 900).length).toBeLessThan(3)
     } finally {
       await queue.close()
@@ -96,7 +96,7 @@ describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' :
       proxy.heal()
       expect(await lostTake).toMatchObject({ code: 'engine-unavailable' })
       expect(await take()).toEqual(['b'])
-      // The same take reaches the database once more, from a connection that was cut.
+      // Simulate a delayed duplicate of an earlier fetch, which reaches the database from a connection that was cut.
       await publish('c')
       const late =
         "select id from headrace_queue_take((select n from headrace_queue_topic where name = 'unheard'), '{-1}', 'g', $1, 0, 10, 1000, 1)"

@@ -1,4 +1,4 @@
-/** The server of a queue on PostgreSQL is stopped, killed and cut off in the middle of publishing and acknowledging. */
+/** Stops, kills and disconnects the PostgreSQL server of a queue while messages are being published and acknowledged. */
 import { randomBytes } from 'node:crypto'
 import pg from 'pg'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
@@ -15,9 +15,9 @@ const missing = serverMissing('postgres')
 const noDisk = whyNoSmallDisk()
 const rounds = 50
 const keys = 8
-/** Of calls and of leases: some of the faults last longer, a pause of the machine does not. */
+/** The timeout of calls and the duration of leases. It is shorter than some injected faults, but longer than a stall of a busy machine. */
 const timeoutMs = 3_000
-/** In each round one message of each key, and one without. */
+/** Each round publishes one message per key and one message without a key. */
 const total = rounds * (keys + 1)
 
 describe.skipIf(missing !== null)(`a queue on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
@@ -49,7 +49,7 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL${missing === null ? '' 
     return queue
   }
 
-  /** Publishes and consumes while `harm` is done; all that was acknowledged must arrive, each key in order. */
+  /** Publishes and consumes messages while `harm` injects faults. Checks that every confirmed message arrives, in order per key. */
   const survives = async (harm: (reached: (count: number) => Promise<void>) => Promise<void>): Promise<void> => {
     const [sender, receiver] = [queueOf(), queueOf()]
     await sender.declare('orders', { partitions: 3 })
@@ -59,7 +59,7 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL${missing === null ? '' 
     await receiver.consumer.run<number>(
       'orders',
       ({ id, key, value }) => {
-        // Delivered at least once: what is known already is recognised by its id.
+        // Delivery is at least once, so ignore messages whose id has been seen before.
         if (ids.has(id)) return
         ids.add(id)
         first.set(key, [...(first.get(key) ?? []), value])
@@ -117,7 +117,7 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL${missing === null ? '' 
   it('loses and reorders nothing when the server answers nothing for longer than its timeout', () =>
     survives(async (reached) => {
       await reached(60)
-      // What was sent is done, and nobody hears of it.
+      // The server executes the requests, but its responses never reach the clients.
       proxy.hold('down')
       await new Promise((resolve) => setTimeout(resolve, 1.3 * timeoutMs))
       proxy.drop()
@@ -139,7 +139,8 @@ describe.skipIf(missing !== null || noDisk !== null)(`a full disk under a queue 
       },
     )
     onTestFinished(() => server.stop())
-    // Room in the file of its log: a server that cannot write that stops, and is not ours to start.
+    // Switch to a new WAL segment, so that the WAL has free space. A server that cannot write its WAL shuts down, and the queue
+    // cannot restart it.
     const admin = new pg.Client(server.url)
     await admin.connect()
     await admin.query('select pg_switch_wal()')
@@ -153,7 +154,7 @@ describe.skipIf(missing !== null || noDisk !== null)(`a full disk under a queue 
     const publish = async (): Promise<void> => {
       const id = `m-${next++}`
       try {
-        // Random: PostgreSQL would press anything else together.
+        // The body is random, because PostgreSQL would compress any other data.
         await queue.producer.publish('orders', randomBytes(30_000).toString('base64'), { id, key: `k${next % 4}` })
         confirmed.push(id)
       } catch (error) {

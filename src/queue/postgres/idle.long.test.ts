@@ -1,4 +1,4 @@
-/** What consumers ask of PostgreSQL while nothing happens, and what they notice all the same. */
+/** Checks that idle consumers send few statements to PostgreSQL, and still notice new messages and lost leases. */
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
@@ -44,7 +44,8 @@ describe.skipIf(missing !== null)(`idle consumers on PostgreSQL${missing === nul
       await queue.declare(`t${n}`, { partitions: 5 })
       await Promise.all(upTo(2).map(() => queue.consumer.run(`t${n}`, () => {})))
     }
-    // Longer than the first take of a partition waits, and than a lease goes without an extension.
+    // Measure over six seconds. That is longer than the first fetch from a partition waits, and longer than the interval between
+    // lease renewals.
     const seconds: number[] = []
     const inSixSeconds = async (): Promise<number> => {
       await pause(1_000)
@@ -59,7 +60,7 @@ describe.skipIf(missing !== null)(`idle consumers on PostgreSQL${missing === nul
     const { admin, declare } = await open((piece) =>
       Buffer.from(piece.toString('latin1').replace('listen headrace_queue', 'listen something_else'), 'latin1'),
     )
-    /** Each prepares a partition, and returns what happens while its consumer waits. */
+    /** Each case prepares a partition, and returns an action that makes a message available while the consumer waits. */
     const cases: Record<string, (topic: QueueTopic, message: NewMessage) => Promise<() => Promise<unknown>>> = {
       appended: async (topic, message) => () => topic.append([message]),
       delayed: async (topic, message) => () => topic.append([{ ...message, availableAt: Date.now() + 1_500 }]),

@@ -1,4 +1,4 @@
-/** What operators do to a queue on PostgreSQL, while another session holds them up. */
+/** Tests operator actions on a PostgreSQL queue while a lock of another session blocks them. */
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'

@@ -1,4 +1,4 @@
-/** Publishing within transactions of users, on the clients that they use. */
+/** Tests publishing inside the user's own transaction, with several popular PostgreSQL clients. */
 import { sql } from 'drizzle-orm'
 import { drizzle } from 'drizzle-orm/node-postgres'
 import { Kysely, PostgresDialect } from 'kysely'
@@ -12,7 +12,7 @@ import { sqliteQueue } from '../sqlite/engine.ts'
 import { postgresQueue } from './engine.ts'
 
 const missing = serverMissing('postgres')
-/** What no escape may get wrong. */
+/** A string with characters that incorrect SQL escaping would corrupt. */
 const odd = 'it\'s $1 \\ "x" \n 😀'
 
 describe.skipIf(missing !== null)(`publishing within a transaction${missing === null ? '' : ` (${missing})`}`, () => {
@@ -92,7 +92,7 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
       .toBe(true)
   })
 
-  /** Publishes in a transaction that does nothing else. */
+  /** Publishes one message in an otherwise empty transaction, and commits. */
   const committed = (topic: string, options: PublishOptions): Promise<unknown> =>
     other.begin((transaction) => queue.producer.publish(topic, 1, { ...options, transaction }))
 

@@ -9,7 +9,7 @@ import { checkQueueLimits } from '../options.ts'
 import { allPartitions } from '../partition.ts'
 import { type Published, TopicProducer } from './producer.ts'
 
-/** A topic that answers when it is told to. */
+/** Creates a fake topic whose appends stay pending until the test calls `respond()`. */
 function slowTopic(partitions = 1): { readonly topic: QueueTopic; readonly sent: string[]; respond(): void } {
   const sent: string[] = []
   let waiting = deferred<void>()
@@ -192,7 +192,7 @@ describe('many publishers at once', () => {
   beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'setImmediate', 'clearImmediate', 'performance'] }))
   afterEach(() => void vi.useRealTimers())
 
-  /** Each call takes 10 seconds, a third of `publishTimeoutMs`. */
+  /** Creates a producer on a fake topic. Each append takes 10 seconds, which is a third of `publishTimeoutMs`. */
   function producerOn(respond: (message: NewMessage, index: number) => Appended, limits = {}, onFull: 'wait' | 'refuse' = 'wait') {
     const append = async (messages: readonly NewMessage[]): Promise<Appended[]> => {
       await new Promise((resolve) => setTimeout(resolve, 10_000))

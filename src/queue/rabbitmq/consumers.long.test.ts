@@ -1,4 +1,4 @@
-/** What consumers, inbox and outbox promise on every engine, on a real RabbitMQ. */
+/** Runs the conformance suites for consumers, message statuses and the outbox against a real RabbitMQ broker. */
 import { afterAll, beforeAll, describe, it } from 'vitest'
 import { newVirtualHost } from '../../../test/support/shared-servers.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'

@@ -1,4 +1,4 @@
-/** The moment before delayed messages are due, by a clock that jumps. */
+/** Tests the buffer for delayed messages that are almost due, with a wall clock that jumps. */
 import type { ConsumeMessage } from 'amqplib'
 import { afterEach, expect, it, vi } from 'vitest'
 import { DueBuffer } from './delay-queues.ts'

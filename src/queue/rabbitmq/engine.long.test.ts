@@ -1,4 +1,7 @@
-/** The promises of every queue engine, on a real RabbitMQ. Those of consumers are in `consumers.long.test.ts`. */
+/**
+ * Runs the conformance suite for queue engines, and RabbitMQ-specific tests, against a real broker. The consumer suites
+ * are in `consumers.long.test.ts`.
+ */
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { afterAll, beforeAll, describe, it, vi } from 'vitest'
@@ -24,7 +27,7 @@ import {
 
 const missing = serverMissing('rabbitmq')
 
-/** The ids of the next messages of partition 0, of which there must be so many. */
+/** Returns the ids of the next messages in partition 0. Fails if fewer than `count` messages arrive. */
 async function taken(topic: QueueTopic, count: number): Promise<string[]> {
   const lease = await topic.lease({ group: 'g', partition: 0, ttlMs: 60_000 })
   const ids: string[] = []
@@ -59,13 +62,13 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
       expect(token?.base).toBe(0)
       const positions: number[] = []
       while (positions.length < 2) {
-        // Null while the broker still counts the last one.
+        // The lease is null while the broker still counts the previous holder as a consumer.
         const lease = await topic.lease({ group: 'g', partition: 0, ttlMs: 60_000 })
         const taken = await lease?.take({ messagesMax: 1, bytesMax: 1_000, waitMs: 10_000 })
         for (const { position } of taken ?? []) positions.push(position)
         await lease?.release()
       }
-      // The message was delivered twice.
+      // The same message was delivered twice, and each delivery got the next position.
       expect(positions).toEqual([1, 2])
     } finally {
       await engine.close()
@@ -90,7 +93,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
       expect(next.attemptCountsOf('m')).toEqual(attemptCounts)
       expect(next.previousDied).toBe(false)
       expect(next.base).toBe(70)
-      // Whatever it notes, and whoever asks meanwhile, one record is left.
+      // The lease queue must end up with exactly one record, despite updates by the holder and claims by other consumers.
       await next.recordAttempts([['m', attemptCounts]])
       expect(await LeaseToken.claim(host, queue)).toBeNull()
       await next.release(80)
@@ -106,7 +109,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     try {
       const { consuming, options } = (await engine.declare(topicOf('other', ['g']))) as unknown as BrokerContext
       const half = topicOf('half', ['mail', 'stock'])
-      // A queue in the way ends the declaration in the middle, as a crash does.
+      // A conflicting queue makes the declaration fail halfway, which simulates a crash.
       const conflictingQueue = partitionQueueName(half.name, 'stock', 1)
       await withChannel(consuming, options, (channel) => channel.assertQueue(conflictingQueue))
       await expect(engine.declare(half)).rejects.toMatchObject({ code: 'topic-differs' })
@@ -114,7 +117,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
       await withChannel(consuming, options, (channel) => channel.deleteQueue(conflictingQueue))
       await engine.declare(half)
       for (const groups of [[], ['stock']]) expect(await another.find?.(half.name, groups)).toMatchObject({ partitions: half.partitions })
-      // To look makes no queue, also when somebody has deleted it.
+      // Looking up a topic must not create its definition queue, even if that queue has been deleted.
       await withChannel(consuming, options, (channel) => channel.deleteQueue(definitionName(half.name)))
       await expect(another.find?.(half.name, [])).rejects.toMatchObject({ code: 'topic-unknown' })
       await expect(withChannel(consuming, options, (channel) => declareDefinition(channel, options, half.name, -1))).rejects.toThrow()
@@ -130,7 +133,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
       const declare = (name: string) => engine.declare({ name, partitions: 1, groups: ['g'], messagesMax: 1_000 })
       const [there, gone] = [await declare('there'), await declare('gone')]
       const message = { partition: 0, key: 'k', id: 'a', headers: {}, body: '1', publishedAt: 1, availableAt: null }
-      // Afterwards both know how much room there is, and send at once.
+      // After this first append, both topics have cached their free capacity, so they send the next message immediately.
       for (const topic of [there, gone]) await topic.append([{ ...message, id: 'first' }])
       const { consuming, options } = gone as unknown as BrokerContext
       await withChannel(consuming, options, (channel) => channel.deleteQueue(partitionQueueName('gone', 'g', 0)))
@@ -145,7 +148,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     const engine = rabbitmqQueue({ url })
     try {
       const topic = await engine.declare(topicOf('alike', ['g']))
-      // Versions 0.1.0 and 0.2.0 may have named several alike, and other programs name none.
+      // Versions 0.1.0 and 0.2.0 may have given several dead letters the same name. Dead letters from other programs have no name.
       const deadLetterOf = (messageId: string, headers: Record<string, string>) => ({
         exchange: '',
         routingKey: deadLetterQueueName('alike', 'g'),
@@ -189,7 +192,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
       expect(await topic.append([late])).toEqual(['kept'])
       expect(await taken(topic, ids.length + 1)).toEqual([...ids, 'late'])
       await engine.close()
-      // What has no queue any more is gone; the others wait.
+      // The message whose target queue does not exist is discarded. The messages for the full queue are still waiting.
       const waiting = (queue: string) => withChannel(next.consuming, next.options, (channel) => queueStateOf(channel, next.options, queue))
       const next = (await another.declare({ name: 'moved', partitions: 1, groups: ['g'], messagesMax: 3 })) as unknown as BrokerContext
       await expect.poll(async () => (await waiting(full)).ready + (await waiting(intakeName('moved'))).ready).toBe(toFull.length)
@@ -206,7 +209,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
       const properties = (messageId: string) => ({ messageId, headers: { 'headrace:key': 'k' } })
       const ids = Array.from({ length: 12 }, (_, index) => String(index))
       for (const id of ids) {
-        // The sixth process is another one.
+        // Reload the module to simulate a new process that sends the remaining messages.
         if (id === '6') vi.resetModules()
         const { toDelayed } = await import('./delay-queues.ts')
         await (topic as unknown as DeadLettersHost).sendConfirmed([toDelayed('moment', Buffer.from('1'), properties(id), dueAt)])
@@ -297,7 +300,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     }
   })
 
-  /** Appends messages, and tells how many were unconfirmed at most, and which windows there were. */
+  /** Appends `count` messages. Returns the highest number of unconfirmed messages, and the confirm window sizes that were seen. */
   async function appended(engine: RabbitmqQueueEngine, topic: QueueTopic, count: number, body: string) {
     const windows = new Set<number>()
     let most = 0

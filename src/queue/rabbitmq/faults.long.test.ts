@@ -1,4 +1,4 @@
-/** RabbitMQ that stops, dies, stands still and runs out of memory; connections that break; consumers that are killed. */
+/** Tests a queue while RabbitMQ is stopped, killed, paused or low on memory. Also tests broken connections and killed consumers. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
@@ -26,7 +26,7 @@ import {
 } from '../test-support/rabbitmq-fixture.ts'
 
 const missing = serverMissing('rabbitmq')
-/** How long the broker may take to write down a new queue, in milliseconds. */
+/** The longest time that the broker may need to persist a new queue, in milliseconds. */
 const queuesKnownMs = 8_000
 const now = { messagesMax: 1_000, bytesMax: 2 ** 30, waitMs: 0 }
 
@@ -38,7 +38,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
   afterAll(() => server.stop())
   afterEach(closeClients)
 
-  /** How many messages the broker has ready for the group. */
+  /** Returns the number of messages that the broker has ready for delivery to the test's consumer group. */
   async function depth(name: string): Promise<number> {
     const { engine } = await newClient(server)
     return (await (await declare(engine, name)).counts(group))[keyPartition]?.depth ?? 0
@@ -51,7 +51,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     await topic.append(numberedMessages(0, 1))
     proxy.hold('down')
     const sending = [topic.append(numberedMessages(1, 20)), topic.append(numberedMessages(21, 20))]
-    // The broker has them all, and its confirms do not arrive.
+    // The broker has received all messages, but the proxy withholds its publisher confirms.
     await expect.poll(() => depth(name)).toBe(41)
     proxy.heal()
     proxy.drop()
@@ -60,7 +60,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     await topic.append(numberedMessages(41, 5))
     const messages = await takeMessages(await acquireLease(topic), 46)
     expect(distinctNumbers(messages)).toEqual(upTo(46))
-    // What the broker had already came a second time, under the same ids, in order too.
+    // The messages that the broker had already received are delivered twice. The duplicates have the same ids, and are also in order.
     const numbers = messages.map(({ body }) => Number(body))
     const repeated = numbers.filter((number, index) => numbers.indexOf(number) < index)
     expect(repeated.length).toBeGreaterThan(0)
@@ -76,7 +76,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
       const declared = refusal(declare(engine, newTopic()))
       await engine.close()
       expect((await declared).code).toBe('queue-closed')
-      // The client gives a peer up that was silent for two heartbeats.
+      // Wait for the AMQP client's heartbeat timeout, which fires after the broker has been silent for two heartbeats.
       await pause(3_500)
       expect(late).toEqual([])
     } finally {
@@ -126,7 +126,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     const taken = await takeMessages(lease, 10)
     proxy.hold('down')
     const acknowledging = refusal(lease.acknowledge(taken[5]?.position ?? 0))
-    // Another connection is behind ours at the broker: when it is answered, ours was heard.
+    // Query the broker on a second connection. When this later query returns, the broker has received the earlier acknowledgement.
     await depth(name)
     proxy.heal()
     proxy.drop()
@@ -218,15 +218,16 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
         const refused = await refusal(there.append(numberedMessages(90, 1)))
         expect(refused.code).toBe('engine-timeout')
         await expect.poll(async () => (await refusal(there.append(numberedMessages(91, 1)))).message).toContain(`low on ${what}`)
-        // Nobody can take a partition now: who asks hears why, and who has one hears of no consumer to give it to.
+        // No consumer can acquire an ordered partition during the alarm, and the error states the reason. Counting the consumers
+        // fails too, so a current holder does not hand over its partition.
         expect((await refusal(there.lease({ ...others, partition: keyPartition }))).message).toContain(`low on ${what}`)
         await there.lease({ ...others, partition: sharedPartition })
         expect((await refusal(holder.consumers(group))).message).toContain(`low on ${what}`)
-        // It sends nothing more: the broker would not read it.
+        // The publisher sends no more messages during the alarm, because the broker would not read them.
         const { unconfirmed } = engine.status()
         const waiting = topic.append(numberedMessages(15, 5))
         await expect.poll(() => engine.status()).toMatchObject({ unconfirmed, waiting: 5 })
-        // What frees room must go on.
+        // Acknowledgements must still work during the alarm, because they free resources on the broker.
         await lease.acknowledge(taken[9]?.position ?? 0)
         await server.ctl(...clear)
         await Promise.all([sending, waiting])
@@ -255,13 +256,13 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
       expect(['engine-timeout', 'engine-unavailable']).toContain((await sending).code)
       expect(['lease-lost', 'engine-timeout', 'engine-unavailable']).toContain((await acknowledging).code)
       expect(performance.now() - start).toBeLessThan(30_000)
-      // Longer than the heartbeats: the connection is given up.
+      // The pause exceeds the heartbeat timeout, so the client abandons the connection and loses the lease.
       await expect.poll(() => lease.lost.aborted).toBe(true)
     } finally {
       server.resume()
     }
     await publishNumbered(topic, 10, 10)
-    // The broker may have read the acknowledgement when it woke up: then three are done.
+    // The broker may have read the acknowledgement after it resumed. In that case, the first three messages are not redelivered.
     const again = distinctNumbers(await takeMessages(await acquireLease(topic), 17))
     expect([0, 3]).toContain(again[0])
     expect(again).toEqual(upTo(20).slice(again[0]))
@@ -281,7 +282,8 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
         await publishNumbered(topic, count, 10)
         count += 10
       }
-      // RabbitMQ writes down some seconds later that a queue was made; a node killed before that has it without a leader.
+      // RabbitMQ persists the creation of a queue only after a few seconds. If the broker is killed before then, the queue has no
+      // leader after the restart.
       for (const start = performance.now(); performance.now() - start < queuesKnownMs; ) await load()
       const restarting = server.restart({ hard })
       for (const end = count + 200; count < end; ) await load()

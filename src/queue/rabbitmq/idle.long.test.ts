@@ -5,7 +5,7 @@ import { interceptedUrl } from '../test-support/protocol-proxy.ts'
 import { rabbitmqQueue } from './engine.ts'
 
 const missing = serverMissing('rabbitmq')
-/** The method channel.open, and the end of its frame. */
+/** The bytes of the AMQP method channel.open, followed by the frame-end byte. */
 const channelOpen = Buffer.from([0, 20, 0, 10, 0, 0xce])
 
 describe.skipIf(missing !== null)(`idle consumers on RabbitMQ${missing === null ? '' : ` (${missing})`}`, () => {

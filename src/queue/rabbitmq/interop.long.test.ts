@@ -1,4 +1,4 @@
-/** What others do to RabbitMQ: clients of other makers, and brokers that are not as Headrace needs them. */
+/** Tests the RabbitMQ engine with third-party AMQP clients, and with brokers that are not configured as Headrace requires. */
 import { join } from 'node:path'
 import { inspect } from 'node:util'
 import amqp, { type Channel } from 'amqplib'
@@ -49,7 +49,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
     return changed.href
   }
 
-  /** Calls on a channel of their own: a refusal closes it. */
+  /** Runs AMQP calls on a temporary channel, because the broker closes the channel when it refuses a call. */
   async function rawly(run: (channel: Channel) => Promise<unknown>): Promise<void> {
     const channel = await rawConnection.createChannel()
     channel.on('error', () => {})
@@ -229,7 +229,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       await Promise.all([before, after])
       expect(await refused).toMatchObject({ code: 'message-too-large' })
       expect((await refused).message).toMatch(/accepts at most 1000000.*max_message_size/)
-      // The broker is not asked again, which would repeat all that is on its way.
+      // The second oversized message is refused locally. Sending it to the broker would cause all in-flight messages to be republished.
       const { republished } = engine.status()
       await Promise.all([topic.append(numberedMessages(20, 10)), refusal(topic.append(large))])
       expect(engine.status().republished).toBe(republished)
@@ -302,7 +302,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       try {
         let next = 5
         let stored = 5
-        // The broker lets a few through before it refuses.
+        // The broker accepts a few messages beyond the limit before it starts to refuse messages.
         const one = async (): Promise<string | undefined> => {
           const [result] = await topic.append(numberedMessages(next++, 1))
           if (result === 'kept') stored += 1

@@ -1,4 +1,4 @@
-/** RabbitMQ under the rules of an operator: policies, a consumer timeout, few channels, an alarm. */
+/** Tests a queue under limits that a RabbitMQ operator can set: policies, a consumer timeout, a channel limit and a memory alarm. */
 import { connect, type GetMessage } from 'amqplib'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { pause } from '../../std/async/backoff.ts'
@@ -42,7 +42,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
   afterAll(() => server.stop())
   afterEach(closeClients)
 
-  /** `policy` is the one that its topic is under. */
+  /** Opens a queue with a new topic. `policy` selects the broker policy that applies to the topic. */
   async function opened(policy: 'short' | 'twice' | 'both' | 'none', options: RabbitmqQueueOptions = {}) {
     const { engine, proxy } = await newClient(server, options)
     const errors: HeadraceError[] = []
@@ -53,7 +53,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
     return { engine, proxy, queue, errors, name, topic: await declare(engine, name) }
   }
 
-  /** Appends one by one until the broker refuses; answers how many it has kept. */
+  /** Appends messages one by one until the broker refuses a message. Returns the number of messages that were stored. */
   async function filled(topic: QueueTopic, fields = {}, from = 0): Promise<number> {
     for (let stored = 0; stored < 100; stored++)
       if ((await topic.append(numberedMessages(from + stored, 1, fields)))[0] === 'full') return stored
@@ -66,7 +66,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
     return connection.createConfirmChannel()
   }
 
-  /** Makes the queue of the one-second wait refuse everything. */
+  /** Makes the topic's one-second delay queue reject every message. */
   async function jam({ name }: QueueTopic): Promise<void> {
     const raw = await rawChannel()
     await raw.deleteQueue(delayQueueName(name, 1_000))
@@ -120,7 +120,8 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       await expect.poll(take).toMatchObject([{ id: 'm-0', attempts: 1, interrupted: false }])
       expect(Date.now() - failedAt).toBeGreaterThan(1_900)
 
-      // A death goes on record all the same, or a message could kill its consumers for as long as the queue is full.
+      // A crash must be recorded even though the queue is full. Otherwise one message could keep crashing its consumers for as
+      // long as the queue stays full.
       proxy.drop()
       await expect.poll(async () => (await topic.counts(group)).at(-1)?.leases).toBe(0)
       lease = await shared(topic)
@@ -296,7 +297,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       for (const priority of ['high', 'high', 'normal', 'low'] as const) await queue.producer.publish(name, null, { priority })
       const attempts: number[] = []
       const handle = ({ attempt }: { attempt: number }) => pause(attempts.push(attempt) && consumerTimeoutMs * 0.4)
-      // Some wait in the consumer, some in its lease.
+      // With this prefetch, some messages wait in the consumer's buffer and others in the lease's buffer.
       const run = await queue.consumer.run(name, handle, { group, concurrency: 1, prefetch: 3, shareEveryMs: 100 })
       await expect.poll(() => run.stats().handled).toBe(4)
       expect([attempts, run.stats().lost]).toEqual([[1, 1, 1, 1], 0])
@@ -342,12 +343,13 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
         const healthy = await next()
         expect([failing.id, healthy.id]).toEqual(['m-1', 'm-2'])
         await lease.acknowledge([healthy])
-        // Long enough for the delivery-limit, were they requeued as often as those that are about to begin.
+        // This wait would exceed the delivery-limit if the withheld messages were requeued as often as messages that are about to start.
         expect(await next(consumerTimeoutMs / 2)).toBeUndefined()
       } finally {
         await server.ctl('set_vm_memory_high_watermark', 'absolute', '1GB')
       }
-      // On a busy machine the alarm may last for two requeues, which the delivery-limit does not allow.
+      // On a busy machine, the alarm may last long enough for two requeues, which exceeds the delivery-limit. The message then
+      // becomes a dead letter.
       const wasLong = performance.now() - alarmAt > consumerTimeoutMs * 1.25
       const back = await next()
       if (back !== undefined || !wasLong) expect(back).toMatchObject({ id: 'm-0', crashes: 1, interrupted: false })
@@ -381,7 +383,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       await server.ctl('set_vm_memory_high_watermark', 'absolute', '1MB')
       try {
         await pause(consumerTimeoutMs * 1.5)
-        // As a consumer does whose process has stood still.
+        // Confirm the lease with an empty record, as a consumer does after its process was paused.
         await lease.record([])
         await lease.acknowledge([first!])
         proxy.drop()

@@ -1,4 +1,4 @@
-/** Messages of other programs that are sent on. */
+/** Tests how RabbitMQ messages from other programs are parsed and republished. */
 import type { Message } from 'amqplib'
 import { expect, it } from 'vitest'
 import { messageFrom, republishProperties } from './message-format.ts'
@@ -24,7 +24,7 @@ it('sends on what has more headers than can be written, and its consumer refuses
   expect(messageFrom({ ...other, properties: { ...other.properties, messageId: '' } }, 0, topic, 1).id).toBe('17')
   const key = sentOn({ 'headrace:key': 'k'.repeat(70_000) })
   expect(messageFrom(key, 0, topic, 1).malformed).toMatch(/^The header headrace:key must be a string of up to/)
-  // Tables and bytes are no headers of a message.
+  // AMQP tables and byte arrays are not passed to handlers as headers, so their size does not make a message malformed.
   const bytes = { a: 1, b: true, c: Buffer.alloc(60_000) }
   expect(sentOn(bytes).properties.headers).toEqual({ 'headrace:key': 'k', ...bytes })
   expect(messageFrom(sentOn({ ...bytes, d: bytes.c }), 0, topic, 1)).toMatchObject({ headers: { a: '1', b: 'true' }, malformed: null })
@@ -40,7 +40,7 @@ it('sends on what has more headers than can be written, and its consumer refuses
   expect(sentOn({ a: '1', t: { b: [1, 2] } }).properties.headers).toEqual({ 'headrace:key': 'k', a: '1', t: { b: [1, 2] } })
 })
 
-/** What becomes of a message that came with these properties. */
+/** Parses an AMQP message with the given properties and body into a queue message. */
 const read = (properties: object, body: string | Buffer = '1') =>
   messageFrom({ content: Buffer.from(body), fields: {}, properties: { messageId: 'a', ...properties } } as unknown as Message, 0, topic, 1)
 

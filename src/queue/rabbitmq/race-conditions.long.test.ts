@@ -1,4 +1,4 @@
-/** Two things at one moment, on a real RabbitMQ: answers that come too late, connections that end in the middle, calls side by side. */
+/** Tests race conditions against a real RabbitMQ broker: late responses, connections that close during a call, and concurrent calls. */
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -21,13 +21,16 @@ import type { RabbitTopic } from './topic.ts'
 import { againQueueName, declareLease, leaseName, partitionQueueName } from './topology.ts'
 
 const missing = serverMissing('rabbitmq')
-/** Far below the time limit that must not be waited for. */
+/**
+ * The longest time that a test waits. It is far below the engine's timeout, so a call that wrongly waits for that
+ * timeout fails the test.
+ */
 const maxElapsedMs = 20_000
 const never = new Promise<never>(() => {})
 const patiently = <T>(call: () => Promise<T>): Promise<T> =>
   retry(call, { shouldRetry: isRetryable, signal: undefined, baseMs: 10, maxMs: 100 })
 
-/** Methods of AMQP, by the numbers of their class and their own. */
+/** The class id and method id of each AMQP method that the tests intercept. */
 const methods = {
   connectionOpenOk: [10, 41],
   channelOpen: [20, 10],
@@ -40,7 +43,7 @@ const methods = {
   confirmSelectOk: [85, 11],
 } as const
 
-/** How many frames of this method a piece has. */
+/** Counts the frames of the given AMQP method in a chunk of TCP data. */
 function count(piece: Buffer, method: keyof typeof methods): number {
   const [classId, methodId] = methods[method]
   let found = 0
@@ -49,7 +52,7 @@ function count(piece: Buffer, method: keyof typeof methods): number {
   return found
 }
 
-/** Connection.Close with 320, as a broker says it that shuts down. */
+/** An AMQP Connection.Close frame with reply code 320, which a broker sends when it shuts down. */
 const shutdown = Buffer.from([1, 0, 0, 0, 0, 0, 11, 0, 10, 0, 50, 1, 64, 0, 0, 0, 0, 0, 0xce])
 
 const message = (id: string, partition = 0, availableAt: number | null = null): NewMessage => ({
@@ -62,7 +65,10 @@ const message = (id: string, partition = 0, availableAt: number | null = null): 
   availableAt,
 })
 
-/** From `begin()` on, holds back the first piece with this method, and all behind it, until `end()`. */
+/**
+ * Creates a proxy interceptor that delays one AMQP method. After `begin()`, it holds back the first chunk with that
+ * method, and all later data, until `end()` is called.
+ */
 function holding(method: keyof typeof methods) {
   const over = deferred<void>()
   let isArmed = false
@@ -96,7 +102,10 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     url = await newVirtualHost()
   })
 
-  /** All tests have one topic, since its queues take time to make: each finds it empty, and without a consumer. */
+  /**
+   * Opens an engine and the test topic. All tests share this topic, because creating its queues is slow. Each test
+   * expects the topic to be empty and to have no consumer.
+   */
   async function opened({
     meddle: intercept,
     messagesMax = 100,
@@ -145,12 +154,12 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     let isArmed = false
     const intercept: Interceptor = (piece, direction) => {
       if (direction === 'down' && piece.includes('slow-one')) deliveries += 1
-      // It has given up, and closes the channel on which it wanted to fetch.
+      // The lease closes its new channel when it abandons the refetch. Release the delayed response at that point.
       if (isArmed && count(piece, 'channelClose') > 0) hold.end()
       return hold.meddle(piece, direction)
     }
     const { topic } = await opened({ meddle: intercept, timeoutMs: 1_500, consumerTimeoutMs: 3_000 })
-    // Its token has another connection, which goes on.
+    // Claim the lease token on a second connection, which the proxy does not delay.
     const { topic: direct } = await opened()
     await withChannel(direct.consuming, direct.options, (channel) => declareLease(channel, direct.options, leaseName('t', 'g', 0)))
     let token: LeaseToken | null = null
@@ -327,7 +336,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     let consumers = 0
     const intercept: Interceptor = (piece) => {
       if (cut) return null
-      // The first one is for the turn.
+      // Let the first consumer start, because that consumer only acquires the inspection lock.
       consumers += count(piece, 'consumeOk')
       if (consumers < 2) return piece
       cut = true

@@ -1,4 +1,7 @@
-/** Queues of an earlier release are replaced. What the releases really stored is in `test/compatibility/parts`. */
+/**
+ * Tests the upgrade that replaces the RabbitMQ queues of an earlier release. The tests with data that those releases
+ * actually stored are in `test/compatibility/parts`.
+ */
 import { connect } from 'amqplib'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { pause } from '../../std/async/backoff.ts'
@@ -24,7 +27,7 @@ import { intakeName, partitionQueueName } from './topology.ts'
 
 const missing = serverMissing('rabbitmq')
 
-/** Calls of AMQP, by the numbers of their class and their own. */
+/** The class id and method id of each AMQP method that the tests intercept. */
 const calls = {
   declareOk: [50, 11],
   bind: [50, 20],
@@ -41,7 +44,8 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
   let server: RabbitmqServer
   beforeAll(async () => {
     server = await startRabbitmq()
-    // How soon the broker moves a delayed message again whose intake was not there: three minutes by default.
+    // Shorten the time after which the broker retries moving a delayed message whose target, the intake queue, was missing. The
+    // default is three minutes.
     await server.ctl('eval', 'application:set_env(rabbit, dead_letter_worker_publisher_confirm_timeout, 2000).')
   })
   afterAll(() => server.stop())
@@ -119,7 +123,7 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
         isCut = has(piece, call) && (call === 'ack' ? direction === 'up' : isOfQueue)
         return isCut ? null : piece
       }
-      // The broker takes a moment to notice the end of the last one.
+      // Retry, because the broker takes a moment to notice that the previous upgrade has disconnected.
       await expect.poll(() => refusal(upgraded(name, cut)).then(() => isCut), { message: call }).toBe(true)
       expect((await refusal(declare(engine, name))).message).toContain('has not finished')
       expect((await refusal(engine.find!(name, []))).message).toContain('has not finished')
@@ -167,7 +171,7 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
           .then(() => piece)
       }
       if (direction === 'up' || !isSent) return piece
-      // The delivery comes behind the answer that nothing is ready, as from a channel that is busy.
+      // Delay the delivery until after the response that reports an empty queue, as can happen on a busy channel.
       if (has(piece, 'deliver')) {
         delivery = piece
         return Buffer.alloc(0)

@@ -8,7 +8,7 @@ const hour = (count: number): number => Date.UTC(2027, 0, 1) + count * 3_600_000
 const hourly = await scheduleTimes('s', '0 * * * *')
 const halfHourly = await scheduleTimes('s', '*/30 * * * *')
 
-/** Whether each rule in turn has published. */
+/** Applies the rules in order to one schedule record. Returns, for each rule, whether the rule published a message. */
 function appended(...rules: ScheduleRule[]): boolean[] {
   const record = {}
   return rules.map((rule) => {

@@ -31,7 +31,7 @@ for (const { title, isMissing, createStore } of queueEngines)
         clock,
         start,
         visit: async (...how: Parameters<typeof start>) => (await start(...how)).close(),
-        /** As a node of a release asks. */
+        /** Reports a scheduled time to the engine in the way that a node of an earlier release does. */
         async older(id: string): Promise<void> {
           const message = { partition: 0, key: 'k', id, headers: {}, body: '1', publishedAt: 1, availableAt: null }
           await (await own.engine.open('bills')).appendDue('bill', timeOf(id), message)
@@ -62,7 +62,7 @@ for (const { title, isMissing, createStore } of queueEngines)
       await start('2021-05-01T02:59:59.950', '0 3 * * *')
       clock('2022-04-30T12:00')
       await reaches('2022-04-30T03:00')
-      // Back and forth over the time, since nothing tells when the process looks at the clock.
+      // Move the clock back and forth across the scheduled time, because the test cannot know when the scheduler reads the clock.
       let turns = 0
       const running = setTimeout(() => {
         clock(turns++ % 2 === 0 ? '2021-05-01T02:59:59.800' : '2021-05-01T03:00')

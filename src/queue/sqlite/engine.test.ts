@@ -38,7 +38,7 @@ it('gives a delayed message in time, whenever it becomes due while a consumer lo
     const dueAt = Date.now() + 3_600_000
     const append = (id: string): Promise<unknown> =>
       topic.append([{ partition: sharedPartition, key: '', id, headers: {}, body: '1', publishedAt: 1, availableAt: dueAt }])
-    // The clock strikes after so many looks at it.
+    // The message becomes due after the engine has read the clock `clockReads` times.
     for (let clockReads = 0; clockReads < 10; clockReads++) {
       const id = `after-${clockReads}`
       await append(id)
@@ -50,7 +50,7 @@ it('gives a delayed message in time, whenever it becomes due while a consumer lo
       expect(performance.now() - start, `after ${clockReads} looks`).toBeLessThan(20_000)
       clock.mockReset()
     }
-    // A group that is paused does not look again and again.
+    // A paused consumer group must not poll in a busy loop while a delayed message is due.
     await append('paused')
     await topic.setPaused('g', true)
     clock.mockReturnValue(dueAt)

@@ -1,4 +1,7 @@
-/** A queue in a SQLite file whose process is killed in the middle of a write, whose disk is full, and files that are no queue. */
+/**
+ * Tests the SQLite queue engine under faults: a process that is killed during a write, a failed fsync, a full disk, and
+ * files that are not valid queue files.
+ */
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -18,7 +21,7 @@ const [noStrace, noDisk] = [whyNoStrace(), whyNoSmallDisk()]
 const all = { messagesMax: 1_000, bytesMax: 2 ** 30, waitMs: 0 }
 const calls = 12
 const size = 5
-/** Tests start dozens of processes one after the other, which takes long on a busy machine. */
+/** These tests start dozens of processes in sequence, which is slow on a busy machine. */
 const timeout = 600_000
 
 interface WorkerOptions {
@@ -30,12 +33,15 @@ interface WorkerOptions {
 }
 
 class SqliteWorker extends LineProcess<{ readonly done: number; readonly failed?: string }> {
-  /** Kills it at the n-th write of its main thread to a file, or lets it end. */
+  /**
+   * Starts a worker that is killed at file write number `killedAt` of its main thread. Without `killedAt`, the worker
+   * runs to completion.
+   */
   static start(options: WorkerOptions, killedAt?: number): SqliteWorker {
     return SqliteWorker.#under(options, 'pwrite64', killedAt === undefined ? null : `inject=pwrite64:signal=KILL:when=${killedAt}`)
   }
 
-  /** The n-th fsync of its main thread fails, and no other. */
+  /** Starts a worker in which exactly one fsync call of the main thread fails. `fsync` is the number of that call. */
   static failing(options: WorkerOptions, fsync: number): SqliteWorker {
     return SqliteWorker.#under(options, 'fdatasync,fsync', `inject=fdatasync,fsync:error=EIO:when=${fsync}`)
   }
@@ -45,7 +51,7 @@ class SqliteWorker extends LineProcess<{ readonly done: number; readonly failed?
     return new SqliteWorker(new URL('../test-support/sqlite-worker.mjs', import.meta.url), options, under)
   }
 
-  /** How many calls had resolved when it ended. */
+  /** Waits for the worker to exit, and returns the number of queue calls that it completed. */
   async resolved(): Promise<number> {
     await this.ended()
     return this.lines.at(-1)?.done ?? 0
@@ -65,7 +71,7 @@ const messages = (from: number, count: number): NewMessage[] =>
 const upTo = (count: number): number[] => Array.from({ length: count }, (_, index) => index)
 
 let files = 0
-/** A new file with a topic of one partition. */
+/** Creates a queue file with one topic that has one partition and `filled` messages. */
 async function newFile(filled: number): Promise<WorkerOptions & { readonly mode: 'append' }> {
   const file = join(directory, `queue-${files++}.sqlite`)
   const engine = sqliteQueue({ file })
@@ -75,10 +81,10 @@ async function newFile(filled: number): Promise<WorkerOptions & { readonly mode:
   return { file, topic: 'orders', mode: 'append', calls, size }
 }
 
-/** The system calls that strace wrote down. */
+/** Returns the system calls that strace recorded. */
 const callsIn = (file: string): string[] => readFileSync(`${file}.calls`, 'utf8').split('\n')
 
-/** What the group gets from a file, by another process than the one that was killed. */
+/** Opens the queue file in the test process, and returns the messages that remain for the consumer group. */
 async function left(file: string): Promise<number[]> {
   const engine = sqliteQueue({ file })
   try {
@@ -86,7 +92,7 @@ async function left(file: string): Promise<number[]> {
     for (;;) {
       const lease = await topic.lease({ group: 'g', partition: 0, ttlMs: 1_000 })
       if (lease !== null) return (await lease.take(all)).map(({ body }) => Number(body))
-      // That of the process that was killed lasts a moment longer.
+      // The lease of the killed process has not expired yet.
       await pause(20)
     }
   } finally {
@@ -98,15 +104,18 @@ afterEach(() => SqliteWorker.endAll())
 afterAll(() => rmSync(directory, { recursive: true }))
 
 describe.skipIf(noStrace !== null)(`a process with a queue in a SQLite file, killed at a write${skipSuffix(noStrace)}`, { timeout }, () => {
-  /** How many writes all calls take; the first ones open the file. */
+  /**
+   * Counts the file writes of a complete worker run, and returns the numbers of the writes at which to kill a worker.
+   * The first writes belong to opening the file.
+   */
   async function writes(mode: WorkerOptions['mode']): Promise<number[]> {
     const options = { ...(await newFile(mode === 'append' ? 0 : calls * size)), mode }
     expect(await SqliteWorker.start(options).resolved()).toBe(calls)
     const count = callsIn(options.file).filter((line) => line.startsWith('pwrite64')).length
     expect(count).toBeGreaterThan(calls)
-    // Prime to the writes of a call, so that each of them has its turn.
+    // The step of 7 is coprime to the number of writes per queue call, so the kills hit every write position within a call.
     const all = Array.from({ length: Math.ceil(count / 7) }, (_, index) => 1 + index * 7)
-    // Three writes from the middle always run, so that some kills fall between the first and the last call.
+    // Three kill points from the middle are always tested, so that some kills fall between the first and the last queue call.
     const middle = all.splice(Math.floor(all.length / 2) - 1, 3)
     return [...middle, ...sampled(all, 2)]
   }
@@ -181,7 +190,7 @@ describe.skipIf(noDisk !== null)(`a full disk under a queue in a SQLite file${sk
     while (refused.length < 3) await publish()
     expect(new Set(refused)).toEqual(new Set(['disk-full']))
     const handled: string[] = []
-    // Acknowledging needs room too: what is handled waits for it.
+    // Acknowledgements need disk space too, so handled messages stay unacknowledged until space is freed.
     const consumption = await queue.consumer.run('orders', ({ id }) => void handled.push(id), { retryMaxMs: 200 })
     await expect.poll(() => handled.length, { timeout: 60_000 }).toBe(stored.length)
     free()

@@ -39,7 +39,7 @@ describe('the relay of an outbox', () => {
     const messages = Array.from({ length: 400 }, (_, message) => ({ topic: topics[message % 2] as string, message, key: 'k' }))
     await transact((database) => addToOutbox(database, messages))
     const queries: (readonly SqlValue[])[] = []
-    // However slow the machine is, the relay thinks that the topics are quick.
+    // With fake timers, the relay never considers a topic slow, even on a slow machine.
     vi.useFakeTimers({ toFake: ['setTimeout'] })
     onTestFinished(() => void vi.useRealTimers())
     const relay = startOutboxRelay({
@@ -55,7 +55,7 @@ describe('the relay of an outbox', () => {
         }),
     })
     await expect.poll(() => relay.published, { interval: 1 }).toBe(400)
-    // To pass topics over costs a look at each of their messages.
+    // A query that excludes topics is expensive, because it has to scan every message of the excluded topics.
     expect(queries.length).toBeGreaterThanOrEqual(40)
     expect(queries.filter(([, ...passedOver]) => passedOver.length > 0)).toEqual([])
     await relay.close()

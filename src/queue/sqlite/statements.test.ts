@@ -3,9 +3,12 @@ import { expect, it, onTestFinished } from 'vitest'
 import { queueStatements } from './statements.ts'
 import { queueTables } from './tables.ts'
 
-/** They read the first entries of a range, or count it. */
+/**
+ * The statements that may search a whole index range, because they only read its first entries or count it. Each
+ * statement maps to the index that it must use.
+ */
 const ofRange: Readonly<Record<string, RegExp>> = { lowest: /PRIMARY KEY/, counts: /dead_origin/, deadFirst: /dead_origin/ }
-/** A search by more than topic, partition and group. */
+/** Matches a query plan step that searches by more columns than topic, partition and group. */
 const narrow = /^SEARCH .*\b(position|id|due|until|n|rowid)[<=>]/
 
 it.each([0, 1, 5_000])('no statement walks over a backlog or sorts it, after an ANALYZE of %i messages', (count) => {

@@ -1,10 +1,10 @@
 /**
- * What every queue engine promises, as tests. A driver's test gives the way to
- * open clients on one store, and the runner it lives in:
+ * The test suite that every queue engine must pass. An engine's test file supplies the test runner, and a harness that
+ * opens clients on one shared store:
  *
  *   queueConformance({ describe, it }, 'postgres', { capabilities, open, crash })
  *
- * A promise that rests on a capability which the engine lacks shows as skipped.
+ * A test that needs a capability which the engine lacks is reported as skipped.
  */
 import assert from 'node:assert/strict'
 import type { ErrorCode } from '../../std/errors/error-table.ts'
@@ -32,13 +32,16 @@ import { pause } from '../../std/async/backoff.ts'
 
 export interface QueueHarness extends ConsumerHarness {
   readonly capabilities: QueueCapabilities
-  /** The engine sees a message only by taking it: `peek` refuses what waits, and all dead letters count for the shared partition. */
+  /**
+   * True if the engine can read a message only by consuming it. In that case `peek` fails if messages are waiting, and
+   * all dead letters are counted under the shared partition.
+   */
   readonly isOpaque?: boolean | undefined
 }
 
 const partitions = 4
 const longTtlMs = 600_000
-/** How long a message may take to one who waits for it, in milliseconds: a bound for the test, not a promise. */
+/** How long a test waits for a message to arrive, in milliseconds. This is a test timeout, not a guarantee of the engine. */
 const waitMs = 30_000
 const takeAll: TakeOptions = { messagesMax: 1_000, bytesMax: 64 * 1024 ** 2, waitMs }
 const takeNow: TakeOptions = { ...takeAll, waitMs: 0 }
@@ -73,13 +76,13 @@ const codeIs =
     return true
   }
 const keyPartition = partitionOf('k', partitions)
-/** A key of another partition. */
+/** A message key that maps to a different partition than the default key `k`. */
 const otherKey = Array.from({ length: 50 }, (_, index) => `o${index}`).find(
   (key) => partitionOf(key, partitions) !== keyPartition,
 ) as string
 const otherPartition = partitionOf(otherKey, partitions)
 
-/** What comes of a call while the wall clock shows a time. */
+/** Calls `run` with `Date.now` fixed at `time`, and returns the result. */
 async function atTime<T>(time: number, run: () => Promise<T>): Promise<T> {
   const clock = Date.now
   Date.now = () => time
@@ -92,7 +95,7 @@ async function atTime<T>(time: number, run: () => Promise<T>): Promise<T> {
 
 const reason = { code: 'handler-failed', message: 'it did not work', attempts: 3 }
 
-/** All promises of a queue on an engine. */
+/** Registers all queue conformance suites for one engine. */
 export function queueConformance(runner: QueueRunner, name: string, harness: QueueHarness): void {
   engineConformance(runner, name, harness)
   consumerConformance(runner, name, harness)
@@ -100,7 +103,7 @@ export function queueConformance(runner: QueueRunner, name: string, harness: Que
   outboxConformance(runner, name, harness)
 }
 
-/** What the engine promises by itself. */
+/** Registers the tests that call the queue engine directly, without a producer or a consumer. */
 export function engineConformance(runner: QueueRunner, name: string, harness: QueueHarness): void {
   const { describe } = runner
   const { capabilities, isOpaque = false } = harness
@@ -117,11 +120,11 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
   interface Fixture {
     readonly engine: QueueEngine
     readonly topic: QueueTopic
-    /** One more client; closed by the suite. */
+    /** Opens another client of the engine. The suite closes the client. */
     openEngine(): Promise<QueueEngine>
-    /** The topic as another client sees it. */
+    /** Returns the test's topic as the given client sees it. */
     topicOn(engine: QueueEngine): Promise<QueueTopic>
-    /** Waits until the lease is granted. */
+    /** Requests a partition lease, and retries until the lease is granted. */
     lease(options?: Partial<LeaseOptions> & { readonly topic?: QueueTopic }): Promise<QueueLease>
   }
 
@@ -160,7 +163,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
     }
   }
 
-  /** Takes until `count` messages are there. */
+  /** Takes batches from the lease until at least `count` messages have arrived. */
   async function takeMessages(lease: QueueLease, count: number): Promise<QueueMessage[]> {
     const messages: QueueMessage[] = []
     while (messages.length < count) {
@@ -192,7 +195,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       const sent = numberedMessages(80)
       assert.deepEqual(new Set(await topic.append(sent.slice(0, 10))), new Set(['kept']))
       for (const one of sent.slice(10, 20)) await topic.append([one])
-      // Side by side, in one turn and in turns of their own: calls are kept in the order in which they were made.
+      // Concurrent appends are stored in call order, whether they start in the same turn of the event loop or in separate turns.
       const calls = sent.slice(20, 30).map((one) => topic.append([one]))
       for (const one of sent.slice(30)) {
         await new Promise((resolve) => setImmediate(resolve))
@@ -229,7 +232,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
         assert.deepEqual(fields, { ...sent[index], attempts: 0, crashes: 0, interrupted: false, redriven: 0, malformed: null })
         assert.ok(position > 0)
       }
-      // Keys that look alike are other keys.
+      // Keys that differ only in case, whitespace or Unicode normalization are distinct keys.
       for (const key of ['', ' ', 'Ä', 'A\u0308', 'a', 'A', 'k'.repeat(500)]) {
         const partition = partitionOf(key, partitions)
         await topic.append([message({ key })])
@@ -251,7 +254,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
     it('bounds a batch by messages and by bytes, and gives at least one', async ({ topic, lease }) => {
       await topic.append(numberedMessages(10, { body: 'x'.repeat(1_000) }))
       const own = await lease()
-      // An engine that is pushed to may give fewer than there are.
+      // An engine whose server pushes messages to the client may return fewer messages than are available.
       const few = (await own.take({ ...takeAll, messagesMax: 3 })).length
       assert.ok(few >= 1 && few <= 3, `${few} messages`)
       const some = await own.take({ ...takeAll, bytesMax: 2_500 })
@@ -293,7 +296,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       stop.abort()
       assert.deepEqual(await stopped, [])
       assert.deepEqual(await own.take({ ...takeAll, signal: stop.signal }), [])
-      // What an ended take had asked for is not lost.
+      // An aborted `take` call must not cause the next message to be lost.
       const third = message()
       await topic.append([third])
       assert.deepEqual(idsOf(await takeMessages(own, 1)), [third.id])
@@ -328,7 +331,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       const first = await lease()
       const got = await takeMessages(first, 10)
       await first.acknowledge(got[3]?.position ?? 0)
-      // A lower position takes nothing back.
+      // Acknowledging a lower position does not undo the earlier acknowledgement.
       await first.acknowledge(got[1]?.position ?? 0)
       await first.release()
       const second = await lease()
@@ -399,7 +402,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
         ['new', 0, 0, false],
       ])
       await third.acknowledge(last[3]?.position ?? 0)
-      // Its tries are forgotten when it is done.
+      // The recorded attempts of a message are deleted when the message is acknowledged.
       await topic.append([message({ id: a?.id as string })])
       assert.deepEqual(summarize(await takeMessages(third, 1)), [['{}', 0, 0, false]])
     })
@@ -432,7 +435,8 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
         while (left.length < 3) {
           for (const each of await one.take(takeAll)) {
             left.push(each)
-            // Its try is on record before its handler would run; an engine that puts it back for that gives it again.
+            // Record the attempt, as a consumer does before it calls the handler. An engine that has to requeue the message to
+            // record an attempt delivers the message again.
             if (each.interrupted) await one.record([{ message: each, attempts: 1, crashes: 1 }])
           }
         }
@@ -458,7 +462,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
         const own = await lease({ partition: sharedPartition })
         let left: QueueMessage | undefined
         await eventually(async () => {
-          // Consumers that live take over what the dead one had.
+          // A live consumer takes over the messages of the crashed consumer.
           await own.extend()
           ;[left] = await own.take({ ...takeAll, waitMs: 50 })
           return left !== undefined
@@ -512,7 +516,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       await topic.append([...of('low', 2), ...of('normal', 6), ...of('high', 30)])
       const own = await lease({ partition: sharedPartition })
       const order: string[] = []
-      // One by one, as consumers with slow handlers take them; they are done at once.
+      // Take one message at a time, as a consumer with slow handlers does, and acknowledge each message immediately.
       for (const enough = { ...takeAll, messagesMax: 1 }; order.length < 38; ) {
         const [next] = await own.take(enough)
         assert.ok(next !== undefined, `only ${order.length} came`)
@@ -693,7 +697,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
         const deadLetterNameOf = (body: string): string =>
           deadLetters.find((deadLetter) => deadLetter.message.body === body)?.letter as string
         assert.equal(await topic.drop({ group: 'g', letters: [deadLetterNameOf('4')] }), 1)
-        // 3 died before 1, and was appended after it.
+        // Message 3 became a dead letter before message 1 did, but message 1 was appended first.
         assert.equal(await topic.redrive({ group: 'g', letters: [deadLetterNameOf('3'), deadLetterNameOf('1')], limit: 1 }), 1)
         assert.equal(await topic.redrive({ group: 'g', letters: [deadLetterNameOf('3'), deadLetterNameOf('1')], limit: 10 }), 1)
         const again = await takeMessages(g, 2)
@@ -750,7 +754,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.deepEqual(results, ['kept', 'kept', 'kept', 'kept'])
       const delayed = async (): Promise<number> => (await topic.counts('g')).reduce((sum, each) => sum + each.delayed, 0)
       const counted = await delayed()
-      // Else the machine stood still, and some are due by now.
+      // Skip the check if the machine was paused for so long that some delays have already elapsed.
       if (Date.now() < dueAt - 200) assert.equal(counted, 3)
       const own = await lease()
       const got: QueueMessage[] = []
@@ -773,7 +777,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
         await topic.append([message({ body: sent.at(-1) as string, availableAt: dueAt })])
       }
       const got = bodies(await takeMessages(await lease(), sent.length))
-      // The last one may have been on its way until that moment: then it was never delayed.
+      // Ignore the last message. Its append may have been in flight until the delivery time, and then the message was never delayed.
       const last = sent.pop()
       assert.deepEqual(
         got.filter((body) => body !== last),
@@ -853,14 +857,14 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
           sent.map((_, index) => (index < 10 ? 'kept' : 'full')),
         )
       else assert.ok(stored >= 10 && stored < 14, `${stored} kept of a bound of 10`)
-      // Another partition has room.
+      // A different partition still has free capacity.
       assert.deepEqual(await topic.append([message({ key: otherKey })]), ['kept'])
       const own = await lease()
       const got = await takeMessages(own, stored)
       await own.acknowledge(got[stored - 1]?.position ?? 0)
       assert.deepEqual(await topic.append([message(), message()]), ['kept', 'kept'])
       await own.acknowledge((await takeMessages(own, 2))[1]?.position ?? 0)
-      // Of two calls the first may have to ask for room, and the second not: they keep their order.
+      // Two concurrent appends must stay in order, even if only the first append has to check for free capacity.
       const next = numberedMessages(10)
       await Promise.all([topic.append(next.slice(0, 9)), topic.append(next.slice(9))])
       assert.deepEqual(idsOf(await takeMessages(own, next.length)), idsOf(next))
@@ -879,7 +883,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       const [first] = await takeMessages(own, 1)
       assert.equal(first?.id, due.id)
       await own.acknowledge(first?.position ?? 0)
-      // Nothing but the schedule remembers the message now.
+      // The message has been acknowledged, so only the schedule's own record can prevent a duplicate.
       await topic.appendDue(schedule, 2, due)
       const last = message()
       await topic.append([last])
@@ -1096,14 +1100,15 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
         const times: number[] = []
         for (let round = 0; round < 20; round++) {
           const next = own.take(takeAll)
-          // So that it waits.
+          // Let the `take` call start waiting before the message is appended.
           await pause(5)
           await remote.append([message()])
           const start = performance.now()
           assert.equal((await next).length, 1)
           times.push(performance.now() - start)
         }
-        // Who looks once a second finds each of them after a second; a busy machine is late now and then.
+        // A consumer that polls once per second would receive every message about a second late. Check the median, because a busy
+        // machine causes occasional delays.
         const [median] = times.sort((a, b) => a - b).slice(10)
         assert.ok((median ?? 0) < 700, `${times.map(Math.round).join(', ')} ms`)
       },
@@ -1113,7 +1118,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       const first = await lease()
       const remote = await topicOn(await openEngine())
       if (capabilities.expires) assert.equal(await remote.lease({ group: 'g', partition: keyPartition, ttlMs: longTtlMs }), null)
-      // Another partition, and another group's, are free.
+      // A lease on one partition does not block other partitions or other consumer groups.
       await lease({ topic: remote, partition: otherPartition })
       await first.release()
       await assert.rejects(first.take(takeNow), codeIs('lease-lost'))

@@ -1,6 +1,6 @@
 /**
- * What consumers promise on every engine, as tests: they share the work, and one
- * that dies costs the others a few repetitions. `queueConformance` runs them.
+ * Tests the guarantees of consumers on every queue engine: consumers share the work, and after one consumer crashes,
+ * the remaining consumers repeat only a few messages. `queueConformance` runs this suite.
  */
 import assert from 'node:assert/strict'
 import { inspect } from 'node:util'
@@ -15,7 +15,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
   const withFixture = fixtureFor(harness)
 
   describe(`consumers on ${name}`, () => {
-    // The two longest waits come first, so that a concurrent runner runs the other tests meanwhile.
+    // The two slowest tests come first, so that a concurrent test runner can run the other tests while these two wait.
     it(
       'keep the lease of a message for as long as its handler works',
       withFixture(async ({ member, publish, depth }) => {
@@ -137,7 +137,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
         await run(
           async ({ value }) => {
             if (value < 3) await gate.promise
-            // So that a rate is known.
+            // The handler takes a measurable time, so that the consumer can estimate its processing rate.
             else await pause(5)
             done.add(value)
           },
@@ -158,7 +158,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
           if (value < 30) throw new Error('no')
           done.add(value)
         }
-        // Nobody waits that long.
+        // The retry delay is far longer than the test's timeout, so no retry happens during the test.
         await run(fail, { concurrency: 2, retries: 2, retryBaseMs: 10 * waitMs, retryMaxMs: 10 * waitMs })
         await publish(100, () => undefined)
         await until('the others are done', () => done.size === 70)
@@ -185,7 +185,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
                   await start()
                   return new Promise(() => {})
                 }
-                // So that some are always in the middle when it dies.
+                // The pause ensures that some other handlers are always running when the consumer crashes.
                 await pause(20)
                 done.add(value)
               },
@@ -209,7 +209,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
           const readyToCrash = deferred<void>()
           await crashing.run(
             async ({ value }) => {
-              // One takes long: those behind it are done all the same.
+              // The handler of one message never finishes. The later messages are handled regardless.
               if (value === 5) return new Promise(() => {})
               await pause(1)
               if (times.size >= 100) {
@@ -221,7 +221,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
             { concurrency: 10 },
           )
           await readyToCrash.promise
-          // What was done a moment ago may be on its way.
+          // The acknowledgements of recently handled messages may still be in flight.
           await until('what is done is acknowledged', async () => (await depth()) <= 200 - times.size)
           await harness.crash(crashing.engine)
           await (await member()).run(({ value }) => void times.set(value, (times.get(value) ?? 0) + 1), { concurrency: 10 })
@@ -236,7 +236,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
       'run a query that a handler returns, once for each try, before its message is done',
       withFixture(async ({ member, publish, depth }) => {
         const runs = new Map<number, number>()
-        // As query builders answer: nothing happens until somebody awaits it.
+        // Like the result of a query builder, this thenable does nothing until it is awaited.
         const query = (value: number): PromiseLike<void> => ({
           // biome-ignore lint/suspicious/noThenProperty: that is what makes it one.
           then: (resolve, reject) => {
@@ -248,7 +248,8 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
         await (await member()).run(({ value }) => query(value))
         await publish(2, (index) => (index === 0 ? 'k' : undefined))
         const countAttempts = (): number => [...runs.values()].reduce((sum, count) => sum + count, 0)
-        // Between its tries a message without a key may count as delayed.
+        // Between two attempts, a message without a key may be counted as delayed, so a queue depth of zero does not prove that
+        // the message is finished.
         await until('both are done', async () => countAttempts() >= 4 && (await depth()) === 0)
         assert.deepEqual([...runs.values()], [2, 2])
       }),
@@ -277,7 +278,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
         const times: number[] = []
         const all: Awaited<ReturnType<Member['run']>>[] = []
         for (const { run } of members) all.push(await run(() => void times.push(performance.now()), { callsPerSecondMax: 40 }))
-        // Each gives up what belongs to the other when it knows of it.
+        // Each consumer releases the other consumer's share of the partitions once it has discovered that consumer.
         const partitionCount = (each: (typeof all)[number]): number =>
           each.stats().partitions.filter(({ partition }) => partition >= 0).length
         await until('they know of each other', () => all.every((each) => partitionCount(each) === 2))
@@ -330,7 +331,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
         await publish(2, (index) => (index === 0 ? 'long' : undefined))
         await until('both that take long have begun', () => calls.begun === 2)
         blockEventLoop(leaseTtlMs * 1.5)
-        // Long enough to take again what was given up.
+        // Wait long enough for the consumer to reacquire any lease that it gave up during the pause.
         await pause(leaseTtlMs)
         await publish(40, (index) => `k${index}`)
         await until('the others are done', () => calls.done === 40)

@@ -1,7 +1,6 @@
 /**
- * Clients that die as kill -9 ends a process, on stores where a lease outlives its
- * client. What a dead one held runs out at once: no test needs leases so short
- * that a busy machine would lose those of the living.
+ * Simulates a `kill -9` of a queue client, for stores in which a lease outlives its client. The leases of a crashed
+ * client expire immediately. Tests therefore need no short leases, which live clients could lose on a busy machine.
  */
 import type { LeaseOptions, QueueEngine, QueueTopic } from '../contract.ts'
 
@@ -10,7 +9,7 @@ export interface DeadLease extends Pick<LeaseOptions, 'group' | 'partition'> {
   readonly epoch: number
 }
 
-/** `expireLeases` ends the time of leases in the store. */
+/** Returns `open` and `crash` functions for a test harness. `expireLeases` must make the given leases expire in the store. */
 export function crashableClients(
   open: () => QueueEngine,
   expireLeases: (leases: readonly DeadLease[]) => Promise<void>,
@@ -36,7 +35,7 @@ export function crashableClients(
       engine.open = async (name) => trackLeases(await find(name))
       return engine
     },
-    /** Closing releases nothing. */
+    /** Closes the client, and then expires its leases, because closing does not release them. */
     async crash(engine) {
       await engine.close()
       await expireLeases(granted.get(engine) ?? [])

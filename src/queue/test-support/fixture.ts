@@ -1,12 +1,18 @@
-/** What the suites of consumers and statuses share: a topic of their own for each test, and processes that use it. */
+/**
+ * The fixture that the consumer and status test suites share. Each test gets its own topic, and clients that simulate
+ * separate processes using that topic.
+ */
 import type { QueueEngine } from '../contract.ts'
 import type { Delivery } from '../message.ts'
 import { type Consumer, createQueue, type Queue, type RunOptions } from '../queue.ts'
 
-/** A lease outlasts a pause of the whole process; what dead consumers had is free at once (`crash`). */
+/**
+ * Consumer options for tests. The lease is long enough to survive a pause of the whole process. Tests do not have to
+ * wait for it, because `crash` frees the leases of a crashed consumer immediately.
+ */
 const fastOptions = { retryBaseMs: 1, retryMaxMs: 20, leaseTtlMs: 4_000, shareEveryMs: 50, drainTimeoutMs: 50 } as const
 
-/** What a test runner gives: `describe` and `it`. */
+/** The `describe` and `it` functions of the test runner. */
 export interface QueueRunner {
   readonly describe: (name: string, define: () => void) => void
   readonly it: { (name: string, run: () => Promise<void>): void; skip(name: string, run: () => Promise<void>): void }
@@ -15,9 +21,12 @@ export interface QueueRunner {
 }
 
 export interface ConsumerHarness {
-  /** Opens one more client, as another process would, on the same store. The suite closes it. */
+  /** Opens another client on the same store, as a separate process would. The suite closes the client. */
   open(): Promise<QueueEngine>
-  /** Ends a client without a word, as kill -9 ends a process: nothing is released. Its leases have run out when this resolves, or end with its connection. */
+  /**
+   * Terminates a client abruptly, like `kill -9`, without releasing anything. The client's leases have either expired
+   * when this call resolves, or they end when its connection closes.
+   */
   crash(engine: QueueEngine): Promise<void>
 }
 
@@ -32,10 +41,10 @@ export interface Member {
 interface Fixture {
   readonly topic: string
   readonly queue: Queue
-  /** One more process that may consume. */
+  /** Opens another queue client, which simulates a separate process that can run consumers. */
   member(): Promise<Member>
   publish(count: number, keyOf: (index: number) => string | undefined): Promise<void>
-  /** Ends a member as kill -9 ends a process. */
+  /** Terminates the client of a simulated process abruptly, like `kill -9`. */
   kill(member: Member): Promise<void>
   dead(): Promise<number[]>
   depth(): Promise<number>

@@ -1,7 +1,8 @@
 /**
- * What inbox and outbox promise on every engine, as tests. Both are in a SQLite
- * file; `testing/inbox-conformance.ts` has what differs by database.
- * `queueConformance` runs them.
+ * Tests the guarantees of the inbox and the outbox on every queue engine. `queueConformance` runs this suite.
+ *
+ * The inbox and outbox tables are always in a SQLite file here. `testing/inbox-conformance.ts` tests the behaviour that
+ * depends on the database.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -19,13 +20,13 @@ import { createQueue } from '../queue.ts'
 let names = 0
 
 interface Fixture {
-  /** A name of a topic that nobody has declared. */
+  /** Returns a topic name that is unique to this test and has not been declared yet. */
   readonly name: (what: string) => string
   readonly transact: Transact
-  /** One more process. */
+  /** Opens another queue client, which simulates a separate process. */
   process(): Promise<{
     readonly engine: QueueEngine
-    /** The codes of the errors that its relay told. */
+    /** The codes of the errors that this client's outbox relays have reported. */
     readonly errorCodes: string[]
     relay(options?: Partial<RelayOptions>): OutboxRelay
   }>
@@ -143,7 +144,7 @@ export function outboxConformance({ describe, it }: QueueRunner, name: string, h
         const { engine, errorCodes, relay } = await startProcess()
         const topic = topicName('known')
         await declareTopic(engine, topic)
-        // Longer than the test: whatever waits for the next look comes too late.
+        // The poll interval is longer than the test, so the test fails if a message has to wait for the next poll.
         const started = relay({ pollMs: 60_000 })
         const add = async (to: string): Promise<void> => {
           await transact((database) => addToOutbox(database, [{ topic: to, message: 1, key: 'k' }]))

@@ -1,12 +1,21 @@
-/** A TCP proxy for tests that reads along: it delays, changes or cuts at a certain word of a protocol. */
+/**
+ * A TCP proxy for tests that inspects the traffic. A test can delay or modify data, or cut the connection, when a
+ * specific protocol message passes through.
+ */
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { onFinished } from '../../../test/support/concurrent.ts'
 
-/** What is passed on for a piece; null cuts its connection. Later pieces of that way wait for it. `up` is towards the server. */
+/**
+ * Returns the data to forward in place of a chunk, or null to cut the connection. Later chunks in the same direction
+ * wait for the result. The direction `up` is from the client to the server.
+ */
 export type Interceptor = (chunk: Buffer, direction: 'up' | 'down') => Buffer | null | Promise<Buffer>
 
-/** The url that leads to the server through `intercept`, until the test ends. `keepsOpen`: a client that says goodbye hears none. */
+/**
+ * Returns a URL that reaches the server through a proxy, which passes all data to `intercept` until the test ends. With
+ * `keepsOpen`, the proxy leaves its side of a connection open after the client has closed its own side.
+ */
 export async function interceptedUrl(url: string, intercept: Interceptor, { keepsOpen = false } = {}): Promise<string> {
   const target = new URL(url)
   const port = Number(target.port)
@@ -37,7 +46,7 @@ export async function interceptedUrl(url: string, intercept: Interceptor, { keep
   return target.href
 }
 
-/** The url of a PostgreSQL server on which every error that a function raises looks like one of the server itself. */
+/** Returns the URL of a proxy for PostgreSQL that makes every error raised by a SQL function look like an error of the server itself. */
 export const urlWithServerErrors = (url: string): Promise<string> =>
   interceptedUrl(url, (chunk, direction) =>
     direction === 'down' ? Buffer.from(chunk.toString('latin1').replaceAll('Rexec_stmt_raise', 'Rother_c_routine'), 'latin1') : chunk,

@@ -1,8 +1,8 @@
 /**
- * A consumer of RabbitMQ that a test kills: takes a batch, acknowledges the
- * first three, says so, and then works on the rest for ever.
+ * A RabbitMQ consumer process for tests to kill. The process takes a batch, acknowledges the first three messages,
+ * prints what it took, and then holds the remaining messages forever.
  *
- * Plain JavaScript on the built package, since Node 20 runs no TypeScript.
+ * This file is plain JavaScript and imports the built package, because Node 20 cannot run TypeScript.
  */
 import { writeSync } from 'node:fs'
 import { rabbitmqQueue } from 'headrace/rabbitmq'

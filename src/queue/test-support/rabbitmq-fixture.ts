@@ -1,4 +1,7 @@
-/** What the tests of RabbitMQ share: clients through a proxy, numbered messages, and what became of them. */
+/**
+ * Shared helpers for the RabbitMQ tests: clients that connect through a proxy, and functions that publish numbered
+ * messages and check their delivery.
+ */
 import { connect } from 'amqplib'
 import { expect, onTestFinished } from 'vitest'
 import type { NewMessage, QueueLease, QueueMessage, QueueTopic } from '../contract.ts'
@@ -36,7 +39,7 @@ export interface Client {
 
 const open: Client[] = []
 
-/** A client whose connections can be broken. */
+/** Creates a client that connects through a proxy, so that a test can break its connections. */
 export async function newClient(server: Server, options: RabbitmqQueueOptions = {}): Promise<Client> {
   const proxy = await TcpProxy.to(server.port)
   const client = { proxy, engine: rabbitmqQueue({ url: `amqp://guest:guest@127.0.0.1:${proxy.port}`, ...options }) }
@@ -54,7 +57,7 @@ export async function closeClients(): Promise<void> {
 export const declare = (engine: RabbitmqQueueEngine, name: string, messagesMax = 1_000_000): Promise<QueueTopic> =>
   engine.declare({ name, partitions, groups: [group], messagesMax })
 
-/** Makes the queues of a topic as 0.2.0 did; a declaration adds the rest. */
+/** Creates the queues of a topic in the format of release 0.2.0. Declaring the topic afterwards adds the remaining queues. */
 export async function declareOldQueues(url: string, name: string): Promise<void> {
   const connection = await connect(url)
   const channel = await connection.createChannel()
@@ -63,7 +66,7 @@ export async function declareOldQueues(url: string, name: string): Promise<void>
     await channel.assertQueue(queue.name, { arguments: { 'x-queue-type': 'quorum', 'x-delivery-limit': 2_000_000_000, ...single } })
   }
   const moves = { 'x-dead-letter-strategy': 'at-least-once', 'x-overflow': 'reject-publish', 'x-delivery-limit': 2_000_000_000 }
-  // Without it the topic would be one of the first release.
+  // Without this delay queue, the topic would look as if the first release had created it.
   await channel.assertQueue(delayQueueName(name, 100), {
     messageTtl: 100,
     deadLetterExchange: '',
@@ -73,7 +76,7 @@ export async function declareOldQueues(url: string, name: string): Promise<void>
   await connection.close()
 }
 
-/** The messages of the warnings with this code, from now until the test ends. */
+/** Returns an array that collects the message of every process warning with the given code, until the test ends. */
 export function warningsOf(code: string): string[] {
   const warnings: string[] = []
   const onWarning = (warning: Error & { code?: string }): unknown => warning.code === code && warnings.push(warning.message)
@@ -84,7 +87,7 @@ export function warningsOf(code: string): string[] {
   return warnings
 }
 
-/** Asks until the lease is granted. */
+/** Requests a partition lease, and retries until the lease is granted. */
 export async function acquireLease(topic: QueueTopic, withinMs = 60_000): Promise<QueueLease> {
   const deadline = performance.now() + withinMs
   for (;;) {
@@ -97,7 +100,10 @@ export async function acquireLease(topic: QueueTopic, withinMs = 60_000): Promis
   }
 }
 
-/** Takes until `count` numbered messages have come; `acknowledging` makes room for more than the prefetch. */
+/**
+ * Takes batches until `count` distinct messages have arrived. With `acknowledging`, each batch is acknowledged, so that
+ * more messages than the prefetch limit can arrive.
+ */
 export async function takeMessages(lease: QueueLease, count: number, acknowledging = false, withinMs = 60_000): Promise<QueueMessage[]> {
   const messages: QueueMessage[] = []
   const ids = new Set<string>()
@@ -113,12 +119,15 @@ export async function takeMessages(lease: QueueLease, count: number, acknowledgi
   return messages
 }
 
-/** Each number once, in the order in which it came first. */
+/** Returns the message numbers without duplicates, in order of their first delivery. */
 export const distinctNumbers = (messages: readonly QueueMessage[]): number[] => [...new Set(messages.map(({ body }) => Number(body)))]
 
 export const upTo = (count: number): number[] => Array.from({ length: count }, (_, index) => index)
 
-/** Publishes in order, one call after the other, each until it is known to be kept. */
+/**
+ * Publishes numbered messages in order, one append at a time. Each append is retried until the engine confirms that the
+ * messages are stored.
+ */
 export async function publishNumbered(topic: QueueTopic, from: number, count: number, each = 10): Promise<void> {
   for (let next = from; next < from + count; next += each) {
     const messages = numberedMessages(next, Math.min(each, from + count - next))
@@ -134,7 +143,7 @@ export async function publishNumbered(topic: QueueTopic, from: number, count: nu
   }
 }
 
-/** The code and message that a call was refused with. */
+/** Returns the code and the message of the `HeadraceError` with which `work` rejects. Throws if `work` succeeds. */
 export async function refusal(work: Promise<unknown>): Promise<{ readonly code: string; readonly message: string }> {
   try {
     await work

@@ -1,14 +1,13 @@
 /**
- * A process that publishes to a queue in a SQLite file, or consumes from it; a
- * test kills it at a system call.
+ * A process that publishes to a queue in a SQLite file, or consumes from that queue. Tests kill the process at a chosen
+ * system call.
  *
  *   argv  { file, topic, mode: 'append' | 'acknowledge', calls, size }
- *   out   { done: n }          after each call: how many calls have resolved
- *         { done: n, failed: code }  instead, when it was refused; it goes on with the next
+ *   out   { done: n }                after each call; n calls have succeeded
+ *         { done: n, failed: code }  after a failed append; the next call still runs
  *
- * A call appends `size` messages, or takes as many and acknowledges them. Lines
- * go out by synchronous writes. Plain JavaScript on the built package, since
- * Node 20 runs no TypeScript.
+ * Each call either appends `size` messages, or takes `size` messages and acknowledges them. Output lines are written
+ * synchronously. This file is plain JavaScript and imports the built package, because Node 20 cannot run TypeScript.
  */
 import { writeSync } from 'node:fs'
 import { sqliteQueue } from 'headrace/sqlite'

@@ -1,4 +1,7 @@
-/** What the status of a message says on every engine, also when its id is used again, as tests. `queueConformance` runs them. */
+/**
+ * Tests the status of a tracked message on every queue engine, including when its id is reused. In a topic that reuses
+ * ids, each publication of an id is called a job. `queueConformance` runs this suite.
+ */
 import assert from 'node:assert/strict'
 import { pause } from '../../std/async/backoff.ts'
 import { deferred } from '../../std/async/deferred.ts'
@@ -8,7 +11,7 @@ import { waitMs, until } from '../../testing/assertions.ts'
 
 const unknown = { state: 'unknown', progress: null, result: null, reason: null }
 const open = { ...unknown, state: 'open' }
-/** For a follower to have had its first look, in milliseconds. */
+/** The time that a waiting `status` call is given to finish its first poll, in milliseconds. */
 const firstPollMs = 200
 const hourMs = 3_600_000
 
@@ -50,7 +53,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
         assert.deepEqual((await here.status(keyed, { waitMs })).result, { double: 12 })
         const { state, reason } = await here.status(dead, { waitMs })
         assert.deepEqual([state, reason], ['dead', { code: 'handler-failed', message: 'no such number', attempts: 2 }])
-        // Nobody asked for this one.
+        // The last message was published without `track`, so it has no status even after it is handled.
         await until('all are done', async () => (await there.counts()).every(({ depth }) => depth === 0))
         assert.deepEqual(await there.status(silent, { waitMs: 20 }), unknown)
       }),
@@ -113,7 +116,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
         const ended = admin.status('now', { waitMs: hourMs })
         await pause(firstPollMs)
         await admin.purge()
-        // An engine that cannot find a message by its id cannot tell which ones it has purged.
+        // An engine that cannot look up a message by its id does not know which messages it has purged.
         assert.equal((await ended).state, queue.engine.capabilities.dedupes ? 'cancelled' : 'unknown')
         assert.deepEqual([await admin.status('later'), await admin.status('now', { group: 'mail' })], [open, open])
       }),
@@ -144,7 +147,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
       'is free as soon as its status has ended, and has the status of its new job, in any process',
       withFixture(async ({ topic, queue, member }) => {
         const admin = await queue.declare(topic, reusing)
-        // It declares the topic without a word of ids.
+        // The second client declares the topic without the `reusesIds` option.
         const other = await member()
         await other.run(({ value }) => (value % 5 === 4 ? Promise.reject(new Error(String(value))) : value), { retries: 0 })
         for (let job = 0; job < 20; job++) {

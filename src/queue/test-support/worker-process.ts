@@ -1,9 +1,9 @@
-/** The worker of the queue tests, as an object: what it says can be waited for. */
+/** Wraps the worker process of the queue tests in an object, so that a test can wait for the lines that the worker prints. */
 import { LineProcess } from '../../../test/support/line-process.ts'
 
 export interface WorkerOptions {
   readonly engine: 'sqlite' | 'postgres' | 'rabbitmq'
-  /** A file, or a url. */
+  /** The location of the queue: a file path for SQLite, or a server URL. */
   readonly queue: string
   readonly data: string
   readonly topic: string

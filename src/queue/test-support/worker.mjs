@@ -1,18 +1,17 @@
 /**
- * A process that consumes a topic into a database; the queue tests kill it, stop
- * it, and let it run on.
+ * A process that consumes a topic and writes each message to a database. The queue tests kill, pause and resume this
+ * process.
  *
  *   argv  { engine, queue, data, topic, partitions, ttlMs, fault }
- *   out   { ready }, { begun: id, epoch }    before the transaction of the message
- *         { inside: id }                     in it, its work done, before the commit
+ *   out   { ready }, { begun: id, epoch }    before the message's transaction
+ *         { inside: id }                     after the writes, before the commit
  *         { done: id } or { failed: id, error }
  *
- * A message with the header `stall` waits that many milliseconds before its
- * transaction. `fault: 'no-inbox'` does the work without the inbox.
+ * The header `stall` delays a message's transaction by that many milliseconds. With `fault: 'no-inbox'`, the worker
+ * writes without using the inbox.
  *
- * Lines go out by synchronous writes: what the parent reads is what this
- * process has said before it died or stood still. Plain JavaScript on the built
- * package, since Node 20 runs no TypeScript.
+ * Output lines are written synchronously, so the parent receives everything that the worker printed before it was
+ * killed or paused. This file is plain JavaScript and imports the built package, because Node 20 cannot run TypeScript.
  */
 import { writeSync } from 'node:fs'
 import { postgres, postgresQueue } from 'headrace/postgres'
@@ -45,7 +44,7 @@ const handle =
 const engines = {
   sqlite: () => ({ engine: sqliteQueue({ file: queue }) }),
   postgres: () => ({ engine: postgresQueue({ url: queue }) }),
-  // The broker hands a partition over when it misses the heartbeats of a process that stands still.
+  // The broker reassigns the partitions of a paused process when it misses the heartbeats of that process.
   rabbitmq: () => ({ engine: rabbitmqQueue({ url: queue, heartbeatSeconds: 1 }) }),
 }
 const messages = createQueue({ ...engines[engine](), onError: () => {} })
@@ -67,5 +66,5 @@ await messages.consumer.run(
   { leaseTtlMs: ttlMs, shareEveryMs: 50, retryBaseMs: 20, retryMaxMs: 200, retries: 100 },
 )
 print({ ready: true })
-// Ends with its parent.
+// Exit when the parent process exits, which closes stdin.
 process.stdin.on('end', () => process.exit()).resume()

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { type Deferred, deferred } from './deferred.ts'
 import { endOfTurn, Coalescer } from './coalescer.ts'
 
-/** Rounds that end when the test says so. */
+/** Creates a coalescer whose rounds the test finishes manually, by settling the entries of `begun`. */
 function byHand(gather?: () => Promise<unknown>) {
   const begun: Deferred<string>[] = []
   const rounds = new Coalescer(() => {

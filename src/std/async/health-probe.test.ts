@@ -6,7 +6,10 @@ import { Lifetime } from './lifetime.ts'
 beforeEach(() => void vi.useFakeTimers())
 afterEach(() => void vi.useRealTimers())
 
-/** A server that is silent, or refuses, from `down()` until `up()`. */
+/**
+ * Creates a health probe for a fake server. Between `down()` and `up()`, the server either does not respond or returns
+ * errors, depending on `failureMode`.
+ */
 function watched(failureMode: 'silent' | 'refuses', silent: string | null = 'It is silent.') {
   let recovery: ReturnType<typeof deferred<void>> | null = null
   const probe = async (): Promise<void> => {

@@ -18,7 +18,8 @@ it('finds in time what came while the process stood still, also once more', asyn
     for (let pause = 1; pause <= pauses; pause++) {
       if (pause === pauses) response.send()
       blockEventLoop(200)
-      // The timer that was due has run; those that are due after the next pause come before what has arrived.
+      // Let the first overdue timer run. After the next pause, Node.js runs the overdue timers before it reads the response that
+      // has arrived.
       if (pause < pauses) await new Promise((resolve) => setTimeout(() => setImmediate(resolve), 1))
     }
     await received

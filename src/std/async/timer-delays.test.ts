@@ -1,4 +1,7 @@
-/** Callers compute a delay as the time until a deadline, which may have passed. Node.js 24 warns about a negative delay. */
+/**
+ * Tests that timers accept a negative delay. Callers compute a delay as the time until a deadline, which may have
+ * passed. Node.js 24 warns if a timer is set with a negative delay.
+ */
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { pause } from './backoff.ts'
 import { Lifetime } from './lifetime.ts'

@@ -4,7 +4,10 @@ import { Wakeup } from './wakeup.ts'
 
 afterEach(() => vi.useRealTimers())
 
-/** Whether the wait ends without any further event. */
+/**
+ * Resolves with true if `wait` resolves without any further event, and with false if it is still pending after one turn
+ * of the event loop.
+ */
 const endsAtOnce = (wait: Promise<unknown>): Promise<boolean> =>
   new Promise((resolve, reject) => {
     wait.then(() => resolve(true), reject)

@@ -7,11 +7,11 @@ describe('numbered things', () => {
     const random = createRandom(1)
     const numbered = new SequenceMap<{ readonly n: number }>()
     const model = new Map<number, { readonly n: number }>()
-    // Past the largest number they begin anew.
+    // Start near the largest 32-bit number, so that the sequence numbers wrap around to 0.
     let number = 2 ** 32 - 3_000
     for (let step = 0; step < 20_000; step++) {
       if (random.next() < 0.5) {
-        // Sometimes one comes twice.
+        // Sometimes the same sequence number is set twice.
         if (random.next() < 0.9) number = (number + 1) >>> 0
         numbered.set(number, { n: number })
         model.set(number, { n: number })

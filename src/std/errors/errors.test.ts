@@ -31,7 +31,7 @@ describe('the table of errors', () => {
       .filter((file) => file.endsWith('.ts') && !/\.test(-d)?\.ts$/.test(file) && !file.endsWith('std/errors/error-table.ts'))
       .map((file) => readFileSync(join(source, file), 'utf8'))
     const unused = entries.map(([code]) => code).filter((code) => !texts.some((text) => text.includes(`'${code}'`)))
-    // Programs of older releases may still name it.
+    // This error code stays in the table because programs written for older releases may still refer to it.
     expect(unused).toEqual(['data-partitions'])
   })
 })

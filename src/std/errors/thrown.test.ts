@@ -70,7 +70,7 @@ describe('the reason', () => {
       () => new HeadraceError('internal'),
     )
     const traps = fc.subarray(['get', 'has', 'ownKeys', 'getPrototypeOf'])
-    // Functions make the values, so that fast-check never looks at one.
+    // The generators produce factory functions, so that fast-check never inspects a value whose getters may throw.
     const { thing } = fc.letrec<{ thing: () => unknown }>((tie) => ({
       thing: fc.oneof(
         { maxDepth: 6 },

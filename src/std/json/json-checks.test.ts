@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { jsonDepth, jsonText } from './json-checks.ts'
 
-/** The definition, as plain recursion. */
+/** Computes the nesting depth by plain recursion, as a reference implementation. */
 function depthOf(value: unknown): number {
   if (typeof value !== 'object' || value === null) return 0
   return 1 + Math.max(0, ...Object.values(value).map(depthOf))

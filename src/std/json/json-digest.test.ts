@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { repeatCount } from '../../../test/support/sample.ts'
 import { digestOfJson } from './json-digest.ts'
 
-/** The same value with the members of all its objects in another order. */
+/** Returns a copy of the value in which the properties of every object are reordered. */
 function shuffled(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(shuffled)
   if (typeof value !== 'object' || value === null) return value
@@ -11,7 +11,7 @@ function shuffled(value: unknown): unknown {
   return Object.fromEntries([...members.slice(1), ...members.slice(0, 1)].reverse())
 }
 
-/** The value as text, members in the order of their names. */
+/** Serializes the value with the properties of every object sorted by name. */
 function canonical(value: unknown): string {
   if (Array.isArray(value)) return `[${value.map(canonical).join()}]`
   if (typeof value !== 'object' || value === null) return JSON.stringify(value)

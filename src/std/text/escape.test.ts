@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { escapeForDisplay, escapeLines } from './escape.ts'
 
-/** By number, so that the test does not repeat the pattern of the code. */
+/** The code points that must be escaped. They are listed as numbers, so that the test does not copy the regular expression under test. */
 const ranges = [
   [0, 0x1f],
   [0x7f, 0x9f],

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import type { TransactionClock } from '../clock.ts'
 import { Cancellation, Deadlines } from './cancellation.ts'
 
-/** A clock that stands still until it is moved. */
+/** A clock that advances only when the test advances it. */
 class ManualClock implements TransactionClock {
   #now = 0
   readonly #pauses = new Set<{ readonly until: number; readonly done: () => void }>()
@@ -30,7 +30,7 @@ class ManualClock implements TransactionClock {
     })
   }
 
-  /** Moves on, and lets everything happen that was waiting for it. */
+  /** Advances the clock to `now`, and runs the code that was waiting for that time. */
   async to(now: number): Promise<void> {
     this.#now = now
     for (const { until, done } of [...this.#pauses]) if (until <= now) done()
@@ -94,7 +94,7 @@ describe('deadlines', () => {
     again()
     await clock.to(200)
     expect(clock.pauses).toBe(0)
-    // One that comes in the turn in which the last one goes is heard all the same.
+    // A deadline must still fire if it is added in the same event loop turn in which the last pending deadline was removed.
     deadlines.add(50, () => fired.push('gone'))()
     deadlines.add(80, () => fired.push('next'))
     await clock.to(280)

@@ -18,7 +18,7 @@ interface World {
   readonly stores: Readonly<Record<string, MemoryStore>>
   readonly participants: MemoryParticipant[]
   readonly coordinator: Coordinator
-  /** What happens to the next calls of this kind at this database. */
+  /** Schedules faults for the next calls of this kind to this database, one fault per call. Null lets a call succeed. */
   plan(database: string, call: MemoryCall, ...faults: (MemoryFault | null)[]): void
 }
 
@@ -104,7 +104,7 @@ describe('a transaction', () => {
     await expect(running).rejects.toBe(mine)
     expect(values(here)).toEqual([10, 10, 10])
     expect(here.coordinator.counts).toMatchObject({ running: 0, unfinished: 0 })
-    // Its locks are gone.
+    // The rollback has released the locks, so the next transaction can write the same rows.
     await here.coordinator.transaction({}, all)
     expect(values(here)).toEqual([9, 9, 9])
   })
@@ -261,7 +261,7 @@ describe('a transaction', () => {
     go.resolve()
     await Promise.all([first, second])
     expect(values(here)).toEqual([9, 9, 9])
-    // Waiting counts as time of the transaction.
+    // The time that a transaction waits for a free slot counts towards its timeout.
     const release = deferred<void>()
     const held = here.coordinator.transaction({}, () => release.promise)
     await expect(here.coordinator.transaction({ timeoutMs: 20 }, all)).rejects.toEqual(code('transaction-timeout'))
@@ -415,7 +415,7 @@ describe('a commit whose connection is lost', () => {
     here.plan('stock', 'decideAbort', ...outage)
     const error: unknown = await here.coordinator.transaction({}, all).catch((thrown: unknown) => thrown)
     const gid = HeadraceError.is(error) ? String(error.details?.['gid']) : ''
-    // The other recoverer ends the branches, and drops the decision in the same pass or the next.
+    // The other coordinator's recovery finishes the branches, and deletes the decision in the same pass or in the next pass.
     await other.coordinator.recover()
     await other.coordinator.recover()
     await expect.poll(() => here.stores['stock']?.decisions.has(gid)).toBe(false)
@@ -571,7 +571,7 @@ describe('the statistics', () => {
   it('put the model beside what was measured', async () => {
     const here = await world({ retriesMax: 2, retryBaseMs: 1, retryMaxMs: 1 })
     for (let number = 0; number < 200; number += 1) {
-      // One try in five is refused by orders, one in ten by wallet.
+      // The `orders` database refuses one attempt in five, and the `wallet` database refuses one attempt in ten.
       here.plan('orders', 'prepare', number % 5 === 0 ? 'refused' : null)
       here.plan('wallet', 'prepare', number % 10 === 3 ? 'refused' : null)
       await here.coordinator.transaction({}, all).catch(() => undefined)

@@ -1,7 +1,9 @@
 /**
- * Kills the coordinator with SIGKILL at every named point of a transaction over
- * real servers, and then the recoverer at every point of its own, and looks with
- * the eyes of another process: all or none, nothing prepared, money conserved.
+ * Kills the coordinator with SIGKILL at every named crash point of a transaction on real servers. Then kills the
+ * recovering process at each crash point of recovery.
+ *
+ * A separate process then checks that each transaction committed in all databases or in none, that no branch is still
+ * prepared, and that no money was lost or created.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -27,13 +29,13 @@ const missing = serverMissing('postgres') ?? serverMissing('mariadb')
 const schema = `create table if not exists account (name varchar(40) primary key, balance bigint not null);
   create table if not exists entry (id varchar(40) primary key, amount bigint not null)`
 const transfers = 3
-/** Each test starts dozens of processes one after the other, which takes long on a busy machine. */
+/** Each test starts dozens of processes in sequence, which is slow on a busy machine. */
 const timeout = 900_000
 
 interface DatabaseLocation {
   readonly name: string
   readonly engine: 'postgres' | 'mysql' | 'sqlite'
-  /** Of SQLite the path of the file. */
+  /** The database URL, or the file path for SQLite. */
   readonly url: string
 }
 
@@ -78,7 +80,7 @@ describe.skipIf(missing !== null)(`a coordinator that is killed${missing === nul
     'PostgreSQL and SQLite': { names: ['p', 's'] },
     'PostgreSQL, MariaDB and SQLite': { names: ['p', 'm', 's'], visits: [2] },
   }
-  /** Where one database alone never comes. */
+  /** The crash points that a transaction with only one database never reaches. */
   const ofSeveral: readonly TransactionCrashPointName[] = ['transaction.between-prepares', 'transaction.between-commits']
   const own = transactionCrashPointNames.filter((name) => name.startsWith('transaction.'))
   const ofRecovery = transactionCrashPointNames.filter((name) => name.startsWith('recovery.'))
@@ -92,14 +94,15 @@ describe.skipIf(missing !== null)(`a coordinator that is killed${missing === nul
       const databases = names.map((name) => places[name] as DatabaseLocation)
       for (const [index, point] of own.entries()) {
         if (names.length === 1 && ofSeveral.includes(point)) continue
-        // Commits of a file may be so quick that all are forgotten at once.
+        // SQLite commits can be so fast that a single cleanup covers all transfers. The crash point before the cleanup is then
+        // reached only once.
         for (const visit of names.length === 1 && point === 'transaction.before-forget' ? [1] : visits) {
           const where = `${title}, ${point}:${visit}`
           from += transfers
           const work = await run({ mode: 'work', databases, home, transfers, from }, `${point}:${visit}`)
           expect(work.killed, `${where} was not visited`).toBe(true)
           visited.add(point)
-          // Every other time the first recoverer is killed, too.
+          // In every second run, also kill the first process that attempts the recovery.
           if (visit === 2) {
             const killer = ofRecovery[(index * 2 + visit) % ofRecovery.length] as TransactionCrashPointName
             if ((await run({ mode: 'recover', databases, home }, `${killer}:1`)).killed) visited.add(killer)

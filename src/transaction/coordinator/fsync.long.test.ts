@@ -1,11 +1,10 @@
 /**
- * An fsync of a SQLite file that fails in the commit that carries a decision.
- * The disk may have the commit, or not: so nobody is told either, nothing more
- * is written by that process, and the next one finds out, and ends the other
- * databases by it.
+ * Tests an fsync failure in the SQLite commit that stores a transaction's decision. The commit may or may not be on
+ * disk. So the caller must receive an unknown result, and the process must write nothing more. The next process reads
+ * the real result, and commits or rolls back the other databases to match.
  *
- * strace makes the n-th fsync of the process fail, once: a retry would succeed,
- * and is looked for in its record.
+ * strace makes the n-th fsync of the process fail once. A retry would succeed, so the test checks in the strace output
+ * that no retry happened.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -28,12 +27,15 @@ const skipReason = whyNoStrace() ?? serverMissing('postgres')
 const schema = `create table if not exists account (name varchar(40) primary key, balance bigint not null);
   create table if not exists entry (id varchar(40) primary key, amount bigint not null)`
 const syncs = 'fdatasync,fsync'
-/** Every fsync up to this one fails once: those of the opening, and of the commits behind it. */
+/** The test fails each of the first `failingMax` fsync calls in turn. These calls cover opening the file and the commits that follow. */
 const failingMax = 6
 const transfers = 3
-/** Each test starts dozens of processes one after the other, which takes long on a busy machine. */
+/** Each test starts dozens of processes in sequence, which is slow on a busy machine. */
 const timeout = 900_000
-/** The process ends soon although its transactions cannot, and drops nothing meanwhile. */
+/**
+ * With these limits, the worker process exits quickly even though its transactions cannot finish. It also deletes no
+ * decisions or markers before it exits.
+ */
 const limits = { settleWaitMs: 100, phase2WaitMs: 100, closeTimeoutMs: 500, forgetEveryMs: 60_000 }
 
 interface Line {
@@ -89,7 +91,7 @@ describe.skipIf(skipReason !== null)(`an fsync that fails in the commit of home$
         expect((await run({ mode: 'recover', databases })).ended).toBe(0)
         await check(names, lines)
       }
-      // Some of them were those of commits.
+      // Check that at least one of the failed fsync calls belonged to a commit.
       expect([...met].sort()).toEqual(['storage-failed', 'transaction-unknown'])
     })
   }
@@ -134,7 +136,7 @@ async function run(
 ): Promise<{ readonly lines: readonly Line[]; readonly ended: number | null }> {
   const worker = [process.execPath, fileURLToPath(new URL('../test-support/worker.mjs', import.meta.url)), JSON.stringify(spec)]
   const [program = '', ...args] = [...under, ...worker]
-  // A start that the disk refuses ends with a stack: what it says is not looked at.
+  // Under strace, ignore stderr. A worker prints a stack trace there if an fsync fails during startup.
   const child = spawn(program, args, { stdio: ['ignore', 'pipe', under.length > 0 ? 'ignore' : 'inherit'] })
   const lines: Line[] = []
   const reading = createInterface({ input: child.stdout })

@@ -2,10 +2,13 @@ import { describe, expect, it } from 'vitest'
 import { chooseHome, type HomeCandidate, type PlanBranch, planCommit } from './planner.ts'
 
 const flags = [true, false]
-/** Every branch there can be, by what it did and what it can. */
+/** Every possible kind of branch: all combinations of whether it wrote, can prepare and can store a decision. */
 const kinds = flags.flatMap((wrote) => flags.flatMap((canPrepare) => flags.map((canDecide) => ({ wrote, canPrepare, canDecide }))))
 
-/** Every set of up to three branches, and every home: one of them, another, a log outside, none. */
+/**
+ * Returns every set of up to three branches, combined with every choice of home: one of the branches, another database,
+ * an external log, or no home.
+ */
 function everyInput(): { branches: PlanBranch[]; home: string | null; externalHome: boolean }[] {
   const sets: PlanBranch[][] = [[]]
   for (const name of ['a', 'b', 'c']) {

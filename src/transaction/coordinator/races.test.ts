@@ -1,4 +1,7 @@
-/** A coordinator beside databases that hang, code of the user that hangs or throws, and its own close. On a clock of its own. */
+/**
+ * Tests the coordinator, on a virtual clock, with databases that hang, with user code that hangs or throws, and with a
+ * concurrent `close()`.
+ */
 import { AsyncResource } from 'node:async_hooks'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { VirtualClock } from '../../../test/support/virtual-clock.ts'
@@ -32,7 +35,7 @@ class World {
     })
   }
 
-  /** A call to a server that is silent. */
+  /** Simulates a call to a server that does not respond. The call times out after 5 seconds. */
   readonly hang = async (): Promise<never> => {
     await this.clock.pause(5_000)
     throw new HeadraceError('engine-timeout')
@@ -44,7 +47,7 @@ class World {
     return this.clock.now() - from
   }
 
-  /** What a coordinator that died has left prepared in wallet. */
+  /** Leaves a prepared branch in the `wallet` database, as a crashed coordinator would. */
   async leavePrepared(gid: string): Promise<void> {
     const branch = await this.wallet.begin({ gid, statementTimeoutMs: 1_000 })
     await branch.database.insertMany('item', [{ id: gid }])
@@ -249,7 +252,10 @@ describe('a statement beside a savepoint', () => {
     return warn.mock.calls
   }
 
-  /** Undoes a savepoint whose `run` is made of an insert, and commits another row. */
+  /**
+   * Runs a transaction that rolls back a savepoint and then commits another row. Returns the committed rows. `runOf`
+   * builds the savepoint's callback from an insert that is followed by an error.
+   */
   async function undone(runOf: (insert: () => Promise<unknown>) => () => Promise<unknown>): Promise<unknown> {
     const world = new World()
     const scenario = async () =>

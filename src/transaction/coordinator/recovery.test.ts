@@ -19,7 +19,7 @@ interface Node {
   kill(): void
 }
 
-/** One deployment on stores in memory: any number of processes. */
+/** A deployment with in-memory databases, which any number of simulated processes can share. */
 class Deployment {
   readonly stores: readonly MemoryStore[] = names.map((name) => new MemoryStore(name, { t: { key: 'id', rows: [{ id: 'x', n: 10 }] } }))
 
@@ -60,7 +60,10 @@ class Deployment {
     return this.stores.flatMap((store) => [...store.prepared.keys()].map(() => store.name))
   }
 
-  /** A process that dies at the n-th call of a kind to one of the databases, with everything it holds. */
+  /**
+   * Runs a transaction in a simulated process, and kills that process at its n-th database call of the given kind.
+   * `visit` is n. The process loses all of its connections.
+   */
   async die(call: MemoryCall, visit: number): Promise<void> {
     let visits = 0
     const ref: { node?: Node } = {}
@@ -127,7 +130,7 @@ describe('recovery', () => {
     const { beginCommit } = home
     const recovering: Promise<unknown>[] = []
     home.beginCommit = (session, decision) => {
-      // All is prepared, and the decision is on its way: somebody else is faster.
+      // All branches are prepared, and the commit decision is about to be stored. Another process stores an abort decision first.
       if (meddle) {
         meddle = false
         home.decideAbort(session.gid, ['b', 'c'])
@@ -214,7 +217,7 @@ describe('recovery', () => {
     await coordinator.recover()
     await coordinator.recover()
     await expect.poll(() => [...home.decisions.values()].map(({ verdict }) => verdict)).toEqual(['abort', 'abort'])
-    // One is the abort; the other says that an incarnation is over.
+    // One of the two records is the transaction's abort decision. The other record marks a coordinator incarnation as retired.
     expect([...home.decisions.keys()].filter((gid) => gid.endsWith('_0'))).toHaveLength(1)
     expect(deployment.stores[1]?.markers.size).toBeLessThanOrEqual(1)
     const knowing = await deployment.node({ isRetired: () => true })
@@ -240,7 +243,10 @@ describe('recovery', () => {
 })
 
 describe('the loss of home', () => {
-  /** Committed in b, prepared in c; a, which decided so, is gone for good. */
+  /**
+   * Sets up a transaction that is committed in database `b` and still prepared in database `c`. Database `a`, which
+   * stored the commit decision, is permanently lost.
+   */
   const half = async (): Promise<{ deployment: Deployment; left: MemoryParticipant[]; gid: string }> => {
     const deployment = new Deployment()
     await deployment.die('commitPrepared', 2)
@@ -301,7 +307,7 @@ describe('a branch that a person ended', () => {
       expect((await coordinator.recover()).heuristics).toEqual([{ gid, participant: 'b' }])
     }
     expect(deployment.values).toEqual([9, 10, 9])
-    // Another process finds the same, from the databases alone.
+    // Another process finds the same inconsistency, using only the data in the databases.
     const opened = await openDeployment({ deployment: 'test', databases: deployment.clients() })
     expect(await listDoubts(opened)).toEqual([
       expect.objectContaining({

@@ -1,10 +1,10 @@
 /**
- * Whole histories of transactions over databases in memory, on a clock of their
- * own: statements fail, connections are lost before and after each call, calls
- * arrive when nobody waits for them any more, coordinators and servers die at
- * any moment, and two recoverers work at once, without any grace. Whatever
- * happens, each transaction is in all of its databases or in none, its caller
- * was told the truth, and at the end nothing is in doubt.
+ * Simulates random histories of transactions on in-memory databases, with a virtual clock. Statements fail, connections
+ * are lost before and after each call, and calls arrive after their caller has stopped waiting. Coordinators and
+ * servers crash at any moment, and two processes run recovery concurrently without a grace period.
+ *
+ * In every history, each transaction must commit in all of its databases or in none, and the result that its caller
+ * received must be correct. At the end, no transaction may be in doubt.
  */
 import { describe, expect, it } from 'vitest'
 import { VirtualClock } from '../../../test/support/virtual-clock.ts'
@@ -15,7 +15,7 @@ import { testSeed as seed } from '../../testing/seed.ts'
 import { createCoordinator } from './coordinator.ts'
 import type { Coordinator, CoordinatorOptions } from '../coordinator-contract.ts'
 
-/** A history that takes longer goes round in circles. */
+/** A simulated history that takes longer than this virtual time is assumed to be stuck in a loop. */
 const virtualMsMax = 60_000
 
 type Result = 'committed' | 'aborted' | 'unknown' | 'died'
@@ -24,7 +24,7 @@ interface Order {
   readonly id: string
   readonly databases: readonly string[]
   result: Result
-  /** What the coordinator said later about one that was unknown. */
+  /** The result that the coordinator reported later, for a transaction whose result was unknown at first. */
   later: string | null
 }
 
@@ -52,7 +52,7 @@ class History {
           entry: { key: 'id' },
         }),
     )
-    // Sometimes one cannot prepare, or only some can decide.
+    // In some histories, one database cannot prepare, or only the first database can store decisions.
     const odd = this.#random.int(3)
     this.#logs = names.map((_, index) => odd !== 1 || index === 0)
     this.#unableToPrepare = odd === 2 ? (names[this.#random.int(names.length)] ?? null) : null
@@ -69,14 +69,14 @@ class History {
     const random = this.#random
     const generations = random.between(1, 2)
     for (let generation = 0; generation < generations; generation += 1) {
-      // Two processes of one deployment at once; each recovers what it takes for dead.
+      // Run up to two processes of one deployment concurrently. Each process recovers the transactions that it considers abandoned.
       await Promise.all([
         this.#process(generation * 2),
         random.chance(0.6) ? this.#process(generation * 2 + 1) : undefined,
         this.#injectServerFaults(),
       ])
     }
-    // Then peace: two recoverers alone must end everything.
+    // Stop injecting faults. Two recovery processes must then resolve all remaining transactions without any other help.
     this.#injectsFaults = false
     for (const store of this.#stores) store.restart()
     await this.#clock.pause(500)
@@ -102,7 +102,7 @@ class History {
     const { coordinator, kill } = await this.#coordinator(number)
     const work = Promise.all(Array.from({ length: random.between(1, 5) }, () => this.#order(coordinator)))
     if (random.chance(0.4)) {
-      // SIGKILL: from here on nothing of this process reaches a server, and nobody hears its answers.
+      // Simulate SIGKILL. From this point, no call of the process reaches a server, and no caller receives its results.
       await this.#clock.pause(random.int(150))
       kill()
       this.#dead.add(coordinator)
@@ -126,7 +126,7 @@ class History {
       await coordinator.transaction({ databases: names, retriesMax: random.int(3), timeoutMs: random.pick([200, 2_000]) }, async (tx) => {
         await Promise.all(
           databases.map(async (name, index) => {
-            // Money goes from one database to the next; in one alone, from one account to another.
+            // Transfer money from the first database to the other databases. With only one database, transfer it between two accounts.
             const [from, to] = random.shuffle(accounts)
             await tx.database(name).addMany('account', 'name', [{ name: from as string, balance: databases.length === 1 ? -1 : 0 }])
             await tx.database(name).insertMany('entry', [{ id: `${order.id}`, gid: tx.gid }])
@@ -155,11 +155,13 @@ class History {
   async #coordinator(number: number): Promise<{ coordinator: Coordinator; kill: () => void }> {
     const random = this.#random.fork(`process ${number}`)
     const fault = (call: MemoryCall): MemoryFault | null => {
-      // A commit of which the answer is lost is what the protocol is for.
+      // Inject faults five times as often into commits and prepares. A lost response to a commit is the main case that the
+      // protocol must handle.
       const share = this.#faultRate * (call === 'commit' || call === 'prepare' ? 5 : 1)
       if (!this.#injectsFaults || !random.chance(share)) return null
       const kind = random.pick<MemoryFault>(['refused', 'lost-before', 'lost-after', 'late'])
-      // A question that arrives when its transaction is over and forgotten leaves a false alarm (docs/components/transactions.md), and no harm.
+      // Never delay a `decideAbort` call. If it arrives after its transaction has finished and been cleaned up, it causes a
+      // harmless false alarm (see docs/components/transactions.md).
       return call === 'decideAbort' && kind === 'late' ? 'lost-before' : kind
     }
     const participants = this.#stores.map(
@@ -234,7 +236,7 @@ describe('hundreds of histories', () => {
       }
     }
     if (process.env['HEADRACE_TELL'] !== undefined) process.stderr.write(`${JSON.stringify([...seen])}\n`)
-    // Every kind of end was met, or the histories are too tame.
+    // Every kind of result must have occurred several times. Otherwise the simulation injects too few faults.
     if (histories >= 300)
       for (const result of ['committed', 'aborted', 'unknown', 'died'] as const) expect(seen.get(result) ?? 0, result).toBeGreaterThan(2)
   })

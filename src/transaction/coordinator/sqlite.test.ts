@@ -1,4 +1,4 @@
-/** Transactions over SQLite files, which cannot prepare, and over them and databases that can. */
+/** Tests transactions on SQLite files, which cannot prepare, both alone and together with databases that can prepare. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -164,7 +164,7 @@ describe('a transaction that writes to a SQLite file', () => {
   })
 
   it('is completed by another coordinator, which finds the decision in the file', async () => {
-    // Phase 2 of the first never gets through.
+    // The first coordinator can never complete phase 2, because all of its `commitPrepared` calls are lost.
     const crashing = await start({ phase2WaitMs: 0, closeTimeoutMs: 0 }, (call) => (call === 'commitPrepared' ? 'lost-before' : null))
     const tx = await crashing.begin({ databases: ['server', 'shop'] })
     for (const name of ['server', 'shop']) await take(tx.database(name))
@@ -182,7 +182,7 @@ describe('a transaction that writes to a SQLite file', () => {
     await take(tx.database('server'))
     const { gid } = tx
     const shop = two.deployment.participant('shop')
-    // Recovery of the other process decides before this one has begun its branch in the file.
+    // The second coordinator's recovery stores an abort decision before the first coordinator has begun its branch in the SQLite file.
     expect((await shop.decideAbort(gid, ['server'])).verdict).toBe('abort')
     await take(tx.database('shop'))
     await expect(tx.commit()).rejects.toEqual(code('transaction-aborted'))

@@ -16,7 +16,10 @@ async function yearAgo<T>(work: () => Promise<T>): Promise<T> {
   return work().finally(() => clock.mockRestore())
 }
 
-/** Catches a request and each of its repetitions, until `release` lets the next one pass. `deliver` is that of the first. */
+/**
+ * Intercepts the request that contains `text`, and every retry of that request. After `release`, the next retry reaches
+ * the server. `deliver` forwards the first intercepted request.
+ */
 async function hold(relay: RequestProxy, text: string): Promise<{ deliver(): Promise<void>; release(): void }> {
   const first = await relay.intercept(text)
   const all: InterceptedRequest[] = []
@@ -163,7 +166,10 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
   })
 
   describe('that the recovery of another process finishes and drops', () => {
-    /** The coordinator drops nothing itself. Recovery has dropped one of its decisions, and so declared it over. */
+    /**
+     * Sets up a coordinator that deletes no decisions itself. The recovery of another process has already deleted one
+     * of its decisions, and has thereby marked the coordinator as retired.
+     */
     async function world(name: string, url: string) {
       const [log, logOfOther] = [open(name, url), open(name)]
       const handles = ['a', 'b'].map((each) => memory(each, { tables: { item: { key: 'id' } }, canDecide: false }))

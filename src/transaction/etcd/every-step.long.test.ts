@@ -1,4 +1,7 @@
-/** A transaction that etcd decides, with its log struck at every step, is in all of its databases or in none, and its caller is told the truth. */
+/**
+ * Injects a fault into the etcd decision log at every step of a transaction. The transaction must commit in all of its
+ * databases or in none, and the result that its caller receives must be correct.
+ */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { sampled } from '../../../test/support/sample.ts'
 import { memory } from '../../entries/memory.ts'
@@ -41,7 +44,7 @@ function sceneOf(server: Server, fault: Fault): Scenario {
             Promise.all(names.map((name) => tx.database(name).insertMany('item', [{ id }]))),
           )
         },
-        // The log first, which is the worse order.
+        // Close the decision log before the coordinator, because that order is the harder case.
         close: () => Promise.all([log.close(), coordinator.close()]),
         check: (ending) => check(first, ending),
       }

@@ -1,4 +1,7 @@
-/** Transfers between PostgreSQL and MariaDB that three members of etcd decide, while the coordinator or the leader fails. */
+/**
+ * Tests transfers between PostgreSQL and MariaDB whose decisions are stored in an etcd cluster with three members,
+ * while the coordinator or the etcd leader fails.
+ */
 import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -26,7 +29,7 @@ const missing = serverMissing('etcd') ?? serverMissing('postgres') ?? serverMiss
 const schema = `create table if not exists account (name varchar(40) primary key, balance bigint not null);
   create table if not exists entry (id varchar(40) primary key, amount bigint not null)`
 const names = ['p', 'm']
-/** The ids of XA transactions are those of the whole server. */
+/** The deployment name is random because XA transaction ids must be unique across the whole MariaDB server. */
 const deployment = `e${randomBytes(4).toString('hex')}`
 
 describe.skipIf(missing !== null)(`transactions that etcd decides${missing === null ? '' : ` (${missing})`}`, () => {
@@ -59,7 +62,10 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
   const transfer = (coordinator: Coordinator, id: string): Promise<unknown> =>
     coordinator.transaction({}, (tx) => Promise.all(names.map((name) => tx.database(name).insertMany('entry', [{ id, amount: 1 }]))))
 
-  /** Waits until nothing is in doubt and no commit is kept in etcd. Gives the ids that are in both databases; none may be in one alone. */
+  /**
+   * Waits until no transaction is in doubt and etcd stores no commit decision. Checks that both databases contain the
+   * same transfers, and returns their ids.
+   */
   async function settled(coordinator: Coordinator): Promise<Set<string>> {
     const { logs, prefix } = coordinator.deployment
     const left = async (): Promise<unknown[]> => {
@@ -75,7 +81,7 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
     return new Set(ids)
   }
 
-  /** Gives the id of its one transfer. */
+  /** Runs one transfer in a child process that is killed at the crash point `point`. Returns the id of the transfer. */
   async function killedAt(point: string): Promise<string> {
     const databases = [
       { name: 'p', engine: 'postgres', url: urls.p },
@@ -130,7 +136,10 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
     expect(await settled(await coordinatorAt(cluster.url, { graceMs: 0 }))).toContain(id)
   })
 
-  /** A transfer whose coordinator stands still after it has decided, in a log with the prefix 'shop/' that `exporting` exports. */
+  /**
+   * Starts a transfer whose coordinator pauses after it has stored the commit decision, in an etcd log with the prefix
+   * 'shop/'. The returned `exporting` is the path of a module that exports this log.
+   */
   async function decidedUnderPrefix() {
     const log = etcdDecisions('quorum', { url: cluster.url, prefix: 'shop/', timeoutMs: 20_000 })
     const [decided, goesOn] = [deferred<string>(), deferred<void>()]
@@ -187,7 +196,7 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
 
   for (const [name, fault] of sampled(Object.entries(leaderFaults), 1))
     it(`are whole, and their callers are told the truth, while the leader is ${name}`, async () => {
-      // Short, so that each undoes transactions of the others while those wait for etcd.
+      // The grace period is short, so that each coordinator aborts transactions of the other coordinators while they wait for etcd.
       const limits = { graceMs: 300, recoveryIntervalMs: 200, transactionsMax: 3 }
       const coordinators = await Promise.all(cluster.members.map((member) => coordinatorAt(cluster.urlFrom(member), limits)))
       const isCommittedById = new Map<string, boolean>()
@@ -230,7 +239,7 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
     const full = await startEtcd({ args: ['--quota-backend-bytes', '262144'] })
     onTestFinished(() => full.stop())
     const limits = { recovery: false, phase2WaitMs: 20_000 }
-    // One meets it in its commit, the other before its first prepare.
+    // `running` gets the out-of-space error from etcd during its commit. `starting` gets the error before its first prepare.
     const [running, starting] = [await coordinatorAt(full.url, limits), await coordinatorAt(full.url, limits)]
     await transfer(running, 'room')
     const fill = () => etcdctl(full, 'put', 'filler', 'x'.repeat(60_000)).catch((error: unknown) => fieldOf(error, 'stderr'))

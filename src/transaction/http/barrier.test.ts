@@ -1,4 +1,7 @@
-/** The receiving side in real databases: what comes twice, late, early, in another order, or for nothing. */
+/**
+ * Tests the barrier, which deduplicates the calls that a service receives, on real databases. The calls arrive twice,
+ * late, early or out of order, or have nothing to undo.
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -195,7 +198,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
         const end = await testDatabase.transact((database) =>
           barrier(database, call(first), async () => {
             later ??= retryUntilSettled(() => pay(`${name}-second`, call(second), 10))
-            // Time enough for the second to come as far as it can.
+            // Keep the first call open long enough for the second call to get as far as it can.
             for (let trip = 0; trip < 30; trip += 1) await database.sql`select 1 as n`
           }),
         )
@@ -214,7 +217,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
         barrier(database, call('try'), async () => {
           confirmed ??= codeOf(
             testDatabase.transact((confirming) => {
-              // It reads only when the try is committed.
+              // Delay the reads of the `confirm` call until the `try` call has committed.
               const late: Database = new Proxy(confirming, {
                 get(target, method: keyof Database) {
                   const original = (target[method] as (...values: unknown[]) => Promise<unknown>).bind(target)
@@ -261,7 +264,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
         const context = `HEADRACE_SEED=${seed}, round ${round}`
         const { name, call, balance } = branch()
         const goesForward = random.chance(0.5)
-        // What a coordinator could have sent, each once or more, in any order.
+        // The calls that a coordinator could have sent, each one to three times, in random order.
         const sent = random.shuffle(
           (goesForward ? (['try', 'confirm'] as const) : (['try', 'cancel'] as const)).flatMap((each) =>
             Array.from({ length: random.between(1, 3) }, () => each),
@@ -373,7 +376,7 @@ describe('the headers of a call', () => {
   })
 })
 
-/** As a coordinator would: what may pass is called again. Returns how it ended. */
+/** Retries a call after retryable errors, as a coordinator would. Returns the outcome of the call, or the code of its last error. */
 async function retryUntilSettled(call: () => Promise<{ readonly outcome: string }>): Promise<string> {
   for (let attempt = 0; ; attempt += 1) {
     try {

@@ -107,7 +107,7 @@ describe('a call of a service', () => {
   it.each([301, 302, 303, 307, 308, 304])('refuses a redirect (%i), and does not follow it', async (status) => {
     const secret = await service((_, response) => json(response, 200, { secret: true }))
     const { origin, seen } = await service((_, response) => json(response, status, {}, { location: secret.origin }))
-    // Not even to an origin that is allowed.
+    // The client must not follow a redirect even if the target origin is allowed.
     const http = client(origin, { allow: [origin, secret.origin] })
     await expect(http.call(call(origin))).rejects.toMatchObject({ code: 'service-answer', details: { status } })
     expect([seen.length, secret.seen.length]).toEqual([1, 0])
@@ -191,7 +191,7 @@ describe('a call of a service', () => {
     Atomics.store(flags, mayRespond, 1)
     Atomics.notify(flags, mayRespond)
     Atomics.wait(flags, responded, 0)
-    // Timers come before what has arrived.
+    // Fire the timeout first. After a pause, Node.js runs expired timers before it reads data that has arrived.
     vi.advanceTimersByTime(10_000)
     expect(await calling).toEqual({ status: 200, body: { held: true } })
   })

@@ -1,4 +1,4 @@
-/** A call of a service, the first of its client, struck at every step, with a second one in line behind it. */
+/** Injects a fault at every step of the first call that an HTTP client makes to a service, while a second call is queued behind it. */
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'

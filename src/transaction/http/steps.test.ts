@@ -1,6 +1,7 @@
 /**
- * Sagas and TCCs over real HTTP services that keep a SQLite file behind the
- * barrier: answers are lost, calls come twice, a try comes after its cancel.
+ * Tests sagas and TCC transactions against real HTTP services. Each service stores its data in a SQLite file, and
+ * deduplicates calls with the barrier. Responses are lost, calls arrive twice, and a `try` call arrives after its
+ * `cancel` call.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -32,10 +33,10 @@ const quick = { retryBaseMs: 1, retryMaxMs: 3, retriesMax: 8, timeoutMs: 20_000 
 const input = z.object({ buyer: z.string(), price: z.int() })
 const start = 100
 
-/** What the network makes of a call: `lost`: it arrives, and its answer does not. */
+/** Chooses the network fault for a call, or null for no fault. `lost` means that the call reaches the service, but its response is lost. */
 type FaultPlan = (operation: string) => 'lost' | 'refused' | 'twice' | null
 
-/** A wallet with one account, as a service of its own. */
+/** A standalone HTTP wallet service with one account. */
 class Wallet {
   origin = ''
   faultFor: FaultPlan = () => null
@@ -175,7 +176,7 @@ describe('services over HTTP', () => {
     await using orchestrator = createOrchestrator({ deployment: 'test', log: memorySagaLog(), runs: [tcc] })
     expect(await (await orchestrator.start(tcc, 'a', { buyer: 'ann', price: 60 })).wait()).toMatchObject({ status: 'completed' })
     expect(balances()).toEqual([free(40), free(40)])
-    // The answer of a try is lost each time: whether it was tried is not known here.
+    // Lose the response to every `try` call, so that the orchestrator cannot know whether the call took effect.
     ;(wallets[1] as Wallet).faultFor = (operation) => (operation === 'try' ? 'lost' : null)
     expect(await (await orchestrator.start(tcc, 'b', { buyer: 'ann', price: 10 })).wait()).toMatchObject({
       status: 'undone',
@@ -274,7 +275,7 @@ describe('a saga that is started in a transaction of the app', () => {
     expect(await buy('a', 'commit')).toBe(false)
     orchestrator.wake()
     expect(await orchestrator.wait(saga, 'a')).toEqual({ status: 'completed', results: { send: 7 } })
-    // The same run, whoever starts it.
+    // `orchestrator.start` finds the run that `enqueueSaga` created with the same id, and does not create a second run.
     expect((await orchestrator.start(saga, 'a', { buyer: 'ann', price: 7 })).created).toBe(false)
     await expect(enqueueSaga(database, saga, 'b', { buyer: 1 }, { deployment: 'test' })).rejects.toMatchObject({ code: 'input-invalid' })
     await orchestrator.close()

@@ -1,4 +1,7 @@
-/** A saga that is struck at every step, from its start to its end, is ended by the next process; a log loses no write that it confirmed. */
+/**
+ * Injects a fault at every step of a saga, from start to finish. The next process must finish the saga, and the saga
+ * log must not lose any write that it acknowledged.
+ */
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { type Engine, isServer, newFile, sampledCases, serverDatabase, skipSuffix } from '../../../test/support/faulty-databases.ts'
@@ -13,7 +16,7 @@ import { mysqlSagaSql, postgresSagaSql } from './tables.ts'
 
 interface Logs {
   readonly port?: number
-  /** Without a port it reaches its server directly. */
+  /** Opens a saga log. The log connects through the proxy on `port`, or directly to its server if `port` is omitted. */
   open(port?: number): Promise<{ readonly log: SagaLog; close(): Promise<void> }>
 }
 
@@ -63,7 +66,7 @@ const scenes: Record<'orchestrator' | 'log', (logs: Logs, fault: Fault) => Scena
       return {
         async call(signal) {
           const run = await orchestrator.start(saga, `run-${++count}`, null)
-          // A wait has no limit of its own: it lasts until the log is back.
+          // Skip the wait if the server stops responding. `wait` has no timeout, so it would block until the saga log is available again.
           if (fault !== 'silence') await run.wait({ signal })
         },
         close: () => orchestrator.close().then(close),

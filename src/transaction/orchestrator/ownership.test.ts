@@ -1,4 +1,7 @@
-/** Who lives keeps its runs, though it gives no sign of life for a while. On a clock of its own. */
+/**
+ * Tests that a live process does not lose ownership of its runs when its heartbeats are interrupted for a while. The
+ * tests use a virtual clock.
+ */
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { VirtualClock } from '../../../test/support/virtual-clock.ts'

@@ -38,7 +38,7 @@ for (const engine of ['postgres', 'mariadb'] as const) {
 
     let shared = 0
     sagaLogConformance({ describe, it }, engine, {
-      // Clients of the log share a few participants: connections are dear.
+      // The log clients share a few participants, because database connections are expensive.
       open: async (): Promise<SagaLog> => {
         if (participants.length < 5) await connect()
         shared += 1
@@ -62,7 +62,7 @@ for (const engine of ['postgres', 'mariadb'] as const) {
             (error: { code: string }) => error.code,
           )
           const [run] = await participantSagaLog(participants[0] as Participant).read(['lost'])
-          // Told that it happened, it did; told that it did not, it did not.
+          // If the append reported success, the record must exist. If it reported an error, the record must not exist.
           expect([code, run?.records]).toEqual([code, code === null ? after + 1 : after])
           after = run?.records ?? 0
         }
@@ -119,7 +119,7 @@ for (const engine of ['postgres', 'mariadb'] as const) {
         return branch
       }
       const write = participantSagaLog(through, { statementTimeoutMs: 1_000 }).append({ id: 'cut', epoch: 1, after: 0, records: ['1'] })
-      // On a machine that stands still, the server may end the session earlier.
+      // If the test machine pauses, the server may terminate the session before the write reaches its commit.
       write.catch(() => cut.resolve())
       await cut.promise
       await log.leave('lost')
@@ -167,7 +167,7 @@ for (const engine of ['postgres', 'mariadb'] as const) {
           runs: [saga],
           pollMs: 10,
           beatMs: 50,
-          // Nobody dies here.
+          // Use a long lease, because no process dies in this test.
           leaseMs: 60_000,
         })
       const both = [open(0), open(1)] as const

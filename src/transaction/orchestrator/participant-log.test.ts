@@ -1,4 +1,4 @@
-/** What a saga log in a database does when its commits are lost, on a database in memory that loses them on demand. */
+/** Tests how a saga log in a database handles lost commits. The tests use an in-memory database that loses commits on demand. */
 import { expect, it } from 'vitest'
 import { type MemoryOptions, MemoryParticipant, MemoryStore } from '../../entries/memory.ts'
 import { participantSagaLog } from './participant-log.ts'

@@ -1,4 +1,7 @@
-/** An orchestrator beside a log that fails or hangs, other callers, and its own close. On a clock of its own. */
+/**
+ * Tests the orchestrator, on a virtual clock, with a saga log that fails or hangs, with concurrent callers, and with a
+ * concurrent `close()`.
+ */
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { VirtualClock } from '../../../test/support/virtual-clock.ts'
@@ -19,13 +22,13 @@ const lost = (count: number): SagaLogFault[] => Array.from({ length: count }, ()
 
 class World {
   readonly clock = new VirtualClock(120_000)
-  /** What happens to the next calls of a kind. */
+  /** The faults to inject into the next calls to the saga log, by kind of call. Null lets a call succeed. */
   readonly faults: Partial<Record<SagaLogCall, (SagaLogFault | null)[]>> = {}
   readonly log = memorySagaLog({ fault: (call) => this.faults[call]?.shift() ?? null })
-  /** The same log, without faults. */
+  /** A second client for the same saga log, into which no faults are injected. */
   readonly direct = memorySagaLog({ store: this.log.store })
   readonly called: string[] = []
-  /** Its one step takes as many milliseconds as its input says. */
+  /** A saga with a single step. The input is the duration of that step, in milliseconds. */
   readonly saga = defineSaga('pay', {
     input: z.number(),
     steps: (steps) =>
@@ -46,7 +49,7 @@ class World {
     return this.log.store.runs.get(id)?.status
   }
 
-  /** Starts runs, more than can be worked on, for two seconds. */
+  /** For two seconds, starts runs faster than the orchestrator can process them. */
   async flood(orchestrator: Orchestrator): Promise<void> {
     for (let number = 0; number < 50; number += 1) {
       await orchestrator.start(this.saga, `other-${number}`, 100).catch(() => undefined)

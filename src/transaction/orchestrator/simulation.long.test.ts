@@ -1,10 +1,13 @@
 /**
- * Whole histories of sagas, TCCs and three-phase commits on a clock of their own:
- * steps fail, refuse, hang, and lose their answers; orchestrators die at any
- * moment, are taken for dead while they live, and work two at a time; the log
- * loses calls and answers. Whatever happens, nothing is called that is not
- * written down, back is the reverse of forward, decisions come before what
- * follows from them, and at the end each run is done everywhere or nowhere.
+ * Simulates random histories of sagas, TCC transactions and three-phase commits, with a virtual clock. Steps fail,
+ * refuse, hang and lose their responses. Orchestrators run two at a time, crash at any moment, or are wrongly
+ * considered dead. The saga log loses calls and responses.
+ *
+ * In every history:
+ * - Each call is recorded in the journal before it is made.
+ * - Steps are undone in reverse order.
+ * - A decision is recorded before any call that depends on it.
+ * - At the end, each run has taken effect in all services or in none.
  */
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
@@ -21,7 +24,7 @@ import { RunState, StepRefused } from './journal.ts'
 import type { CallContext } from './owned-run.ts'
 import { defineSaga } from '../saga/saga.ts'
 
-/** A history that takes longer goes round in circles. */
+/** A simulated history that takes longer than this virtual time is assumed to be stuck in a loop. */
 const virtualMsMax = 600_000
 
 const forwardOf: Readonly<Record<string, string>> = { undo: 'do', cancel: 'try', abort: 'can-commit' }
@@ -35,7 +38,10 @@ class History {
   readonly #definitions: readonly RunDefinition[]
   readonly #faulty: number
   readonly #logFaulty: number
-  /** Of the services: what is held, by gid and branch, and which places are taken, as the barrier keeps them. */
+  /**
+   * The state of the simulated services. `#held` contains the branches that have taken effect, by gid and branch name.
+   * `#places` records the calls that were received, as the barrier does to detect duplicate and late calls.
+   */
   readonly #held = new Set<string>()
   readonly #places = new Map<string, string>()
   readonly #alarm: Error[] = []
@@ -84,7 +90,7 @@ class History {
     return defineThreePhase('p', { input, participants: { a: each, b: each, c: each } }) as RunDefinition
   }
 
-  /** A service behind the barrier, and a network before it. */
+  /** Simulates a call over a faulty network to a service that deduplicates its calls with the barrier. */
   async #serve(context: CallContext): Promise<string> {
     this.#mustBeWritten(context)
     const random = this.#random
@@ -106,7 +112,7 @@ class History {
     return `${branch} done`
   }
 
-  /** False when it comes too late. */
+  /** Applies a call to the simulated service. Returns false if the call arrives after the call that undoes it. */
   #apply(operation: string, place: string): boolean {
     const forward = forwardOf[operation]
     const taken = this.#places.get(`${place}/${forward ?? operation}`)
@@ -122,7 +128,7 @@ class History {
     return true
   }
 
-  /** What is called stands in the journal, and what must come before it too. */
+  /** Checks that the journal already contains this call, and every record that must precede it. */
   #mustBeWritten({ id, branch, operation, attempt }: CallContext): void {
     const state = RunState.of(this.#store.journals.get(id) ?? [])
     const context = `${id}: ${operation} of ${branch}, attempt ${attempt}`
@@ -157,11 +163,11 @@ class History {
       }
       void starter.orchestrator.close()
     }
-    // Two at a time, and each may die.
+    // Run two orchestrator processes at a time. Each process may crash.
     for (let generation = 0; generation < random.between(1, 3); generation += 1) {
       await Promise.all([0, 1].map((each) => this.#runProcess(`life${generation}.${each}`)))
     }
-    // Then peace.
+    // Stop injecting faults, and let one last orchestrator finish all runs.
     this.#injectsFaults = false
     const last = this.#orchestrator('last', true)
     for (;;) {
@@ -171,7 +177,7 @@ class History {
       if (parked.length > 0) seen.set('parked', (seen.get('parked') ?? 0) + parked.length)
       if ([...this.#store.runs.values()].every(({ status }) => status === 'completed' || status === 'undone')) break
     }
-    // What was sent late has arrived by then.
+    // Wait until all delayed calls have reached their services.
     await this.#clock.pause(1_000)
     await last.orchestrator.close()
   }
@@ -185,7 +191,7 @@ class History {
 
   #orchestrator(name: string, peace = false): { orchestrator: Orchestrator; log: MemorySagaLog } {
     const random = this.#random.fork(name)
-    // Now and then a process is so slow that it is taken for dead.
+    // Some processes are so slow that the other processes consider them dead.
     const slow = !peace && random.chance(0.3)
     const log = memorySagaLog({
       store: this.#store,
@@ -243,7 +249,7 @@ describe('hundreds of histories', () => {
       }
     }
     if (process.env['HEADRACE_TELL'] !== undefined) process.stderr.write(`${JSON.stringify([...seen])}\n`)
-    // Every kind of end was met, or the histories are too tame.
+    // Every kind of result must have occurred several times. Otherwise the simulation injects too few faults.
     if (histories < 150) return
     const kinds = ['saga/s', 'tcc/t', 'three-phase/p'].flatMap((name) => [`${name} completed`, `${name} undone`])
     for (const kind of [...kinds, 'parked']) expect(seen.get(kind) ?? 0, kind).toBeGreaterThan(2)

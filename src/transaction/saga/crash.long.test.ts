@@ -1,8 +1,9 @@
 /**
- * Kills the orchestrator with SIGKILL at every named point of a saga, a TCC and
- * a three-phase commit, and then the one that takes over, too; and looks with the
- * eyes of another process: each run is done everywhere or nowhere, nothing was
- * called that is not in the journal, and back is the reverse of forward.
+ * Kills the orchestrator with SIGKILL at every named crash point of a saga, a TCC transaction and a three-phase commit.
+ * Then also kills the orchestrator that takes over.
+ *
+ * A separate process then checks that each run took effect in all services or in none, that every call is in the
+ * journal, and that steps were undone in reverse order.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -34,13 +35,17 @@ interface Called {
 
 const branches = { 'saga': ['a', 'b', 'c', 'd'], 'tcc': ['a', 'b'], 'three-phase': ['a', 'b'] } as const
 type Kind = keyof typeof branches
-/** Each test starts dozens of processes one after the other, which takes long on a busy machine. */
+/** Each test starts dozens of processes in sequence, which is slow on a busy machine. */
 const timeout = 900_000
 
 const folder = mkdtempSync(join(tmpdir(), 'headrace-test-saga-crash-'))
 afterAll(() => rmSync(folder, { recursive: true, force: true }))
 
-/** A saga is killed at the first visit of every point. Later visits are sampled, and so are the other kinds, which run the same code. */
+/**
+ * Returns the crash points at which to kill the orchestrator. A saga is killed the first time that it reaches each
+ * point. Only a sample is tested for later visits to a point, and for TCC and three-phase commit, which run the same
+ * code.
+ */
 function killsOf(kind: Kind) {
   const at = (visitOf: (index: number) => number) => sagaCrashPointNames.map((point, index) => ({ index, point, visit: visitOf(index) }))
   const [first, third, alternating] = [at(() => 1), at(() => 3), at((index) => (index % 2 === 0 ? 1 : 3))]
@@ -58,7 +63,8 @@ describe('an orchestrator that is killed', { timeout }, () => {
         const ids = ['good', 'bad'].map((each) => `${each}-${index}-${visit}`)
         const work = await run({ ...place, mode: 'work', kind, ids, node: 'n1' }, where)
         if (work.killed) visited.add(point)
-        // A point that the first two runs do not reach so often was not there to be killed at.
+        // The worker may survive only if it was to be killed at its third visit. Its two runs reach some crash points fewer than
+        // three times.
         else expect(visit, `${where} was not visited`).toBe(3)
         if (visit === 3) await run({ ...place, mode: 'end', node: 'n1' }, `${sagaCrashPointNames[(index % 6) + 2] as string}:1`)
         await run({ ...place, mode: 'end', node: 'n1' })
@@ -104,7 +110,7 @@ async function check(
     expect(await log.list({ status: 'running', limit: 10 }), `${where}: left over`).toEqual([])
     expect(await log.list({ status: 'parked', limit: 10 }), `${where}: parked`).toEqual([])
     const storedRuns = await log.list({ limit: 1_000 })
-    // What was answered is durable.
+    // Every run whose start was acknowledged must be in the log.
     for (const id of started)
       expect(
         storedRuns.map((run) => run.id),
@@ -133,7 +139,7 @@ async function check(
   }
 }
 
-/** Whether each undo came after those of the later stages. */
+/** Returns true if the steps were undone in reverse order: each undo call came after the undo calls of all later stages. */
 function orderOf(called: readonly Called[]): boolean {
   const stage: Readonly<Record<string, number>> = { a: 0, b: 1, c: 1, d: 2 }
   const undone = called.filter(({ operation }) => operation === 'undo').map(({ branch }) => stage[branch] ?? 0)

@@ -26,7 +26,7 @@ function open(options: Partial<OrchestratorOptions> & Pick<OrchestratorOptions, 
   return orchestrator
 }
 
-/** A trip that writes down what is called. */
+/** Defines a saga that books a trip, and records each call in `callLog`. */
 function trip(callLog: string[], faults: Readonly<Record<string, (attempt: number) => unknown>> = {}) {
   const act = (name: string, result: string) => async (context: { readonly attempt: number }) => {
     callLog.push(`${name} ${context.attempt}`)
@@ -111,7 +111,7 @@ describe('a saga', () => {
     expect(await (await orchestrator.start(saga, 'one', { person: 'ann' })).wait()).toMatchObject({ status: 'undone' })
     expect(callLog).toEqual([...[1, 2, 3, 4, 5, 6].map((attempt) => `do flight ${attempt}`), 'undo flight 1'])
 
-    // A no after a lost answer proves nothing about the first attempt.
+    // If the response to the first attempt was lost, a refusal of the second attempt does not prove that the first attempt had no effect.
     callLog.length = 0
     const other = trip(callLog, { 'do flight': (attempt) => throwing(attempt === 1 ? down : no)(attempt) })
     const second = open({ runs: [other] })
@@ -420,7 +420,7 @@ describe('an orchestrator', () => {
     const first = open({ runs: [slow] }, store)
     await first.start(slow, 'one', { person: 'ann' })
     await until(() => signal !== undefined)
-    // Another process is wrong about the first one, and takes the run.
+    // Another process wrongly considers the first orchestrator dead, and takes over the run.
     const other = memorySagaLog({ store })
     const owner = store.runs.get('one')?.owner ?? ''
     const [claimed] = await other.claim({ owner: 'other', from: [owner], names: ['saga/two'], limit: 1 })
@@ -444,7 +444,8 @@ describe('an orchestrator', () => {
     for (const id of ['a', 'b', 'c']) {
       callLog.length = 0
       while (!store.runs.has(id)) await orchestrator.start(saga, id, { person: 'ann' }).catch(() => undefined)
-      // An attempt that was written down and never made counts, so a run may also go back, or be parked.
+      // An attempt counts once it is in the journal, even if the call was never made. So the run may also be undone or parked
+      // instead of completed.
       await until(() => store.runs.get(id)?.status !== 'running')
       const state = RunState.of(store.journals.get(id) ?? [])
       for (const line of callLog) {
@@ -543,7 +544,7 @@ describe('an orchestrator', () => {
   })
 })
 
-/** The builder as somebody without types has it. */
+/** The saga builder without type checks, as a JavaScript user would call it. */
 interface Loose {
   step(name: string, step: unknown): Loose
   group(define: (group: Loose) => unknown): Loose
@@ -575,7 +576,7 @@ describe('the definition of a saga', () => {
   })
 })
 
-/** Resolves when it holds; looks between the turns of the event loop. */
+/** Polls the condition `holds` about every millisecond, and resolves when it is true. Rejects after 30 seconds. */
 async function until(holds: () => boolean): Promise<void> {
   const end = Date.now() + 30_000
   while (!holds()) {

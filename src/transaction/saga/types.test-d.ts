@@ -1,4 +1,4 @@
-/** What a user's editor knows of sagas and TCCs: inputs, results of earlier steps, what must be given. */
+/** Tests the types that users see for sagas and TCC transactions: inputs, results of earlier steps, and required fields. */
 import { describe, expectTypeOf, it } from 'vitest'
 import { z } from 'zod'
 import {

@@ -23,7 +23,7 @@ function open(options: Partial<OrchestratorOptions> & Pick<OrchestratorOptions, 
 
 type Faults = Readonly<Record<string, (attempt: number) => unknown>>
 
-/** A participant that writes down what is called of it. */
+/** Creates a participant that records each of its calls in `callLog`. */
 function participant(name: string, callLog: string[], faults: Faults = {}): TccParticipant<{ sku: string }, string> {
   const act =
     (operation: string) =>
@@ -35,7 +35,7 @@ function participant(name: string, callLog: string[], faults: Faults = {}): TccP
   return { try: act('try'), confirm: act('confirm'), cancel: act('cancel'), tryLimits: quick, finishLimits: quick }
 }
 
-/** The date stands still there, so a machine that is busy uses up no deadline before a run begins. */
+/** Freezes `Date.now()` at `ms`, so that a deadline cannot expire on a busy machine before the run begins. */
 function setDate(ms: number): void {
   const now = vi.spyOn(Date, 'now').mockReturnValue(ms)
   onTestFinished(() => now.mockRestore())
@@ -58,7 +58,7 @@ const fail =
 const no = (): Error => new StepRefused('sold-out')
 const lost = (): Error => new Error('lost')
 
-/** The builder as somebody without types has it. */
+/** The TCC builder without type checks, as a JavaScript user would call it. */
 interface Loose {
   participant(name: string, participant: unknown): Loose
 }
@@ -168,7 +168,7 @@ describe('a TCC', () => {
       await first.start(hanging, 'one', { sku: 'a' })
       while (!callLog.includes(`${ending} stock 1`)) await new Promise((resolve) => setTimeout(resolve, 1))
       log.kill()
-      // Whatever the tries would say now.
+      // The `try` calls would refuse in the second process, but the recorded decision must still apply.
       const healthy = order(callLog, { 'try stock': fail(no), 'try wallet': fail(no) })
       expect(await open({ runs: [healthy] }, store).wait(healthy, 'one')).toMatchObject({ status: wanted })
       expect(callLog.filter((each) => each.startsWith(`${ending} stock`))).toEqual([`${ending} stock 1`, `${ending} stock 2`])

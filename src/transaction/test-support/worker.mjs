@@ -1,7 +1,6 @@
 /**
- * A process of the transaction tests: does transfers, or recovers, as the first
- * argument says. It runs the build, and dies at the crash point that its
- * environment names.
+ * The child process of the transaction crash tests. Depending on its first argument, it either makes transfers or runs
+ * recovery. It uses the compiled build, and is killed at the crash point that `HEADRACE_CRASH_POINT` names.
  */
 import { etcdDecisions } from '../../../dist/entries/etcd.js'
 import { mysql } from '../../../dist/entries/mysql.js'
@@ -48,7 +47,7 @@ if (mode === 'work') {
       if (faulty !== true) throw error
     }
   }
-  // What a gentle end brings to disk is not looked at.
+  // When the test injects disk faults, exit without closing. The writes of a graceful shutdown are not part of the test.
   if (faulty === true) process.exit(0)
 } else {
   for (let pass = 0; pass < 3; pass += 1) report({ report: await coordinator.recover() })

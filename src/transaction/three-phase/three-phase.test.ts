@@ -134,7 +134,7 @@ describe('the rules of termination', () => {
       const states = stopped(createRandom(seed + number))
       const verdict = terminate(states)
       met.add(verdict)
-      // Whoever has ended already has ended like that.
+      // A participant that has already committed or aborted must agree with the verdict.
       const wrong = verdict === 'commit' ? 'aborted' : 'committed'
       expect(states, `HEADRACE_SEED=${seed + number}`).not.toContain(wrong)
     }
@@ -142,12 +142,15 @@ describe('the rules of termination', () => {
   })
 
   it('cannot help when the network is parted: two sides may end differently', () => {
-    // One heard of the pre-commit, the other did not, and neither reaches the other.
+    // One participant has received the pre-commit, the other has not, and they cannot reach each other.
     expect([terminate(['pre-committed']), terminate(['waiting'])]).toEqual(['commit', 'abort'])
   })
 })
 
-/** The states of the participants when a coordinator stops at a random message, as the driver above sends them. */
+/**
+ * Returns the states of the participants after the coordinator has stopped at a random message. The messages are sent
+ * in the same phases as in the real three-phase commit.
+ */
 function stopped(random: Random): ThreePhaseState[] {
   const states: ThreePhaseState[] = Array.from({ length: random.between(1, 4) }, () => 'unasked')
   let messages = random.int(states.length * 3 + 1)

@@ -1,4 +1,7 @@
-/** An app of each release starts unchanged on its data, also when that start is killed. */
+/**
+ * Checks that an unchanged app starts on the data that each release stored, even if the first start is killed partway
+ * through. Release 0.1.0 stored its state in a journal (`journal.sqlite`), which the first start imports into home.
+ */
 import { cpSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -27,7 +30,10 @@ const placesOf = (layout: Layout): string[] => Object.values(layouts[layout])
 
 describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${missing})`}`, () => {
   const stores = releases.flatMap((release) => all.map((layout) => [release, layout] as const))
-  /** Starting a node is slow, so nodes open every journal, and for later releases one home in a file and one in PostgreSQL. */
+  /**
+   * Starting a node is slow, so only some cases start a node: every layout of 0.1.0, and for later releases one layout
+   * with home in SQLite and one with home in PostgreSQL.
+   */
   const startsNode = ([release, layout]: (typeof stores)[number]): boolean =>
     release === '0.1.0' || layout === 'file' || layout === 'postgres'
 
@@ -53,7 +59,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
   })
 
   const pages = [1, 2, 3, 4, 5].map((page) => `journal.between-pages:${page}`)
-  /** Such an app has its home in PostgreSQL. */
+  /** The environment that makes the app explicitly name its PostgreSQL database as home. */
   const named = { HOME_DATABASE: 'stock' }
   const cases = [...all.map((layout) => [layout, {}] as const), ['postgres', named] as const].flatMap(([layout, more]) => {
     const files = placesOf(layout).filter((place) => !isServer(place))
@@ -61,7 +67,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
       ...files.map((_, index) => `journal.after-redo:${index + 1}`),
       ...(placesOf(layout).some(isServer) ? ['recovery.after-decide', 'recovery.between-branches', 'transaction.before-forget'] : []),
       ...[...pages, 'journal.before-close', 'journal.before-decision', 'journal.after-decision'],
-      // The start that follows gives the other files their marks.
+      // After the import, startup writes a marker into each SQLite file other than home, so it also reaches these crash points.
       ...(layout === 'files' ? ['redo.before-apply', 'redo.between-files'] : []),
     ].map((point) => [layout, more, point] as const)
   })
@@ -96,7 +102,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
       const elsewhere = { ...data, dataDir, environment: { ...data.environment, HEADRACE_DATA_DIR: dataDir } }
       await expect(startStoredApp(elsewhere)).rejects.toMatchObject({ code: 'database-claimed' })
       await killAt('journal.after-decision', data, named)
-      // The release opens format 2 alone.
+      // Release 0.1.0 opens only a journal of format 2, so a different format locks that release out.
       expect(rowsIn(data.dataDir, 'journal', "select value from meta where name = 'format'")).not.toEqual([2])
       await expectDataIntact(elsewhere)
     })
@@ -120,11 +126,11 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
       await expectDataIntact(data, named)
       const putBack = { environment: { ...data.environment, HEADRACE_DATA_DIR: backup } }
       await expect(startStoredApp(putBack, named)).rejects.toThrow('a copy that was put back')
-      // As the release is refused.
+      // Without the explicit home, the start fails with the error that release 0.1.0 would also get.
       await expect(startStoredApp(putBack)).rejects.toMatchObject({ code: 'epoch-outdated' })
     })
 
-    /** A session in the middle of the transaction, as a power cut leaves it. */
+    /** Leaves a PostgreSQL session open in the middle of the transaction that creates home, as happens when a node loses power. */
     async function leftSession({ dataDir, environment }: StoredApp, isTakeover: boolean): Promise<void> {
       const [identity] = rowsIn(dataDir, 'journal', "select value from meta where name = 'deployment'") as [string]
       const participant = (await postgres('stock', { url: environment['STOCK'] ?? '' }).connect()) as PostgresParticipant

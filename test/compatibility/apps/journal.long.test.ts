@@ -1,4 +1,7 @@
-/** What the takeover of a journal refuses, and what it does with data that has a history. */
+/**
+ * Tests the import of a journal into home. The journal (`journal.sqlite`) is the file in which release 0.1.0 stored its
+ * state. Covers the cases in which the import is refused, and data that other versions or other apps have also used.
+ */
 import { copyFileSync, cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { sqliteQueue } from 'headrace/sqlite'
@@ -18,7 +21,7 @@ import { isMachineNotice } from '../../support/apps.ts'
 import { expectDataIntact, type StoredApp, startStoredApp, loadStoredApp } from './stored.ts'
 
 const files = (): Promise<StoredApp> => loadStoredApp('0.1.0', 'files')
-/** The release opens format 2 alone. */
+/** Returns the format number of the journal. Release 0.1.0 opens only format 2. */
 const formatOf = ({ dataDir }: StoredApp): unknown => rowsIn(dataDir, 'journal', "select value from meta where name = 'format'")[0]
 
 function notices(): string[] {
@@ -45,7 +48,7 @@ test('an order that comes again through a queue is answered from its outcome', a
   await expect(app.submit(buy, inputs.refused, { id: 'sold' })).rejects.toMatchObject({ code: 'id-reused' })
 })
 
-/** 9,000 more, as copies of the first. */
+/** Loads the stored data of 0.1.0, and adds 9,000 copies of the first outcome with different ids. */
 async function withManyOutcomes(): Promise<StoredApp> {
   const data = await files()
   const columns = 'status, digest, body, position, partition, at, crc'
@@ -75,7 +78,8 @@ test('the log of commands calls an order that comes again repeated', async () =>
   onTestFinished(logEvents('shop', { level: 'debug', debug: write, info: write, warn: write, error: write }))
   const { app, buy } = await startStoredApp(await files())
   await expect.poll(async () => (await app.status()).counts.waiting).toBe(2)
-  // While the owner reads the commands that wait in home, an order goes there, and is answered outside of a batch.
+  // Poll until a batch handles the order. While the owner is still loading the waiting commands from home, a new order goes to
+  // home, and gets its outcome outside of a batch.
   await expect.poll(() => app.submit(buy, inputs.sold, { id: 'sold' }).then(() => lines)).toContain('repeated')
 })
 
@@ -219,7 +223,10 @@ test('another app in the same directory leaves the journal alone, also with a co
 })
 
 describe('where a version has run that ignored the journal', () => {
-  /** Its positions begin at 1 again. */
+  /**
+   * Loads the stored data, and shifts the positions in the app's rows. A version that ignores the journal numbers its
+   * commands from 1 again, and the positions would otherwise collide.
+   */
   async function storedWithFreePositions(): Promise<StoredApp> {
     const data = await files()
     for (const [name, table] of Object.entries({ stock: 'moves', orders: 'orders' }))
@@ -227,14 +234,17 @@ describe('where a version has run that ignored the journal', () => {
     return data
   }
 
-  /** As after a stop, where the files have every batch. */
+  /** Returns the stored data in the state after a clean stop, in which the SQLite files contain every batch. */
   async function stopped(): Promise<StoredApp> {
     const data = await storedWithFreePositions()
     tamper(data.dataDir, 'journal', 'delete from redo')
     return data
   }
 
-  /** That version left the tables of the release in the files. */
+  /**
+   * Simulates running a version that ignored the journal. That version left the tables of 0.1.0 in the SQLite files, so
+   * this function only hides those tables while the app runs.
+   */
   async function ignoring(
     data: StoredApp,
     use: (opened: Awaited<ReturnType<typeof startStoredApp>>) => Promise<unknown>,
@@ -278,7 +288,7 @@ describe('where a version has run that ignored the journal', () => {
     const messages = notices()
     await (await startStoredApp(data)).app.stop()
     expect(messages[0]).toMatch(/applied twice.*still waiting: 8\./)
-    // As after a kill before it was marked as taken.
+    // Simulate a kill before the journal was marked as imported.
     tamper(data.dataDir, 'journal', "update meta set value = 3 where name = 'format'")
     const { app, buy, all } = await startStoredApp(data)
     expect(await app.submit(buy, inputs.sold, { id: 'sold' })).toEqual(data.answers.sold)

@@ -1,4 +1,4 @@
-/** Where the two databases of the shop are: in a SQLite file of this name, or on a server. */
+/** The layouts of the test app's two databases. Each value is either a kind of server, or the name of a SQLite file. */
 export const layouts = {
   file: { STOCK: 'shop' },
   files: { STOCK: 'stock', ORDERS: 'orders' },
@@ -12,7 +12,7 @@ export type ServerPlace = 'postgres' | 'mariadb'
 
 export const isServer = (place: string): place is ServerPlace => place === 'postgres' || place === 'mariadb'
 
-/** The variables for shop.ts. */
+/** Returns the environment variables that shop.ts reads for the given layout. */
 export async function environmentOf(layout: Layout, dataDir: string, urlOf: (server: ServerPlace) => Promise<string>) {
   const environment: Record<string, string> = { HEADRACE_DATA_DIR: dataDir }
   for (const [name, place] of Object.entries(layouts[layout])) environment[name] = isServer(place) ? await urlOf(place) : place

@@ -1,9 +1,10 @@
 /**
- * Makes `<release>/apps`: the data of the shop in each layout, as a killed node of that release leaves it.
+ * Generates `<release>/apps`: the data of the test app (shop.ts) in each layout, in the state that a killed node of
+ * that release leaves behind.
  *
  *   npx headrace run test/compatibility/apps/make.ts <release> [layout …]
  *
- * It is run once for a release. The files of a release are never made anew.
+ * Run this script once per release. Never regenerate the files of a release.
  */
 import { spawnSync } from 'node:child_process'
 import { copyFileSync, cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
@@ -28,14 +29,17 @@ function run(args: readonly string[], environment: object, ends: 'killed' | 'wel
   if (ends === 'killed' ? signal !== 'SIGKILL' : status !== 0) throw new Error(`${args.join(' ')} ended with ${signal ?? status}.`)
 }
 
-/** Small pages and short logs make small files. */
+/** Runs SQL that keeps a SQLite file small, such as setting a small page size or truncating the WAL. */
 function shrink(dataDir: string, name: string, sql: string): void {
   const file = new DatabaseSync(join(dataDir, name))
   file.exec(sql)
   file.close()
 }
 
-/** No dump has what is prepared. So it is committed, and written as the statements that prepare the new rows again. */
+/**
+ * Returns SQL that recreates the server's prepared transaction, because a dump does not include prepared transactions.
+ * To find the transaction's rows, this function commits the transaction and compares a new dump with the dump `before`.
+ */
 async function preparedIn(place: ServerPlace, url: string, before: string): Promise<string> {
   const isPostgres = place === 'postgres'
   const [row] = await runSql(url, isPostgres ? 'select quote_literal(gid) as data from pg_prepared_xacts' : "xa recover format='SQL'")
@@ -69,7 +73,8 @@ async function make(layout: Layout, dataDir: string, servers: Map<ServerPlace, S
   const story = ['--import', 'jiti/register', join(programs, 'story.ts')]
   run([...story, 'first', join(folder, 'answers.json')], environment, 'killed')
   for (const name of files) shrink(dataDir, name, 'pragma wal_checkpoint(truncate)')
-  // After a kill, 0.2.0 parks all waiting commands before it runs 'decided'. 0.3.0 parks only the first one before.
+  // The number of the commit that contains the order 'decided'. After a kill, 0.2.0 first parks all waiting commands, while 0.3.0
+  // first parks only one command.
   const commits = release === '0.2.0' ? waiting.length + 1 : 2
   const decided = isFirst ? 'commit.after-journal' : `${layout === 'postgres' ? 'acknowledge.before' : 'commit.after-decision'}:${commits}`
   run([...story, 'second'], { ...environment, HEADRACE_CRASH_POINT: decided }, 'killed')

@@ -1,8 +1,8 @@
 /**
- * An app that is written against the first release. Every release has stored data
- * with this very file, and every build starts it on that data: never adapt it.
+ * An app that uses only the API of the first release. Every release has generated its stored test data with this file,
+ * and every build must start this app on that data. Never adapt this file to a newer API.
  *
- * STOCK and ORDERS name the two databases: a url, or the name of a SQLite file.
+ * The environment variables STOCK and ORDERS specify the two databases. Each is a URL, or the name of a SQLite file.
  */
 import { join } from 'node:path'
 import { accept, command, type DatabaseHandle, defineApp, query, reject } from 'headrace'
@@ -13,7 +13,7 @@ import { z } from 'zod'
 
 type Environment = Readonly<Record<string, string | undefined>>
 
-// No id is unique here: one that is applied twice shows.
+// The id column is not unique, so an order that is applied twice shows up as a duplicate row.
 const schema = `
   create table if not exists moves (position bigint primary key not null, sku varchar(64) not null, units bigint not null);
   create table if not exists orders (position bigint primary key not null, id varchar(128) not null, tenant varchar(64) not null)`
@@ -23,7 +23,7 @@ function databaseAt(name: string, place: string): DatabaseHandle {
   return place.startsWith('mysql:') ? mysql(name, { url: place, schema }) : sqlite(place, { schema })
 }
 
-/** `before` is called with the id of each order, and may fail it. */
+/** Defines the shop app. The handler calls `before` with the id of each order, and the order fails if `before` throws. */
 export function shop(environment: Environment, options: object = {}, before: (id: string) => unknown = () => null) {
   const { STOCK = 'shop', ORDERS = STOCK, HOME_DATABASE, HEADRACE_DATA_DIR: dataDir = 'data' } = environment
   const stock = databaseAt('stock', STOCK)

@@ -1,4 +1,4 @@
-/** Starts the shop in this process, where a crash point is to kill it. */
+/** Starts the shop app in this process, so that a test can kill the process at a crash point during startup. */
 import app from './app.ts'
 
 await app.start()

@@ -1,4 +1,7 @@
-/** The data of the shop as a release has stored it, in places of a test's own, and the verdict on it. */
+/**
+ * Loads the shop app's data, as an earlier release stored it, into a temporary folder and new databases. Also provides
+ * the assertion that this data is intact.
+ */
 import { cpSync, existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Outcome } from 'headrace'
@@ -16,11 +19,14 @@ import { shop } from './shop.ts'
 export interface StoredApp {
   readonly dataDir: string
   readonly environment: Record<string, string>
-  /** What the release has answered. */
+  /** The outcomes that the earlier release returned, by command id. */
   readonly answers: Record<'sold' | 'refused' | 'acme' | 'dead' | 'skipped', Outcome>
 }
 
-/** Names of prepared transactions are those of a whole server: tests that take one layout with servers cannot run side by side. */
+/**
+ * Copies a release's stored data into a new folder and new databases. Tests that load the same layout with servers
+ * cannot run concurrently, because the name of a prepared transaction must be unique on the whole server.
+ */
 export async function loadStoredApp(release: Release, layout: Layout): Promise<StoredApp> {
   const folder = join(import.meta.dirname, '..', release, 'apps', layout)
   const dataDir = newFolder()
@@ -34,7 +40,7 @@ export async function loadStoredApp(release: Release, layout: Layout): Promise<S
   return { dataDir, environment, answers: JSON.parse(readFileSync(join(folder, 'answers.json'), 'utf8')) }
 }
 
-/** It is stopped when the test has ended. */
+/** Starts the shop app on the stored data. The app is stopped when the test finishes. */
 export async function startStoredApp(
   { environment }: Pick<StoredApp, 'environment'>,
   more: Record<string, string> = {},
@@ -46,7 +52,10 @@ export async function startStoredApp(
   return opened
 }
 
-/** Every id, outcome, waiting command, dead letter and event is there once, and the app goes on. `since`: orders that were placed after it was stored. */
+/**
+ * Asserts that every id, outcome, waiting command, dead letter and event exists exactly once, and that the app still
+ * applies new commands. `since` lists the ids of the orders that were placed after the data was stored.
+ */
 export async function expectDataIntact(data: StoredApp, more: Record<string, string> = {}, since: readonly string[] = []): Promise<void> {
   const { answers, dataDir } = data
   const { app, buy, gift, book, all } = await startStoredApp(data, more)

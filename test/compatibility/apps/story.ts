@@ -1,4 +1,7 @@
-/** What a release does with the shop before its data is kept. Both parts end in a kill. */
+/**
+ * The scenario that a release runs on the shop app to produce its stored test data. The scenario has two parts, and the
+ * process is killed at the end of each part.
+ */
 import { writeFileSync } from 'node:fs'
 import { setTimeout } from 'node:timers/promises'
 import { inputs, waiting } from './orders.ts'
@@ -6,7 +9,7 @@ import { shop } from './shop.ts'
 
 const [part, outcomesFile = ''] = process.argv.slice(2)
 
-// Long ago, so that its retries are due on every machine.
+// Set the clock back to 2020, so that the stored retry times are in the past on every machine.
 const { now } = Date
 const ago = now() - Date.UTC(2020, 0)
 Date.now = () => now() - ago
@@ -18,7 +21,7 @@ async function before(id: string): Promise<void> {
   process.kill(process.pid, 'SIGKILL')
 }
 
-// A quarter of the retention passes, so that a home in a file writes a page of ids.
+// The retention is short, so that a quarter of it elapses during the run. A home in SQLite then writes a page of ids.
 const options = { batchCommandsMax: 1, retryBaseMs: 60_000, retryMaxMs: 60_000, outcomeRetentionMs: 12_000 }
 const { app, buy, gift, book } = shop(process.env, options, before)
 await app.start()
@@ -39,6 +42,6 @@ if (part === 'first') {
   const lost = app.submit(buy, { sku: 'z', units: 1 }, { id: 'lost' })
   await Promise.all([lost, ...(['decided', ...waiting] as const).map((id) => app.enqueue(buy, inputs[id], { id }))])
 }
-// In the second part a crash point kills it, when the batch of 'decided' is decided.
+// In the second part, a crash point kills the process just after the decision to commit the batch with the order 'decided'.
 await setTimeout(20_000)
 throw new Error('It was not killed.')

@@ -1,9 +1,10 @@
 /**
- * Makes `<release>/parts`: runs the programs of `store/` against the build of a release, and keeps what they stored.
+ * Generates the fixtures in `<release>/parts`. Runs the programs in `store/` against the build of a release, and saves
+ * the data that they stored.
  *
  *   npx headrace run test/compatibility/parts/make.ts <release> [program …]
  *
- * It is run once for a release. The files of a release are never made anew.
+ * Run this script once per release. The fixtures of a release are never regenerated.
  */
 import { cpSync, mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -54,5 +55,5 @@ for (const program of chosen.length > 0
     await Promise.all(servers.map((server) => server.stop()))
   }
 }
-// Handlers that were left hanging on purpose hold timers.
+// Exit explicitly, because some handlers were left hanging on purpose, and their timers keep the process alive.
 process.exit(0)

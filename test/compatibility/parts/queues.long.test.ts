@@ -68,11 +68,11 @@ for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
       if (state === 'upgraded') expect((await closedAtEnd(open()).upgrade?.('orders', orders.groups))?.messages).toBeGreaterThan(20)
       const isFirst = release === '0.1.0'
       const isBroker = name === 'rabbitmq'
-      // Two processes at once, and one that comes later.
+      // Simulate three processes: two declare the topic concurrently, and a third declares it later.
       await Promise.all([1, 2].map(() => queueOn(open()).declare('orders', orders)))
       const queue = queueOn(open())
       const topic = await queue.declare('orders', orders)
-      // There the delayed ones are in a companion.
+      // With RabbitMQ, 0.1.0 stored delayed messages in a separate companion queue, so the broker has none.
       const delayed = isFirst && isBroker ? [] : ['delayed']
       expect(await topic.isPaused('mail')).toBe(!isBroker)
       expect(await topic.deadLetters({ group: 'billing' })).toMatchObject([
@@ -101,7 +101,8 @@ for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
         expect(new Set(mailed.filter((delivery) => delivery.key === key).map(({ partition }) => partition)).size).toBe(1)
       }
 
-      // The inbox knows what was billed: what was not acknowledged, and what a publisher repeats.
+      // The inbox remembers which messages were billed. It must skip both unacknowledged messages that are redelivered and
+      // messages that are published again.
       for (const key of keys) await queue.producer.publish('orders', {}, { id: `done-${key}`, key })
       const bill = createInbox({ engine: shop.engine as 'sqlite', transact }).once(({ id }, database) =>
         database.insertMany('billed', [{ id }]),
@@ -117,16 +118,17 @@ for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
       expect((await topic.counts('billing')).reduce((sum, counts) => sum + counts.delayed, 0)).toBe(delayed.length)
 
       if (isFirst) {
-        // As the command line finds it, before any program has declared it.
+        // Open the topic as the command line does, before any program has declared the topic.
         const left = await (queue.engine.find?.('open', ['default']) ?? queue.engine.open('open'))
         expect((await left.counts('default'))[0]?.depth).toBe(2)
-        // RabbitMQ shows messages only to their consumer.
+        // RabbitMQ shows messages only to their consumer, so lease the partition before peeking.
         if (isBroker) await expect.poll(() => left.lease({ group: 'default', partition: 0, ttlMs: 60_000 })).not.toBeNull()
         await expect.poll(async () => (await left.peek('default', 0, 10)).map(({ id }) => id)).toEqual(['2', '4'])
         if (!isBroker)
           expect((await queue.engine.declare({ name: 'later', partitions: 1, groups: ['g'], messagesMax: 1 })).isFirstFormat).toBe(false)
       } else {
-        // A schedule that is not known begins with its next time.
+        // A schedule without a stored record would skip its first due time. So this message arrives only if the release's record
+        // of the schedule is found.
         const later = { partition: 0, key: 's', id: 'due', headers: {}, body: '{}', publishedAt: 0, availableAt: null }
         await (await queue.engine.open('orders')).appendDue('yearly', Date.UTC(2200, 0), { ...later, partition: partitionOf('s', 3) })
         await expect.poll(() => mailed.map(({ id }) => id)).toContain('due')
@@ -195,7 +197,7 @@ describeOn(['postgres'], 'the queue tables of PostgreSQL', () => {
          where table_name like 'headrace_queue%' and column_name <> 'first_format_topics' order by 1`,
     )
 
-  // When this fails for a release, a table or function has changed since: add a step.
+  // If this test fails for a release, a table or function has changed since that release. Add a migration step for the change.
   it.each(releases)('of %s are those of a new queue once they are opened', async (release) => {
     const urls = [await storedPostgres(release), await newDatabase('postgres')] as const
     await closedAtEnd(postgresQueue({ url: urls[0] })).topics()

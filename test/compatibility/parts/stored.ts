@@ -1,4 +1,4 @@
-/** What the parts of a release have stored, in places of a test's own. */
+/** Loads the data that a release's queues, locks and other components stored. Each test gets its own copy of a file or database. */
 import { copyFileSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
@@ -12,7 +12,7 @@ const pathOf = (release: Release, name: string): string => join(import.meta.dirn
 
 export const storedJson = <T>(release: Release, name: string): T => JSON.parse(readFileSync(pathOf(release, name), 'utf8')) as T
 
-/** The path of a copy, with the write-ahead log if the release left one. */
+/** Copies a stored SQLite file to a temporary folder, with its write-ahead log if the release left one. Returns the path of the copy. */
 export function storedFile(release: Release, name: string): string {
   const folder = mkdtempSync(join(tmpdir(), 'headrace-stored-'))
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
@@ -22,14 +22,14 @@ export function storedFile(release: Release, name: string): string {
   return copy
 }
 
-/** The url of a new database with a dump in it. */
+/** Loads a stored dump into a new database, and returns the URL of that database. */
 export async function storedDatabase(release: Release, name: string, kind: 'postgres' | 'mariadb'): Promise<string> {
   const url = await newDatabase(kind)
   await runSql(url, readFileSync(pathOf(release, name), 'utf8'))
   return url
 }
 
-/** A group that is skipped where one of its servers is not installed. */
+/** Like `describe`, but skips the tests if one of the required servers is not installed. */
 export function describeOn(kinds: readonly (ServerKind | 'etcd')[], name: string, tests: () => void): void {
   const missing = kinds.map(serverMissing).find((why) => why !== null)
   describe.skipIf(missing !== undefined)(missing === undefined ? name : `${name} (${missing})`, tests)

@@ -20,10 +20,13 @@ const errorsOf = async (participant: Participant, asHome = false) =>
   (await participant.check(asHome)).filter(({ level }) => level === 'error')
 const epochsOf = (release: Release, epoch: number) => [{ deployment: deploymentOf(release), partition: 0, epoch }]
 
-/** A marker in MariaDB names its connection, before its time. */
+/**
+ * In MariaDB, a branch's marker row has a connection id just before its timestamp. Replaces the dumped id with the id
+ * of the current connection.
+ */
 const ofThisSession = (rows: string): string => rows.replace(/,\d+,'20/, ",connection_id(),'20")
 
-/** Each branch holds a lock on the table of epochs, too. */
+/** Recreates the prepared branches that the release left in doubt. Each branch also holds a lock on the epoch table. */
 async function prepareAgain(release: Release, urls: Record<'stock' | 'wallet', string>): Promise<InDoubt['transactions']> {
   const { transactions, branches } = storedJson<InDoubt>(release, 'transactions/in-doubt.json')
   const epochs = release === '0.1.0' ? 'headrace_partition' : 'headrace_epoch'

@@ -1,4 +1,7 @@
-/** The upgrades from releases, with copies of what they stored in rarer states, and beside other programs. */
+/**
+ * Tests upgrades from earlier releases in unusual conditions: the stored data is in a rare state, or other programs use
+ * the database concurrently.
+ */
 import { DatabaseSync } from '@photostructure/sqlite'
 import pg from 'pg'
 import { postgres, postgresLocks, postgresQueue } from '../../../src/entries/postgres.ts'
@@ -16,7 +19,10 @@ const release = '0.1.0'
 const storedPostgres = (part: string) => storedDatabase(release, part, 'postgres')
 const queueOn = (engine: QueueEngine) => closedAtEnd(createQueue({ engine }))
 
-/** A stored queue after statements, in which `$` stands before the name of a table. */
+/**
+ * Each function runs SQL statements on a copy of a stored queue, and then opens the queue. In the SQL, `$` stands for
+ * the engine's prefix of table names.
+ */
 const changed = {
   sqlite: async (sql: string) => {
     const file = storedFile(release, 'queues/queue.sqlite')
@@ -106,7 +112,7 @@ describe('the upgrade of a queue file', () => {
   })
 })
 
-/** Runs a statement in a transaction that stays open; answers the way to end it. */
+/** Runs a statement in a transaction that stays open. Returns a function that commits the transaction. */
 async function hold(url: string, sql: string): Promise<() => Promise<unknown>> {
   const client = new pg.Client(url)
   await client.connect()
@@ -145,7 +151,7 @@ describeOn(['postgres'], 'an upgrade in PostgreSQL', () => {
     const take = async (turn: number) =>
       (await older.query("select id from headrace_queue_take($1, '{-1}', 'default', $2, 0, 10, 1000, $3)", [n, epoch, turn])).rows
     await take(0)
-    // As when another member has left.
+    // Reset `taken`, to simulate that another consumer has left the group.
     await older.query('update headrace_queue_place set taken = 0')
     await older.query('begin; select from headrace_queue_message')
     await expect(queueOn(postgresQueue({ url, timeoutMs: 1_000 })).topics()).rejects.toMatchObject({ code: 'engine-timeout' })
@@ -216,7 +222,7 @@ describeOn(['postgres'], 'an upgrade in PostgreSQL', () => {
     'is not begun, and nothing is repeated, when the table %s of the user is missing',
     async (table) => {
       const url = await storedPostgres('transactions/stock.sql')
-      // A sequence counts also what is rolled back.
+      // Count the attempts with a sequence, because a rollback does not undo `nextval`.
       const count = `nextval('runs'); perform from ${table}`
       await runSql(
         url,

@@ -1,10 +1,13 @@
-/** A step that a database has taken never runs there again. So a change of that step would reach new databases only. */
+/**
+ * Checks that no migration step is ever changed. A database never reruns a step that it has applied, so a change to
+ * that step would reach only new databases.
+ */
 import { expect, it } from 'vitest'
 import { lastVersion, type Tables } from '../../../src/connections/migration-steps.ts'
 import { digestOf } from '../../../src/std/hash.ts'
 import { stored } from './subjects.ts'
 
-/** Add the line of a new step. Never change or remove a line. */
+/** The digest of each migration step's SQL. Add a line for each new step. Never change or remove a line. */
 const digests: Readonly<Record<string, string>> = {
   'mysql barrier 1': '59Y1yT9W2eST',
   'mysql fence 1': 'Mh-TeYxfFxnG',
@@ -45,7 +48,7 @@ const digests: Readonly<Record<string, string>> = {
   'sqlite sagas 1': 'zsFUWpZDI9yg',
 }
 
-/** Comments and layout may change. */
+/** The digest ignores SQL comments and whitespace, so they are allowed to change. */
 const digest = (sql: string): string => digestOf(sql.replace(/--.*/g, '').replace(/\s+/g, ' ').trim()).slice(0, 12)
 
 const subjects = Object.entries(stored).flatMap(([engine, files]) =>
@@ -61,7 +64,7 @@ function linesOf(name: string, tables: Tables): [string, string][] {
 
 it('no step has changed: a change of tables or functions is a new step at the end', () => {
   const today = Object.fromEntries(subjects.flatMap(([name, tables]) => linesOf(name, tables)))
-  // Functions of an earlier version are replaced by those of today.
+  // The current SQL functions replace those of earlier versions, so ignore the digests of the earlier functions.
   const expectedDigests = Object.entries(digests).filter(([line]) => line in today || !line.endsWith(', functions'))
   expect(today).toEqual(Object.fromEntries(expectedDigests))
 })
@@ -70,6 +73,6 @@ it.each(subjects)('the versions of %s begin at 1 and rise', (name, { steps }) =>
   const versions = steps.map(({ version }) => version)
   expect(versions[0]).toBe(1)
   expect(versions).toEqual([...new Set(versions)].sort((a, b) => a - b))
-  // The queue of the first release has version 2.
+  // Version 2 is reserved, because the queue tables of the first release have that version.
   if (name.endsWith(' queue')) expect(versions).not.toContain(2)
 })

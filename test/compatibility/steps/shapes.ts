@@ -1,4 +1,7 @@
-/** Columns, keys and indexes of all tables in a database, one line for each, which begins with the name of its table. */
+/**
+ * Lists the columns, keys and indexes of all tables in a database. Each is described by one line that begins with the
+ * name of its table.
+ */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { runSql } from '../dumps.ts'
 
@@ -7,7 +10,7 @@ select concat_ws(' ', table_name, column_name, data_type, character_maximum_leng
   from information_schema.columns where table_schema in ('public', 'headrace')
 union all select concat_ws(' ', tablename, 'index', indexdef) from pg_indexes where schemaname in ('public', 'headrace')`
 
-/** The dumps are of MariaDB, and MySQL has another default collation: only its kind counts. */
+/** Selects only the suffix of each collation name, because the dumps come from MariaDB, and MySQL has a different default collation. */
 const inMysql = `
 select concat_ws(' ', table_name, column_name, column_type, character_set_name, right(collation_name, 3), concat('null:', is_nullable), column_default, nullif(extra, '')) as line
   from information_schema.columns where table_schema = database()
@@ -23,7 +26,10 @@ union all select concat_ws(' ', t.name, 'index', iif(i.origin = 'c', i.name, i.o
 
 const linesIn = (rows: readonly unknown[]): string[] => rows.map((row) => (row as { line: string }).line).sort()
 
-/** The lines name no schema, so a table that exists in both schemas has each of its lines twice. */
+/**
+ * Returns one line for each column and index. Schema names are removed, so the lines of a table that exists in both
+ * `public` and `headrace` appear twice.
+ */
 export const shapeOnServer = async (url: string): Promise<string[]> =>
   linesIn(await runSql(url, url.startsWith('postgres') ? inPostgres : inMysql))
     .map((line) => line.replace(/\b(?:public|headrace)\./g, ''))

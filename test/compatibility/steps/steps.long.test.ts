@@ -1,4 +1,7 @@
-/** The tables of every subject, on every engine, as each release has left them: they become today's, and take a further step once. */
+/**
+ * Tests the migration steps of every component's tables, on every engine, starting from the tables of each release. The
+ * tables must be upgraded to the current schema, and an additional step must be applied exactly once.
+ */
 import { copyFileSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
@@ -21,9 +24,11 @@ import { shapeInFile, shapeOnServer } from './shapes.ts'
 import { type Engine, stored, storedIn, type Subjects } from './subjects.ts'
 
 /**
- * Lines in which the upgraded tables of 0.1.0 differ from new ones, for good. Its own tables on servers stay, since
- * prepared branches lock them, and nodes of 0.2.0 use them by their names. Headrace never uses the default of
- * `at` in SQLite. An upgraded queue has a column that tells which topics place their keys as before.
+ * Matches the permanent differences between tables that were upgraded from 0.1.0 and newly created tables:
+ * - Headrace's own tables on database servers stay as 0.1.0 created them, because prepared branches lock these tables
+ *   and 0.2.0 nodes access them by name.
+ * - In SQLite, the default of the column `at` differs, but Headrace never uses that default.
+ * - An upgraded queue has an extra column that records which topics still assign keys to partitions in the old way.
  */
 const ofFirstRelease: Readonly<Record<Engine, RegExp>> = {
   postgres: /^headrace_epoch (?:deployment|part|epoch|index) |^headrace_decision verdict |^headrace_queue_meta first_format_topics /,
@@ -42,10 +47,10 @@ function compared(shape: readonly string[], subjects: Subjects, engine: Engine, 
 }
 
 const further = 1_000
-/** In the tables of 0.1.0, headrace_epoch is a view or has another name. */
+/** Returns the last table that the steps create. Skips `headrace_epoch`, which is a view or has another name in a database from 0.1.0. */
 const lastTable = (tables: Tables): string => namesIn(tables).findLast((name) => name !== 'headrace_epoch') as string
 
-/** It fails when it runs a second time. */
+/** An additional migration step that adds a column. The step's SQL fails if it runs twice. */
 const furtherStep = (tables: Tables, then = ''): Step => ({
   version: further,
   sql: `alter table ${lastTable(tables)} add column further integer;${then}`,
@@ -71,7 +76,7 @@ const servers = {
   },
 } as const
 
-/** A URL whose search path is the schema that has these tables, because most steps name no schema. */
+/** Returns a URL whose search path is the schema that contains these tables, because most migration steps do not name a schema. */
 async function inSchemaOf(tables: Tables, url: string): Promise<string> {
   const [row] = await runSql(url, `select schemaname from pg_tables where tablename = '${bare(lastTable(tables))}'`)
   const scoped = new URL(url)
@@ -101,7 +106,8 @@ for (const engine of ['postgres', 'mysql'] as const) {
           for (const tables of all) await run(tables, script(tables))
           expect(compared(await shapeOnServer(url), subjects, engine, release)).toEqual(compared(fresh, subjects, engine, release))
 
-          // Each subject is cut off in the tables of one release, and has two starts at one moment in all.
+          // An interrupted migration is tested only on the tables of 0.1.0. Two concurrent migrations are tested on the tables of
+          // every release.
           for (const tables of release === '0.1.0' ? all : []) {
             await expect(run(tables, cutOff(tables))).rejects.toThrow(/terminat|killed|lost|interrupted/i)
             expect(await versionOf(tables)).toBe(tables.steps.at(-1)?.version)
@@ -137,7 +143,7 @@ function copyOf(release: Release, files: readonly string[]): string[] {
 
 const setUpTables = (database: DatabaseSyncInstance, tables: Tables, where: string): void => setUpFile(database, stepsSetUp(tables, where))
 
-/** For the rest of the test, as if this Headrace were a later one. */
+/** Appends a migration step for the rest of the test, to simulate a later version of Headrace. */
 function addStep(tables: Tables): void {
   const steps = tables.steps as Step[]
   steps.push(furtherStep(tables))
@@ -145,7 +151,8 @@ function addStep(tables: Tables): void {
 }
 
 describe('the tables in sqlite', () => {
-  // 0.1.0 has a journal in the place of home: `apps/journal.test.ts`.
+  // Skip the app files of 0.1.0, which has a journal instead of a home database. `test/compatibility/apps/journal.long.test.ts`
+  // covers the journal.
   const files = releases.flatMap((release) =>
     Object.entries(stored.sqlite).flatMap(([file, subjects]) =>
       release === '0.1.0' && file.startsWith('apps') ? [] : [[release, file, subjects] as const],
@@ -162,7 +169,7 @@ describe('the tables in sqlite', () => {
     for (const tables of Object.values(subjects)) {
       expect(() => setUpTables(one, withStep(tables, 'select cut_off;'), file)).toThrow('cut_off')
       expect([lacksSteps(one, tables, file), hasStep(shapeInFile(one), tables)]).toEqual([false, false])
-      // Both have seen that the step is missing, and one gets the lock first.
+      // Both connections see that the step is missing. One connection gets the lock first, and the other must not repeat the step.
       expect(lacksSteps(other, withStep(tables), file)).toBe(true)
       setUpTables(one, withStep(tables), file)
       other.exec('begin immediate')

@@ -1,4 +1,7 @@
-/** All tables that Headrace owns, by engine and subject, and the file in the folder of a release that has them. */
+/**
+ * Lists all tables that Headrace owns, by engine, by the file in a release's folder that contains them, and by subject
+ * (a component such as the queue or the locks).
+ */
 import type { Tables, TablesByEngine } from '../../../src/connections/migration-steps.ts'
 import { systemTablesIn as ownInMysql } from '../../../src/databases/mysql/system-tables/tables.ts'
 import { systemTables as ownInPostgres } from '../../../src/databases/postgres/system-tables/tables.ts'
@@ -14,7 +17,7 @@ import { barrierTables, sagaTables } from '../../../src/connections/user-tables/
 
 export type Engine = keyof TablesByEngine
 
-/** By the name of the subject. */
+/** Table definitions by the name of their component, such as `inbox` or `sagas`. */
 export type Subjects = Readonly<Record<string, Tables>>
 
 const boxes = (engine: Engine): Subjects => ({ inbox: inboxTables[engine], outbox: outboxTables[engine] })

@@ -1,4 +1,4 @@
-/** The version that tables have on record is true, and tables of a newer version are left alone. */
+/** Checks that the recorded schema version matches the actual tables, and that Headrace does not modify tables of a newer version. */
 import { spawnSync } from 'node:child_process'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { createConnection } from 'mysql2/promise'

@@ -1,21 +1,21 @@
 /**
- * Compares a released type with today's, as a program of a user feels it.
+ * Compares a released type with the current type, and reports the changes that would break a user's program.
  *
- * Assignability alone would not do: it lets an option vanish, takes the
- * arguments of methods both ways, and tells two copies of a class with private
- * members apart. So both types are walked side by side, with the way in which
- * values flow:
+ * An assignability check is not enough. It misses a removed option, treats method parameters as bivariant, and rejects
+ * two copies of a class that has private members. So both types are traversed together, while tracking the flow, which
+ * is the direction in which values are passed:
  *
- *   out   the user gets the value: it may gain members and become narrower
- *   in    the user gives the value: it may gain optional members and become wider
+ *   out   the user receives the value: it may gain members and become narrower
+ *   in    the user provides the value: it may gain optional members and become wider
  *
- * Arguments flow against their function. No member may vanish, either way.
- * Two kinds of additions pass though a compiler could mind them: a further name
- * in a union of names (an error code, a state), and a further member of a
- * handle, an object with methods that the package makes and takes back.
+ * The arguments of a function have the opposite flow to the function. No member may be removed, in either flow. Two
+ * kinds of additions are allowed, although a compiler could reject them:
+ * - A new name in a union of string literals, such as an error code or a state.
+ * - A new member of a handle. A handle is an object with methods that the package creates and later accepts as an
+ *   argument.
  *
- * A break is named once, after the nearest declaration of the release. Where
- * "type A.b: has changed within" is excused, that stands for all breaks behind A.b.
+ * Each breaking change is reported once, under the name of the nearest declaration in the release. The exception "type
+ * A.b: has changed within" covers all breaking changes that are reached through A.b.
  */
 import ts from 'typescript'
 import { isForeign, isPrivate } from './declarations.ts'
@@ -23,7 +23,10 @@ import { isForeign, isPrivate } from './declarations.ts'
 export type Flow = 'in' | 'out'
 
 const oppositeFlow = (flow: Flow): Flow => (flow === 'in' ? 'out' : 'in')
-/** A generic type can unfold for ever; deeper in itself than this it shows nothing new. */
+/**
+ * The maximum number of times that a type is expanded inside itself. A generic type can expand forever, and deeper
+ * levels reveal no new differences.
+ */
 const unfoldingsMax = 3
 const textLengthMax = 80
 
@@ -41,9 +44,9 @@ const membersOf = (type: ts.Type): readonly ts.Type[] => (type.isUnion() ? type.
 const shortest = (lists: readonly string[][]): string[] => lists.reduce((best, each) => (each.length < best.length ? each : best))
 
 export class Comparison {
-  /** The ways in which each declaration of the release was met. */
+  /** For each declaration of the release, the directions in which its values are passed: `out` to the user, or `in` from the user. */
   readonly flows = new Map<ts.Symbol, Set<Flow>>()
-  /** For each type of the release that a function returns: what that function returns today. */
+  /** Maps each type that a function of the release returns to the types that such functions return in the current code. */
   readonly #made = new Map<ts.Symbol, Set<ts.Type>>()
   readonly #checker: ts.TypeChecker
   readonly #before: Comparison | null
@@ -54,7 +57,10 @@ export class Comparison {
   readonly #known = new Map<ts.Type, Map<ts.Type, Map<string, string[]>>>()
   readonly #path: ts.Symbol[] = []
 
-  /** `declared` is all that the release declares. `before` has walked the same types, and knows the handles. */
+  /**
+   * `declared` lists all declarations of the release. `before` is an earlier pass over the same types. That pass found
+   * the handles, which are objects that the package creates and later accepts as arguments.
+   */
   constructor(checker: ts.TypeChecker, declared: readonly ts.Symbol[], excused: readonly string[], before: Comparison | null) {
     this.#excused = excused
     this.#checker = checker
@@ -62,12 +68,12 @@ export class Comparison {
     this.#declared = new Set(declared)
     for (const symbol of declared.filter(({ flags }) => flags & SymbolFlags.TypeAlias)) {
       const type = checker.getDeclaredTypeOfSymbol(symbol)
-      // `keyof` makes a union that does not know its alias.
+      // Record the alias of each union, because a union that results from `keyof` has no `aliasSymbol`.
       if (type.isUnion() && !(type.flags & TypeFlags.Boolean)) this.#aliases.set(type, symbol)
     }
   }
 
-  /** Two types that a user can name, with their type parameters. */
+  /** Compares two types that a user can refer to by name, including their type parameters. */
   ofDeclared(old: ts.Symbol, now: ts.Symbol, flow: Flow): string[] {
     const [olds = [], nows = []] = [old, now].map((symbol) =>
       ts
@@ -85,7 +91,7 @@ export class Comparison {
   }
 
   of(old: ts.Type, now: ts.Type, flow: Flow, place: string): string[] {
-    // `NoInfer` and the like only guide the compiler.
+    // Unwrap `NoInfer` and similar types, because they only guide the compiler's inference.
     if ((old.flags | now.flags) & TypeFlags.Substitution) return this.of(plain(old), plain(now), flow, place)
     const symbol = this.#declarationOf(old)
     if (symbol !== undefined) this.flows.set(symbol, (this.flows.get(symbol) ?? new Set<Flow>()).add(flow))
@@ -95,7 +101,8 @@ export class Comparison {
     if (symbol === undefined) return this.#compareMemoized(old, now, flow, place)
     if (this.#path.filter((each) => each === symbol).length >= unfoldingsMax) return []
     this.#path.push(symbol)
-    // Where the sort of the value has changed, the fault is with the place that names the type.
+    // If the kind of value has changed, for example from an object to an array, report the change where the type is used, and not
+    // at its declaration.
     const sorts = membersOf(old).map((type) => this.#sortOf(type))
     const isSameSort = membersOf(now).every((type) => sorts.includes(this.#sortOf(type)))
     const found = this.#compareMemoized(old, now, flow, isSameSort ? symbol.name : place)
@@ -113,7 +120,10 @@ export class Comparison {
     return [type.aliasSymbol, this.#aliases.get(type), type.getSymbol()].find((each) => each !== undefined && this.#declared.has(each))
   }
 
-  /** A pair that is met again within itself fits there. */
+  /**
+   * Compares two types and caches the result. If the same pair occurs again inside its own comparison, the inner pair
+   * counts as compatible.
+   */
   #compareMemoized(old: ts.Type, now: ts.Type, flow: Flow, place: string): string[] {
     const byNow = this.#known.get(old) ?? new Map<ts.Type, Map<string, string[]>>()
     const byPlace = byNow.get(now) ?? new Map<string, string[]>()
@@ -130,14 +140,15 @@ export class Comparison {
         ? []
         : this.#changed(old, now, place)
     if (old.isUnion() || now.isUnion()) return this.#unions(old, now, flow, place)
-    // What became generic takes all that its constraint allows, and gives an old program its default.
+    // The old type has become a type parameter. As an input, the parameter accepts everything that its constraint allows. As an
+    // output, an existing program receives the parameter's default type.
     if (isParameter(now))
       return this.of(old, (flow === 'out' ? now.getDefault() : undefined) ?? now.getConstraint() ?? checker.getUnknownType(), flow, place)
     if (isParameter(old) && flow === 'in') return this.of(old.getConstraint() ?? checker.getUnknownType(), now, flow, place)
     const [olds, nows] = [this.#operands(old), this.#operands(now)]
     if (olds !== null && nows !== null && old.flags === now.flags && olds.length === nows.length)
       return olds.flatMap((each, at) => this.of(each, nows[at] as ts.Type, flow, place))
-    // A value that the user gets may gain members, and so may become an intersection of the old type with others.
+    // A value that the user receives may gain members, so its type may become an intersection of the old type with other types.
     const matchingPart =
       flow === 'out' && nows !== null && now.isIntersection() ? now.types.find(({ flags }) => flags === old.flags) : undefined
     if (matchingPart !== undefined) return this.of(old, matchingPart, flow, place)
@@ -155,7 +166,10 @@ export class Comparison {
     return flow === 'in' && this.#isHandle(old, now) ? [] : this.#objects(old, now, flow, place)
   }
 
-  /** The parts of a type that is computed from a type parameter, and has no members yet. Null for any other. */
+  /**
+   * Returns the operands of a type that is computed from a type parameter and has no members yet, such as `T[K]`.
+   * Returns null for any other type.
+   */
   #operands(type: ts.Type): readonly ts.Type[] | null {
     const at = (...nodes: (ts.TypeNode | undefined)[]): ts.Type[] =>
       nodes.flatMap((node) => (node ? this.#checker.getTypeFromTypeNode(node) : []))
@@ -177,7 +191,10 @@ export class Comparison {
     return isForeign(node) ? (type.aliasTypeArguments ?? []) : at(node.typeParameter.constraint, node.nameType, node.type)
   }
 
-  /** Each kind of value that is given needs a kind that takes it. */
+  /**
+   * Compares union types. Each member of the union that provides the value must be accepted by some member of the union
+   * that receives the value.
+   */
   #unions(old: ts.Type, now: ts.Type, flow: Flow, place: string): string[] {
     const [oldRest, nowRest] = [old, now].map((type) => this.#checker.getNonNullableType(type)) as [ts.Type, ts.Type]
     const [sources, targets] = flow === 'out' ? [membersOf(now), membersOf(old)] : [membersOf(old), membersOf(now)]
@@ -194,7 +211,8 @@ export class Comparison {
       const breaksWith = (other: ts.Type): string[] =>
         flow === 'out' ? this.of(other, type, flow, place) : this.of(type, other, flow, place)
       const hasSameName = (other: ts.Type): boolean => other.getSymbol()?.name === type.getSymbol()?.name
-      // First, since a try with a stranger would note flows within it that no value takes.
+      // Compare members with the same name first. A comparison with an unrelated member would record directions in `flows` in
+      // which no value is really passed.
       if (targets.some((other) => hasSameName(other) && breaksWith(other).length === 0)) return []
       const candidates = targets.map((other) => ({ other, breaks: breaksWith(other) }))
       if (candidates.some(({ breaks }) => breaks.length === 0)) return []
@@ -203,11 +221,14 @@ export class Comparison {
       const sameNamed = similar.filter(({ other }) => hasSameName(other))
       return similar.length === 0 ? mismatch(type) : shortest((sameNamed.length > 0 ? sameNamed : similar).map(({ breaks }) => breaks))
     })
-    // A program that compares with a name that is gone no longer compiles.
+    // Report removed string literals, because a program that compares a value with a removed literal no longer compiles.
     return [...found, ...lost.map((name) => `type ${place}: no longer has ${this.#text(name)}`)]
   }
 
-  /** Whether two members of unions are meant as the same: objects of one sort that no tag tells apart. */
+  /**
+   * Returns true if two union members represent the same variant: they are objects of the same kind, and no literal
+   * property distinguishes them.
+   */
   #areSimilar(one: ts.Type, other: ts.Type): boolean {
     const checker = this.#checker
     if (!isObject(one) || this.#sortOf(one) !== this.#sortOf(other)) return false
@@ -231,7 +252,7 @@ export class Comparison {
     for (const [name, was] of olds) {
       const is = nows.get(name)
       const owner = was.declarations?.[0]?.parent
-      // An inherited member is named once, where it is declared.
+      // Report a change to an inherited member only once, under the type that declares the member.
       const isDeclared = owner !== undefined && (ts.isInterfaceDeclaration(owner) || ts.isClassDeclaration(owner)) && !isForeign(owner)
       const member = `${isDeclared && old.isClassOrInterface() ? owner.name?.text : place}.${name}`
       const type = is === undefined ? now.getStringIndexType() : checker.getTypeOfSymbol(is)
@@ -265,7 +286,10 @@ export class Comparison {
     return found
   }
 
-  /** Public members. The key of one that a symbol names has a number, which differs from copy to copy. */
+  /**
+   * Returns the public members by name. For a member whose key is a symbol, the compiler's name includes a number that
+   * differs between copies of the type, so that number is removed.
+   */
   #properties(type: ts.Type): Map<string, ts.Symbol> {
     const open = type.getProperties().filter((each) => each.name !== 'prototype' && each.declarations?.some(isPrivate) !== true)
     return new Map(open.map((each) => [each.name.replace(/^__@([^$]+)(?:\$\d+)?@\d+$/, '[$1]'), each]))
@@ -274,7 +298,7 @@ export class Comparison {
   #overload(old: ts.Signature, nows: readonly ts.Signature[], overloads: number, flow: Flow, place: string): string[] {
     const isOwn = (found: string): boolean => found.startsWith(`type ${place}(`) || found.startsWith(`type ${place}<`)
     const candidates = nows.map((now) => this.#signatures(old, now, flow, place))
-    // Breaks within the types that it names do not make it another overload.
+    // A signature still counts as the same overload if its only breaking changes are inside the named types that it refers to.
     const same = candidates.filter((found) => !found.some(isOwn))
     if (same.length > 0 || overloads === 1) return shortest(same.length > 0 ? same : candidates)
     const parameters = old.parameters.map((each) => `${each.name}: ${this.#text(this.#checker.getTypeOfSymbol(each))}`)
@@ -296,7 +320,7 @@ export class Comparison {
         const typeOf = (signature: ts.Signature, symbol: ts.Symbol): ts.Type =>
           isRest(was) === isRest(is) ? checker.getTypeOfSymbol(symbol) : signature.getTypeParameterAtPosition(at)
         const currentType = plain(typeOf(now, is))
-        // A function of the user knows a new type parameter by its constraint: the default is for those who call.
+        // A function that the user implements sees a new type parameter as its constraint. The parameter's default applies only to callers.
         const isNew = flow === 'in' && now.typeParameters?.slice(old.typeParameters?.length ?? 0).includes(currentType) === true
         const seen = isNew ? (currentType.getConstraint() ?? checker.getUnknownType()) : currentType
         found.push(...this.of(typeOf(old, was), seen, oppositeFlow(flow), argument))
@@ -308,7 +332,8 @@ export class Comparison {
     if (flow === 'out' && symbol !== undefined) this.#made.set(symbol, (this.#made.get(symbol) ?? new Set<ts.Type>()).add(isAwaited))
     if (checker.getTypePredicateOfSignature(old) && !checker.getTypePredicateOfSignature(now) && flow === 'out')
       found.push(`type ${place}(): no longer narrows its argument`)
-    // Nobody reads a result that was void, if it is awaited as before.
+    // Skip the return type if the receiver expects void, because the result is never read. This holds only if both versions are
+    // asynchronous, or both are synchronous.
     const isUnread = (flow === 'out' ? wasAwaited : isAwaited).flags & TypeFlags.Void && (was === wasAwaited) === (is === isAwaited)
     return isUnread ? found : [...found, ...this.of(was, is, flow, `${place}()`)]
   }

@@ -1,11 +1,11 @@
 /**
- * The types of a built package as one text: the declarations that its entries
- * reach, without comments and private members, and what each entry exports.
+ * Prints the types of a built package as a single text. The text lists the exports of each entry point, and all
+ * declarations that are reachable from the entry points, without comments and private members.
  *
  *   declare module 'released' { interface Lock { … } function createLocks(…): Locks }
  *   declare module 'released:headrace/lock' { export { createLocks, type Lock } from 'released' }
  *
- * The text is TypeScript, so the compiler that reads today's types reads it too.
+ * The text is valid TypeScript, so one compiler can read both the text and the current types.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -15,7 +15,7 @@ export const entryPrefix = 'released:'
 
 type Target = string | { readonly default?: string }
 
-/** The file of types of each entry, by the name under which users import the entry. */
+/** Returns the `.d.ts` file of each entry point, keyed by the name that users import. */
 export function entriesOf(folder: string): Map<string, string> {
   const { name, exports } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as {
     name: string
@@ -36,10 +36,10 @@ const options: ts.CompilerOptions = {
   noEmit: true,
 }
 
-/** Files of packages are parsed once: that is most of the time. */
+/** Caches the parsed files from `node_modules`, because parsing them takes most of the time. */
 const parsed = new Map<string, ts.SourceFile | undefined>()
 
-/** The entries of a package and, beside them, a file that is only in memory. */
+/** Creates a TypeScript program from the entry points of a package, and optionally one more file that exists only in memory. */
 export function programOf(folder: string, virtualFile: { readonly name: string; readonly text: string } | null = null): ts.Program {
   const host = ts.createCompilerHost(options)
   const read = host.getSourceFile
@@ -63,7 +63,7 @@ export function moduleOf(program: ts.Program, file: string): ts.Symbol | undefin
 export const resolved = (checker: ts.TypeChecker, symbol: ts.Symbol): ts.Symbol =>
   symbol.flags & ts.SymbolFlags.Alias ? checker.getAliasedSymbol(symbol) : symbol
 
-/** Whether a program can use the export at run time: `export type { AClass }` is no value. */
+/** Returns true if a program can use the export at run time. For example, `export type { AClass }` exports no value. */
 export const isValueOf = (checker: ts.TypeChecker, module: ts.Symbol, name: string): boolean =>
   checker.getPropertiesOfType(checker.getTypeOfSymbol(module)).some((each) => each.name === name)
 
@@ -82,7 +82,10 @@ export function declarationsOf(folder: string): string {
   const names = new Map<ts.Symbol, string>()
   const imports = new Set<string>()
 
-  /** Files have names of their own, and here they share one scope with each other and with the globals. */
+  /**
+   * Returns a unique name for a symbol. Each source file has its own scope, but in the printed text all declarations
+   * share one scope with the globals.
+   */
   function nameOf(symbol: ts.Symbol): string {
     const isTaken = (name: string): boolean =>
       [...names.values()].includes(name) || checker.resolveName(name, undefined, ts.SymbolFlags.All, false) !== undefined
@@ -113,7 +116,10 @@ export function declarationsOf(folder: string): string {
     return name
   }
 
-  /** Whether the name comes from `import * as` of a file of the package. The record has no files, so it drops this qualifier. */
+  /**
+   * Returns true if the name comes from an `import * as` of one of the package's own files. The printed text has no
+   * separate files, so such a qualifier is dropped.
+   */
   function isOwnModule(name: ts.Node): boolean {
     const symbol = checker.getSymbolAtLocation(name)
     const declaration = symbol && resolved(checker, symbol).declarations?.[0]
@@ -127,7 +133,7 @@ export function declarationsOf(folder: string): string {
     if (ts.isQualifiedName(node) && isOwnModule(node.left)) return visit(node.right)
     if (ts.isPropertyAccessExpression(node) && isOwnModule(node.expression)) return visit(node.name)
     if (node.kind === ts.SyntaxKind.ExportKeyword || node.kind === ts.SyntaxKind.DeclareKeyword) return undefined
-    // A private constructor stays: without it the class would get a public one.
+    // Drop private members, but keep a private constructor. Without it, the class would get an implicit public constructor.
     if (ts.isClassElement(node) && !ts.isConstructorDeclaration(node) && isPrivate(node)) return undefined
     const copy = ts.visitEachChild(node, visit, undefined)
     if (!ts.isImportTypeNode(copy) || copy.qualifier === undefined || !copy.argument.getText().includes('./')) return copy
@@ -136,7 +142,10 @@ export function declarationsOf(folder: string): string {
       : factory.createTypeReferenceNode(copy.qualifier, copy.typeArguments)
   }
 
-  /** The other package whose type an entry exports, or undefined for an export of this package. */
+  /**
+   * Returns the name of the package from which an entry point re-exports this type, or undefined if the export is
+   * declared in this package.
+   */
   function packageOf(symbol: ts.Symbol): string | undefined {
     const from = ts.findAncestor(symbol.declarations?.[0], ts.isExportDeclaration)?.moduleSpecifier as ts.StringLiteral | undefined
     if (from !== undefined && !from.text.startsWith('.')) return from.text
@@ -164,7 +173,7 @@ export function declarationsOf(folder: string): string {
     ])
   })
   const declarations = new Map<string, string[]>()
-  // Printing a declaration adds those that it names to the map, and the loop comes to them.
+  // Printing a declaration adds the declarations that it refers to to `names`, so this loop visits them too.
   for (const [symbol, name] of names) {
     const own = (symbol.declarations ?? []).filter((node) => !isForeign(node) && !ts.findAncestor(node, ts.isImportDeclaration))
     const printed = own.map((node) => printer.printNode(ts.EmitHint.Unspecified, visit(statementOf(node)) as ts.Node, node.getSourceFile()))

@@ -1,15 +1,16 @@
 /**
- * The breaks that were made on purpose: `<release>/surface/exceptions.txt`.
+ * Reads the list of intentional breaking changes, `<release>/surface/exceptions.txt`. The format is:
  *
  *   # The reason, in one line or more.
  *   flag --tenant of headrace load: is missing
  *   export {planCommit, Plan} of headrace/transaction: is missing
  *   export * of headrace/testing: is missing
  *
- * An empty line ends what a reason covers. Each name in braces is an exception of its own; `*` is any text.
+ * A reason applies to all exceptions up to the next empty line. Each name in braces is a separate exception. `*`
+ * matches any text.
  */
 
-/** Throws for an exception without a reason. */
+/** Parses the list of allowed breaking changes. Throws if an entry has no reason above it. */
 export function exceptionsIn(text: string): string[] {
   return text.split(/\n{2,}/).flatMap((block) => {
     const lines = block.split('\n').filter((line) => line !== '')
@@ -25,7 +26,10 @@ function expandBraces(line: string): string[] {
     : names.split(/, */).flatMap((name) => expandBraces(line.replace(braces, name)))
 }
 
-/** What fails the check: breaks that are not excused, and exceptions that excuse nothing. */
+/**
+ * Returns the failures of the compatibility check: breaking changes that no exception allows, and exceptions that match
+ * no breaking change.
+ */
 export function complaints(release: string, breaks: readonly string[], exceptions: readonly string[]): string[] {
   const patterns = exceptions.map((line) => new RegExp(`^${line.replace(/[.+?^${}()|[\]\\]/g, '\\$&').replaceAll('*', '.*')}$`))
   return [

@@ -1,4 +1,7 @@
-/** Breaks are planted in what a release has recorded, and each is named; exceptions excuse no more than they say. */
+/**
+ * Injects breaking changes into the recorded public interface of a release, and checks that each change is reported.
+ * Also checks that an exception allows only the changes that it lists.
+ */
 import { describe, expect, test } from 'vitest'
 import { complaints, exceptionsIn } from './exceptions.ts'
 import { factBreaks, type Facts, factsIn, factsText } from './facts.ts'

@@ -1,5 +1,6 @@
 /**
- * What a build offers beside its types: commands, flags, routes, options, errors, metrics, tables. One line a thing:
+ * Collects and compares facts, which describe the public interface of a build apart from its types: commands, flags,
+ * routes, options, errors, metrics and tables. Each item is recorded on one line:
  *
  *   flag --port of headrace start: {"value":"needed","min":0,"max":65535}
  */
@@ -13,7 +14,10 @@ export type Facts = Readonly<Record<string, Readonly<Record<string, unknown>>>>
 
 const probeMsMax = 150_000
 
-/** With the urls of two empty databases, PostgreSQL and MySQL, the tables on servers; without them all else. */
+/**
+ * Inspects the public interface of the build in `folder`. Given the URLs of an empty PostgreSQL database and an empty
+ * MySQL database, returns only the tables that the build creates there. Without URLs, returns everything else.
+ */
 export async function factsOf(folder: string, ...urls: [] | [string, string]): Promise<Facts> {
   const cwd = mkdtempSync(join(tmpdir(), 'headrace-surface-'))
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('HEADRACE_')))
@@ -40,22 +44,29 @@ export const factsIn = (text: string): Facts =>
 const difference = (some: unknown, others: unknown): string[] =>
   ((some ?? []) as string[]).filter((each) => !((others ?? []) as string[]).includes(each))
 
-/** How one property of a thing has become worse for its users. */
+/**
+ * Returns the changes to one property, such as a flag's maximum, that could break users. Returns an empty list if the
+ * property is still compatible.
+ */
 function losses(property: string, was: unknown, is: unknown): string[] {
   const changed = [`${property} was ${JSON.stringify(was) ?? 'none'}, is ${JSON.stringify(is) ?? 'none'}`]
   if (property === 'needs') return difference(is, was).map((each) => `needs ${each} now`)
-  // A bound that is not there allows everything.
+  // A missing minimum or maximum allows any value.
   if (/^(?:min|.+Min)$/.test(property)) return Number(is ?? -Infinity) > Number(was ?? -Infinity) ? changed : []
   if (/^(?:max|.+Max)$/.test(property)) return Number(is ?? Infinity) < Number(was ?? Infinity) ? changed : []
   if (property === 'choices' && (was === undefined || is === undefined)) return is === undefined ? [] : changed
   if (property === 'value' && is === 'optional') return []
-  // An old name of an option has the default of the new one.
+  // A new property is compatible. So is a missing numeric default, because the old name of a renamed option uses the default of
+  // the new name.
   if (was === undefined || (property === 'default' && is === undefined && typeof was === 'number')) return []
   if (property !== 'default' && Array.isArray(was)) return difference(was, is).map((each) => `${property} lack ${each}`)
   return isDeepStrictEqual(was, is) ? [] : changed
 }
 
-/** One sentence for each break, which begins with the name of the thing. What belongs to a missing command is not named again. */
+/**
+ * Returns one message per breaking change, starting with the name of the affected item. The flags and arguments of a
+ * removed command are not reported separately.
+ */
 export function factBreaks(released: Facts, today: Facts): string[] {
   return Object.entries(released).flatMap(([subject, was]) => {
     const is = today[subject]

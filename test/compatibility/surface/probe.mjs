@@ -1,9 +1,16 @@
 /**
- * `node probe.mjs <folder of a build> [url of PostgreSQL] [url of MySQL]`, in an empty folder: writes what that build
- * offers beside its types into facts.json: { "flag start --port": { value: "needed", min: 0, max: 65535 }, … }.
+ * Inspects the public interface of a build, apart from its types, and writes the result to `facts.json`. Run it in an
+ * empty folder:
  *
- * It must work on every release, so it knows the entries and the command line, and no other file of the package.
- * It asks as a user would, and listens where commander, Fastify and prom-client are told what there is.
+ *   node probe.mjs <folder of a build> [url of PostgreSQL] [url of MySQL]
+ *
+ * The result looks like this:
+ *
+ *   { "flag --port of headrace start": { value: "needed", min: 0, max: 65535 }, … }
+ *
+ * This script must work with every release, so it relies only on the package's entry points and its command line. It
+ * calls the package as a user would, and intercepts the commands, routes and metrics that are registered with
+ * commander, Fastify and prom-client.
  */
 import { execFileSync } from 'node:child_process'
 import { subscribe } from 'node:diagnostics_channel'
@@ -79,7 +86,10 @@ async function addCommand(command, path) {
   for (const each of command.commands) await addCommand(each, [...path, command.name()])
 }
 
-/** Every number that can be set has a flag of `start`, so the flags are the names to ask for. */
+/**
+ * Records the numeric options of the app, the server and the plugin. Every numeric option has a flag of
+ * `headrace start`, so the flags supply the option names to test.
+ */
 async function addOptions(names) {
   const app = defineApp(definition())
   const takers = {
@@ -110,7 +120,10 @@ async function addOptions(names) {
   }
 }
 
-/** The variables that the code names, beside those of options. */
+/**
+ * Records the environment variables that appear literally in the built code, in addition to the variables that are
+ * derived from option names.
+ */
 function addVariables() {
   for (const file of readdirSync(join(folder, 'dist'), { recursive: true }).filter((name) => name.endsWith('.js'))) {
     const code = readFileSync(join(folder, 'dist', file), 'utf8')
@@ -118,14 +131,14 @@ function addVariables() {
   }
 }
 
-/** Notes the routes of the servers that are made from now on, under this name. */
+/** The label under which the routes of newly created Fastify servers are recorded. While this is null, no routes are recorded. */
 let routesOf = null
 let lastServer = null
 subscribe('fastify.initialization', ({ fastify: server }) => {
   const owner = routesOf
   if (owner === null) return
   lastServer = server
-  // The methods that a path does not have share one route, which refuses them.
+  // Skip routes with a list of methods. Such a route exists only to refuse the HTTP methods that its path does not support.
   server.addHook('onRoute', ({ method, url }) => {
     if (typeof method === 'string') facts[`route ${method} ${url.replace(/:\w+/g, '{}')} of ${owner}`] = {}
   })
@@ -146,7 +159,7 @@ async function addMetrics() {
   const labels = new Map()
   const { registerMetric } = Registry.prototype
   Registry.prototype.registerMetric = function (metric) {
-    // A scrape registers them again to add those of processes up, and then they have no names of labels.
+    // Keep only the first registration. A scrape registers each metric again, without label names, to sum the values of all processes.
     if (!labels.has(metric.name)) labels.set(metric.name, metric.labelNames)
     return registerMetric.call(this, metric)
   }
@@ -159,14 +172,14 @@ async function addMetrics() {
 function sendRequest(url, request) {
   const [method, path] = request.split(' ')
   const command = { headers: { 'content-type': 'application/json', 'idempotency-key': 'first' }, body: '{"id":"a"}' }
-  // A build that guards its admin routes by a key has written it here.
+  // If the build protects its admin routes with a key, it has written the key to this file.
   const keyFile = join(process.env.XDG_STATE_HOME, 'headrace', `admin-${new URL(url).port}.key`)
   const headers =
     path.startsWith('/admin/') && existsSync(keyFile) ? { authorization: `Bearer ${readFileSync(keyFile, 'utf8').trim()}` } : {}
   return fetch(url + path, { method, ...(method === 'POST' ? command : { headers }), signal: AbortSignal.timeout(waitMsMax) })
 }
 
-/** The routes of `headrace start`, the parameters that it describes, and the fields of its answers. */
+/** Records the routes of `headrace start`, the parameters in its OpenAPI document, and the fields of its responses. */
 async function addNode(start) {
   routesOf = 'headrace start'
   void start(['start', 'app.mjs', '--port', '0', '--data', 'started', '--log-level', 'error'])
@@ -224,7 +237,7 @@ function addSqliteTables() {
   file.close()
 }
 
-/** The database has been migrated, and an app has run on it. */
+/** Migrates the database, starts and stops an app on it, and then records the columns of Headrace's tables. */
 async function addServerTables(engine, entry, url, columnsIn) {
   writeFileSync(
     `${entry}.mjs`,
@@ -269,5 +282,5 @@ if (postgresUrl === undefined) {
   })
 }
 writeFileSync('facts.json', JSON.stringify(facts))
-// The node stops as on any signal, with its processes.
+// Send SIGTERM to this process, so that the node shuts down normally and stops its child processes.
 if (postgresUrl === undefined) process.kill(process.pid, 'SIGTERM')

@@ -1,9 +1,9 @@
 /**
- * Records the surface of a release, once:
+ * Records the public interface of a release. Run this script once per release:
  *
  *   npx headrace run test/compatibility/surface/record.ts <release>
  *
- * The release must be in `releases.ts`, and PostgreSQL and MariaDB must be installed.
+ * The release must be listed in `releases.ts`, and PostgreSQL and MariaDB must be installed.
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,4 +1,4 @@
-/** The files that `record.ts` has written for a release. */
+/** Reads the files in which `record.ts` recorded the public interface of a release. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Release } from '../releases.ts'

@@ -1,4 +1,4 @@
-/** Breaks of each kind are planted in a made-up package, and the comparison names them; harmless changes pass. */
+/** Tests the type comparison on a small fake package. Each kind of breaking change must be reported, and compatible changes must pass. */
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -16,7 +16,7 @@ function build(files: Readonly<Record<string, string>>, entries = ['index']): vo
   for (const [name, text] of Object.entries(files)) writeFileSync(join(folder, `dist/${name}.d.ts`), text)
 }
 
-/** What is named when the first text of `released` is replaced by the second. */
+/** Replaces `before` with `after` in the declarations `released`, and returns the breaking changes that are reported. */
 function planted(released: string, before: string, after: string, excused: readonly string[] = []): string[] {
   expect(released).toContain(before)
   build({ index: released })

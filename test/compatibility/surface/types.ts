@@ -1,15 +1,18 @@
-/** What a program that compiled against recorded declarations would miss in a built package. */
+/** Finds the type changes in a built package that would break a program written against the recorded declarations of a release. */
 import { join } from 'node:path'
 import ts from 'typescript'
 import { Comparison, type Flow } from './comparison.ts'
 import { entriesOf, entryPrefix, isValueOf, moduleOf, programOf, resolved } from './declarations.ts'
 
-/** One sentence for each break, which begins with the name of the thing. Throws when the record does not compile. */
+/**
+ * Returns one message per breaking change, starting with the name of the affected entry point, export or type. Throws
+ * if the recorded declarations do not compile.
+ */
 export function typeBreaks(record: string, folder: string, excused: readonly string[] = []): string[] {
   const name = join(folder, 'released.d.ts')
   const program = programOf(folder, { name, text: record })
   const checker = program.getTypeChecker()
-  // A name that cannot be found means `any`, which everything would fit.
+  // Reject recorded types with compiler errors. An unresolved name becomes `any`, which is compatible with every type.
   const [fault] = [program.getSyntacticDiagnostics, program.getSemanticDiagnostics].flatMap((of) => of(program.getSourceFile(name)))
   if (fault !== undefined) throw new Error(`The recorded types do not compile: ${ts.flattenDiagnosticMessageText(fault.messageText, ' ')}`)
 
@@ -47,13 +50,13 @@ export function typeBreaks(record: string, folder: string, excused: readonly str
 
   const compareValues = (comparison: Comparison): string[] =>
     values.flatMap(([old, now]) => comparison.of(checker.getTypeOfSymbol(old), checker.getTypeOfSymbol(now), 'out', old.name))
-  // The first walk only learns which types are handles.
+  // The first pass only finds the handle types, which are objects that the package creates and later accepts as arguments.
   const first = new Comparison(checker, declared, excused, null)
   compareValues(first)
   const comparison = new Comparison(checker, declared, excused, first)
   breaks.push(...compareValues(comparison))
   for (const [old, now] of types) {
-    // A type that no value has is only read.
+    // If no exported value uses the type, assume that users only read values of that type.
     const flows: Flow[] = [...(comparison.flows.get(old) ?? ['out'])]
     for (const flow of flows) breaks.push(...comparison.ofDeclared(old, now, flow))
   }

@@ -1,4 +1,7 @@
-/** Runs the tests of the folder above again, on the fast path. The files on commands and on untrusted input always run. */
+/**
+ * Reruns the tests of `test/http` on the fast path. The test files for commands and for untrusted input always run, and
+ * the other files are sampled.
+ */
 import { readdirSync } from 'node:fs'
 import { afterAll, beforeAll, describe } from 'vitest'
 import { sampled } from '../../support/sample.ts'
@@ -14,6 +17,6 @@ afterAll(() => {
 const folder = new URL('..', import.meta.url)
 const fixed = ['commands.test.ts', 'bad-input.test.ts', 'identify.test.ts', 'untrusted-clients.test.ts']
 const others = readdirSync(folder).filter((name) => name.endsWith('.test.ts') && !fixed.includes(name))
-// Under a name of its own: this worker may have loaded the file before.
+// The query string forces a new import, because this test worker may already have loaded the file.
 for (const file of [...fixed, ...sampled(others.toSorted(), 2)])
   describe(file, async () => void (await import(`${new URL(file, folder).pathname}?fast-path`)))

@@ -1,9 +1,10 @@
 /**
- * Two servers that differ in the short way alone, and what a client sees of each.
+ * Runs two servers, one with the fast path and one without it, and records what a client observes on each server. A
+ * visit is the sequence of writes that a client makes on one connection.
  *
- * Their app answers with all that it was given, and only when the visit says so: each
- * side meets the same moments, and a visit takes a millisecond. With a real app the
- * ways are tried by `all.standard.test.ts`.
+ * The servers use a fake app that echoes everything it receives, and that responds only at the points that the visit
+ * specifies. Both servers therefore see the same order of events, and a visit takes about a millisecond.
+ * `all.long.test.ts` tests the fast path with a real app.
  */
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
@@ -20,9 +21,9 @@ import { commands, type Visit } from './requests.ts'
 export interface Observation {
   readonly responses: string
   readonly closed: boolean
-  /** What the app was given, and what the log has. */
+  /** The messages that the app received, and the lines that the server logged. */
   readonly inside: readonly string[]
-  /** What the visit has added to the metrics: a bulk request that stays open is among them. */
+  /** The change of each metric during the visit. This includes the gauge of bulk requests that are still open. */
   readonly counted: Readonly<Record<string, number>>
 }
 
@@ -37,10 +38,10 @@ function respond(message: CommandMessage, caller: Caller): void {
 }
 
 class TestServer {
-  /** Requests that Node has read. */
+  /** The number of requests that the HTTP server of Node.js has parsed, as opposed to the fast path. */
   readByNode = 0
   #port = 0
-  /** The server's end of the last connection. */
+  /** The server-side socket of the most recent connection. */
   #accepted: Socket | undefined
   #figures = async (): Promise<string> => '[]'
   readonly #memory = memoryLog()
@@ -101,11 +102,14 @@ class TestServer {
 
   async #metrics(): Promise<(readonly [string, number])[]> {
     const all = JSON.parse(await this.#figures()) as { name: string; values: { value: number }[] }[]
-    // Times differ.
+    // Leave out the metric that measures time, because its value differs between the two servers.
     return all.filter(({ name }) => name !== 'headrace_http_failing_seconds').map(({ name, values }) => [name, values[0]?.value ?? 0])
   }
 
-  /** `pauseMs` is given to the network after each step. With `byStream` Node reads through the stream of the socket. */
+  /**
+   * Sends the steps of a visit over a new connection, and waits `pauseMs` for the network after each step. If
+   * `byStream` is true, the HTTP server of Node.js is forced to read through the socket's stream interface.
+   */
   async visit({ steps, end }: Visit, pauseMs: number, byStream = false): Promise<Observation> {
     const client = connect({ port: this.#port, host: '127.0.0.1', allowHalfOpen: true, noDelay: true }).setEncoding('latin1')
     let text = ''
@@ -153,7 +157,8 @@ class TestServer {
       .splice(0)
       .map(({ level, message, fields }) => [level, message, fields['method'], fields['url']].join())
     const inside = [...this.#received.splice(0), ...logged.filter((line) => !line.includes('Listening'))]
-    // Single commands keep their order. Queries, lines and those whose caller takes time pass them by chance.
+    // Only single commands have a fixed order. Queries, bulk lines and commands with slow authentication may overtake them, so
+    // everything else is compared in sorted order.
     const counted = Object.fromEntries((await this.#metrics()).map(([name, value], index) => [name, value - (before[index]?.[1] ?? 0)]))
     return {
       ...seen,
@@ -163,7 +168,10 @@ class TestServer {
   }
 }
 
-/** Without dates and ids of occurrences, and with the chunks of an answer joined: where they are cut depends on the moment. */
+/**
+ * Removes dates and error instance ids from the responses. Also joins the chunks of each response, because the chunk
+ * boundaries depend on timing.
+ */
 function normalizeResponses(text: string): string {
   const mark = 'Transfer-Encoding: chunked\r\n\r\n'
   let joined = ''
@@ -187,11 +195,14 @@ function normalizeResponses(text: string): string {
 export interface ServerPair {
   readonly standard: TestServer
   readonly fast: TestServer
-  /** What both saw. Where they differ, each has had all the time that the network needs. */
+  /**
+   * Runs the visit on both servers and returns both observations. If they differ, the visit is repeated with pauses, so
+   * that network delays cannot be the cause.
+   */
   compare(visit: Visit): Promise<readonly [standard: Observation, fast: Observation]>
 }
 
-/** Limits that requests of `requests.ts` pass. */
+/** Limits that are small enough for some of the requests in `requests.ts` to exceed them. */
 export const tightLimits: ServeOptions = {
   headerBytesMax: 1_024,
   bodyBytesMax: 2_000,
@@ -212,8 +223,9 @@ export async function openServerPair(options: ServeOptions = {}, identifies = fa
     async compare(visit) {
       let seen = await both(visit, 0)
       if (!isDeepStrictEqual(...seen)) seen = await both(visit, 100)
-      // Node reads the piece that it is given as it reads any stream, with no turn for promises between the
-      // requests in it. So an answer may miss a connection that a later request of that piece ends.
+      // When the fast path hands data over to Node.js, Node.js reads it as a stream, and runs no promise callbacks between the
+      // requests in that data. A response can then be lost if a later request in the same data closes the connection. So compare
+      // again, with the standard server also reading through the stream.
       if (!isDeepStrictEqual(...seen) && seen[0].closed) seen = await both(visit, 100, true)
       return seen
     },

@@ -1,4 +1,4 @@
-/** Time limits, the stop and the bounds of a connection are the same on both ways, with a real app. */
+/** Uses a real app to test that timeouts, shutdown and connection limits behave the same with and without the fast path. */
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { Server } from 'node:http'
 import type { Socket } from 'node:net'
@@ -19,11 +19,11 @@ const order = (name: string, id: string, body = '1', type = 'application/json'):
 const echo = (id: string): string => order('echo.any', id)
 const atGate = order('gate.pass', 'g', '{"gate":"g"}')
 const linesAtGate = order('gate.pass', 'g', '{"id":"g","input":{"gate":"g"}}\n', 'application/x-ndjson')
-/** Longer than the buffers of the system. */
+/** Returns a response that is larger than the socket buffers of the operating system. */
 const unreadResponse = (): Buffer => Buffer.alloc(2 ** 25)
 const statuses = ({ received }: RawClient): string[] => received.match(/(?<=HTTP\/1\.1 )\d+/g) ?? []
 
-/** Resolves when the server has ended the connection; the client keeps its own side open. */
+/** Resolves when the server has closed its side of the connection. The client keeps its own side open. */
 const ended = ({ socket }: RawClient): Promise<unknown> => new Promise((resolve) => socket.once('end', resolve).once('close', resolve))
 
 async function open(start: typeof serve, options: ServeOptions = {}, limits: Parameters<typeof shop>[0] = {}) {
@@ -98,7 +98,7 @@ describe.each([
     client.send(atGate)
     await gates.reached('g')
     client.socket.on('data', () => client.send('GET /queries/stock.many?sku=a HTTP/1.1\r\nHost: x\r\n\r\n'))
-    // Such a client is never at rest when resting connections are closed.
+    // Disable the closing of idle connections, to simulate a client that is never idle at the moment when they are closed.
     server.fastify.server.closeIdleConnections = () => {}
     const sweeps = vi.spyOn(FastPath.prototype, 'closeIdle').mockReturnValue()
     afterTest(() => sweeps.mockRestore())
@@ -174,7 +174,7 @@ describe.each([
     client.socket.setNoDelay().pause()
     await expect.poll(() => sockets).toHaveLength(1)
     sockets[0]?.write(unreadResponse())
-    // Each in a piece of its own, and refused at once.
+    // Send each request in a separate write. The id is invalid, so the server refuses each request immediately.
     for (let sent = 0; sent < 500; sent++) {
       client.send(order('echo.any', '"'))
       for (let turn = 0; turn < 3; turn++) await new Promise(setImmediate)

@@ -1,10 +1,13 @@
-/** Random visits of both ways. */
+/** Compares the fast path with Fastify on random visits. A visit is the sequence of writes that a client makes on one connection. */
 import { isDeepStrictEqual } from 'node:util'
 import { expect } from 'vitest'
 import { visitOf } from './requests.ts'
 import { openServerPair, tightLimits } from './both-paths.ts'
 
-/** Visits from the seed `first` on, while `shouldContinue`. Fails at the first that differs, with its seed. */
+/**
+ * Runs random visits with consecutive seeds, starting at `first`, while `shouldContinue` returns true. Fails at the
+ * first visit on which the two servers differ, and reports its seed.
+ */
 export async function compareRandomVisits(first: number, shouldContinue: (visits: number) => boolean): Promise<void> {
   const pairs = [
     await openServerPair(),

@@ -1,9 +1,12 @@
-/** What clients do on one connection, made from a seed: plain requests, odd ones, and damaged ones, cut anywhere. Texts are latin1. */
+/**
+ * Generates a visit from a seed. A visit is the sequence of writes that a client makes on one connection. It contains
+ * ordinary, unusual and corrupted requests, split at arbitrary positions. All strings are latin1.
+ */
 import { createRandom, type Random } from '../../../src/std/random.ts'
 
 export interface Step {
   readonly piece: string
-  /** Whether the app answers what it has before the client goes on. */
+  /** True if the app responds to all pending requests before the client sends the next piece. */
   readonly awaitsResponse: boolean
 }
 
@@ -15,7 +18,7 @@ export interface Visit {
 interface Draft {
   line: string
   version: string
-  /** `{}` stands for the length of the body. */
+  /** The header lines. In a header line, `{}` is a placeholder for the length of the body. */
   fields: string[]
   lineEnd: string
   body: string
@@ -32,7 +35,7 @@ export const post = (id: string, more = '', body = order): string =>
 const hidden = post('hidden')
 const withLength = (field: string, body = order): string => post('a', '', body).replace(/Content-Length: \d+/, field)
 
-/** Requests that two readers could understand differently. */
+/** Requests that two HTTP parsers could interpret differently. */
 export const ambiguous: Readonly<Record<string, string>> = {
   'two lengths that agree': post('a', `Content-Length: ${order.length}\r\n`),
   'two lengths that differ': post('a', `content-length: ${order.length}\r\n`, order + hidden),
@@ -116,7 +119,7 @@ const values = [
   ...words('a \ta\t "q" close chunked 0 -1 a,b;c=d \xe4 a\x01b a\x7f a\0 %00 */* 1.0.0 a\rb a\nb '),
   ...[' ', ' a b ', ...[300, 880, 3_500, 17_000].map((length) => 'x'.repeat(length))],
 ]
-/** Each has an answer of its own: see `both-paths.ts`. */
+/** The command names. The fake app in `both-paths.ts` responds differently to each name. */
 export const commands = words('order.buy order.fail order.limited order.invalid order.stop order.defect order.long')
 const requestLines = [
   ...words('GET PUT post BREW OPTIONS HEAD').flatMap((method) => [`${method} /commands/order.buy`, `${method} /queries/stock.left`]),
@@ -186,7 +189,7 @@ const changes: readonly ((draft: Draft, random: Random) => unknown)[] = [
   (draft, random) => Object.assign(draft, { lineEnd: random.pick(['\n', '\r', '\r\r\n', '\n\r']) }),
 ]
 
-/** A request, and what stands behind it. */
+/** Returns a random request, and any extra bytes that follow it on the connection. */
 function request(random: Random): string[] {
   if (random.chance(0.02)) return [random.pick(Object.values(ambiguous))]
   const draft = plain(random)
@@ -196,7 +199,7 @@ function request(random: Random): string[] {
   return [random.chance(0.1) ? damaged(text, random) : text, after]
 }
 
-/** With one byte more, one less, or another one. */
+/** Returns `text` with one random byte inserted, deleted or replaced. */
 function damaged(text: string, random: Random): string {
   const at = random.int(Math.min(text.length, 200))
   const byte = random.chance(0.5) ? String.fromCharCode(random.int(256)) : random.pick([...'\r\n :\t'])

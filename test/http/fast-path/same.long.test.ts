@@ -1,4 +1,7 @@
-/** Sends the same random visits to the fast path and to Fastify. HEADRACE_VISITS sets the number of visits. */
+/**
+ * Sends the same random visits to the fast path and to Fastify. A visit is the sequence of writes on one connection.
+ * HEADRACE_VISITS sets the number of visits.
+ */
 import { test } from 'vitest'
 import { testSeed } from '../../../src/testing/seed.ts'
 import { repeatCount } from '../../support/sample.ts'

@@ -1,4 +1,4 @@
-/** The same bytes, cut at the same places, bring the same bytes on both ways. */
+/** Tests that the fast path and Fastify send identical responses when they receive the same bytes, split at the same positions. */
 import { expect, test } from 'vitest'
 import { compareRandomVisits } from './random-requests.ts'
 import { ambiguous, post, type Visit } from './requests.ts'

@@ -1,4 +1,7 @@
-/** Whether the simulated PostgreSQL answers as a real one does: both do what one history has asked for. */
+/**
+ * Checks that the simulated PostgreSQL returns the same results as a real server. Both servers execute the statements
+ * of one simulation run.
+ */
 import { execFile } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -15,7 +18,7 @@ import { historyClockSql, withHistoryClock, Replay } from './replay.ts'
 const root = path.join(import.meta.dirname, '../../..')
 const run = promisify(execFile)
 
-/** The tables of the app, as `app.ts` describes them. */
+/** The tables of the simulated app, as defined in `app.ts`. */
 const tables = `create table counter (name text primary key, n bigint);
 create table step (id text, name text, n bigint, position bigint)`
 
@@ -31,7 +34,7 @@ async function recordHistory(...options: readonly string[]) {
   }
 }
 
-/** An empty database for each simulated server. */
+/** Creates an empty real database for each simulated server, and returns the URLs. */
 async function createDatabases(admin: pg.Client, url: string): Promise<Record<string, string>> {
   const urls: Record<string, string> = {}
   for (const name of ['home', 'other', 'queue']) {
@@ -59,7 +62,7 @@ test.skipIf(serverMissing('postgres') !== null).each(sampled(histories, 1))(
   async (layout, component, seed) => {
     const { events, violations } = await recordHistory(String(seed), layout, component)
     expect(violations).toEqual([])
-    // Without a look for circles: time is that of the history.
+    // Effectively disable deadlock detection, because the replay follows simulated time and not real time.
     const server = await startPostgres({ args: ['-c', 'deadlock_timeout=10min'], maxConnections: 300 })
     const admin = new pg.Client({ connectionString: server.url })
     await admin.connect()

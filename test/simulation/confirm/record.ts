@@ -1,4 +1,4 @@
-/** Writes into a file what the simulated servers of one history are asked, and what they answer. */
+/** Runs one simulation, and writes the queries and results of its simulated PostgreSQL servers to a file. */
 import '../files/driver.ts'
 import { writeFileSync } from 'node:fs'
 import type { ComponentName } from '../components.ts'
@@ -11,7 +11,7 @@ const [file = '', seed, layout, component] = process.argv.slice(2)
 installSimulatedGlobals()
 const { history } = await import('../history.ts')
 
-/** A real server is not killed, and has room. */
+/** The faults that can be replayed. They exclude server crashes and full disks, which the replay does not inflict on the real server. */
 const faults = [
   'killOwner',
   'killNode',

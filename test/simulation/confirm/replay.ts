@@ -1,11 +1,13 @@
 /**
- * Has real servers do what the simulated ones did, in the same order, and tells
- * where they answer otherwise.
+ * Replays the statements of the simulated servers on real PostgreSQL servers, in the same order, and reports the
+ * results that differ.
  *
- * Time is that of the history. So limits of time are left out, and where one ended a
- * wait, the statement is cancelled. Commits are sent when they ended: nobody has seen
- * them before. So are calls of a queue: the simulated one has a topic for each of them
- * in turn, where the real one locks less.
+ * The replay uses the simulated time of the recorded run. It therefore skips statements that set timeouts, and cancels
+ * a statement whose wait ended with a timeout in the simulation.
+ *
+ * A commit is sent at the point where it finished in the simulation, because no other session saw its changes earlier.
+ * Queue calls are delayed in the same way, because the simulated queue locks a whole topic for each call, while the
+ * real queue locks less.
  */
 import pg from 'pg'
 import type { SessionEvent } from '../postgres/session-event.ts'
@@ -13,32 +15,32 @@ import type { SessionEvent } from '../postgres/session-event.ts'
 type QueryEvent = Extract<SessionEvent, { kind: 'asked' }>
 type ResultEvent = Extract<SessionEvent, { kind: 'answered' }>
 interface QueryResult {
-  /** By column. */
+  /** The result rows, each keyed by column name. */
   readonly rows: readonly Readonly<Record<string, string | null>>[]
   readonly code: string | null
 }
 
-/** Ends of a wait that depend on the time. */
+/** The SQLSTATE codes of errors that end a wait and depend on timing: lock timeout, cancellation and deadlock. */
 const interruptCodes: ReadonlySet<string> = new Set(['55P03', '57014', '40P01'])
 const skippedStatements =
   /^set (local )?(lock_timeout|statement_timeout|idle_in_transaction_session_timeout) =|current_setting\('server_version|to_regclass|has_schema_privilege|pg_blocking_pids|\.headrace_meta|^select count\(\*\)::int as number, min\(gid\)/
-/** The catalog query of `table()`. */
+/** Matches the catalog query that reads the definition of a table declared with `table()`. */
 const describesTable = /^select json_build_object\(\n {2}'identity'/
 const controlStatements = /^(begin|commit|rollback|savepoint|release|set|prepare transaction)\b/
 const endStatements = /^(commit|prepare transaction|rollback prepared)\b/
 const queueStatements = /headrace_queue_/
 const isSentLate = (text: string): boolean => endStatements.test(text) || queueStatements.test(text)
-/** Columns with times: those of whoever waited are a little later. */
+/** Columns that contain times. Their values are not compared, because they are slightly later for a session that had to wait. */
 const timeColumns: ReadonlySet<string> = new Set(['silent_ms', 'prepared', 'server'])
-/** Longest wait for an answer, in milliseconds. */
+/** The maximum time to wait for a result from the real server, in milliseconds. */
 const resultMsMax = 20_000
 
-/** The clock of the simulated servers, as a function and where it stands in place of theirs. */
+/** Creates a SQL function that returns the simulated time. `withHistoryClock` substitutes this function for the real server's clock. */
 export const historyClockSql = `create function clock_of_history() returns timestamptz language sql volatile as
   $$ select timestamptz 'epoch' + (1700000000000 + current_setting('history.ms')::double precision) * interval '1 millisecond' $$`
 export const withHistoryClock = (text: string): string => text.replaceAll('clock_timestamp()', 'clock_of_history()')
 
-/** A value without the parts that differ between any two servers: times, and the oid and version of a table. */
+/** Returns a value without the parts that differ between any two servers: times, and the oid and version of a table. */
 function comparable(column: string, value: string | null | undefined): unknown {
   if (column === 'facts') return { ...JSON.parse(String(value)), identity: '', version: '' }
   return timeColumns.has(column) ? '' : value
@@ -48,11 +50,11 @@ class ReplaySession {
   readonly client: pg.Client
   readonly pid: number
   query: QueryEvent | null = null
-  /** An answer of a queue whose changes are not committed yet. */
+  /** The simulated result of a queue call whose changes are not committed yet. */
   uncommittedResult: ResultEvent | null = null
   result: Promise<QueryResult> | null = null
   hasResult = false
-  /** In a transaction; `alone`: of a statement without BEGIN. */
+  /** The transaction state of the session: 'open' after BEGIN, and 'alone' in the implicit transaction of a statement without BEGIN. */
   state: 'idle' | 'alone' | 'open' = 'idle'
 
   constructor(client: pg.Client, pid: number) {
@@ -70,7 +72,7 @@ class ReplaySession {
 
   send({ text, values, atMs }: QueryEvent): Promise<QueryResult> {
     this.hasResult = false
-    // In a transaction that has failed it is refused, and so is the statement.
+    // An aborted transaction rejects this setting. The error can be ignored, because the statement that follows is rejected too.
     void this.client.query("select set_config('history.ms', $1, false)", [String(Math.floor(atMs))]).catch(() => {})
     const result = this.client
       .query(withHistoryClock(text), [...values])
@@ -90,7 +92,7 @@ export class Replay {
   readonly #urls: Readonly<Record<string, string>>
   readonly #admin: pg.Client
   readonly #sessions = new Map<string, ReplaySession>()
-  /** Where the answers differ. */
+  /** One description for each statement whose real result differs from its simulated result. */
   readonly differences: string[] = []
   comparedCount = 0
 
@@ -182,7 +184,10 @@ export class Replay {
     this.differences.push(`after ${Math.round(atMs)} ms: ${text} ${JSON.stringify(values)}\nsimulated: ${simulated}\nreal: ${real}`)
   }
 
-  /** Whoever has waited for what is free now goes on before anybody else does anything. */
+  /**
+   * Waits until every running statement has finished or is blocked on a lock. Statements that waited for a released
+   * lock thus continue before any other statement is sent.
+   */
   async #settle(): Promise<void> {
     for (const session of this.#sessions.values()) if (session.result !== null && !session.hasResult) await this.#waitUntilBlocked(session)
   }

@@ -1,4 +1,4 @@
-/** Faults of what is beside home: the queue, the log of sagas, and the programs that work with them. */
+/** Faults of the components other than home: the queue server, the saga log server, and the programs that use these servers. */
 import { network } from '../net/network.ts'
 import type { Program } from '../programs.ts'
 import { type Fault, type SimulationContext, randomDurationMs } from './fault.ts'
@@ -16,7 +16,10 @@ const programFault = (run: (program: Program, random: Random, context: Simulatio
     if (programs.length > 0) await run(random.pick(programs), random, context)
   })
 
-/** Statements of a queue, and of the log and the barrier of sagas; and any other. */
+/**
+ * The statements after which a fault can be triggered: those of the queue, the saga log and the saga barrier. The last
+ * pattern matches any statement.
+ */
 const trapPatterns = [
   /queue_append/,
   /queue_take/,
@@ -46,7 +49,7 @@ export const componentFaults: Readonly<Record<string, Fault>> = {
     await world.sleep(randomDurationMs(random, 10_000))
     heal()
   }),
-  /** Just after a statement: between any two steps. */
+  /** Injects a fault immediately after a statement, so that the fault can occur between any two steps of a client. */
   trapAtServer: componentFault(async ({ server, programs }, random, { world, nodes }) => {
     const processAt = (host: string) =>
       nodes.find((each) => each.host === host)?.owner ?? programs.find((each) => each.host === host)?.process

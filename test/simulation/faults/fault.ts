@@ -1,4 +1,4 @@
-/** What may go wrong. A fault resolves when it is over. */
+/** Defines a fault that the simulation can inject. The promise that a fault returns resolves when the fault has ended. */
 import type { Random } from '../../../dist/std/random.js'
 import type { Node } from '../node.ts'
 import type { Postgres } from '../postgres/server.ts'
@@ -12,31 +12,31 @@ export type Rows = readonly Readonly<Record<string, unknown>>[]
 export interface SimulationContext {
   readonly world: World
   readonly nodes: readonly Node[]
-  /** The home of several nodes; for an app with one node, a server beside home. */
+  /** The server that holds home if the app has several nodes. If the app has one node, this is a database server other than home. */
   readonly home: Postgres
-  /** Those that the app uses. */
+  /** The database servers that the app uses. */
   readonly servers: readonly Postgres[]
-  /** What the app has in a table, wherever that is. */
+  /** Returns the rows of one of the app's tables, whether the table is on a server or in a SQLite file. */
   readonly rowsOf: (database: 'counters' | 'steps', table: string) => Rows
-  /** The commands that home keeps. */
+  /** Returns the waiting commands that are stored in home. */
   readonly backlog: () => Rows
-  /** Servers of other things than the app's data, and who works with them. Most histories have none. */
+  /** The servers for queues and sagas, and the programs that use them. Most simulation runs have none. */
   readonly components: readonly Component[]
-  /** What happens outside of all machines. */
+  /** A simulated process that belongs to no host. It runs the events that no fault may affect. */
   readonly outside: Process
   readonly callers: readonly Caller[]
   readonly rules: Required<Rule>
-  /** Lets callers send something soon. */
+  /** Wakes idle callers, so that they send a request soon. */
   readonly wakeCallers: () => void
 }
 
 export interface Fault {
-  /** Where it happens: two faults are never at one place. */
+  /** The kind of target that the fault affects. A target never has two active faults at the same time. */
   readonly at: 'node' | 'home' | 'beside'
   run(scene: SimulationContext, node: Node, random: Random): Promise<void>
 }
 
-/** Mostly short, and sometimes long, in milliseconds. */
+/** Returns a random duration in milliseconds. Most durations are short, and some are as long as `maxMs`. */
 export const randomDurationMs = (random: Random, maxMs: number): number => random.int(random.pick([100, 1_000, 4_000, maxMs]))
 
 export const ownerOf = ({ nodes, home }: SimulationContext): Node | undefined =>

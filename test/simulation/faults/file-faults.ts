@@ -1,9 +1,12 @@
-/** Faults of a node that keeps files, at the moment in which it writes to them. */
+/** Faults that hit a node with SQLite files at the moment when the node writes to these files. */
 import { network } from '../net/network.ts'
 import type { Fault } from './fault.ts'
 
 export const fileFaults: Readonly<Record<string, Fault>> = {
-  /** Just before a commit to one of the files, or just after it: home may have decided what the other databases do not show yet. */
+  /**
+   * Kills the owner or the whole node just before or just after a commit to one of the SQLite files. Home may then have
+   * committed a batch that the other databases do not contain yet.
+   */
   endInCommit: {
     at: 'node',
     async run({ world }, node, random) {

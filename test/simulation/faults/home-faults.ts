@@ -1,4 +1,4 @@
-/** Faults of the database, and of the network as a whole. */
+/** Faults of the database server, and faults that affect the whole network. */
 import { network } from '../net/network.ts'
 import type { Session } from '../postgres/contract.ts'
 import { lagMsMax } from '../postgres/standby.ts'
@@ -6,7 +6,10 @@ import { type Fault, ownerOf, randomDurationMs } from './fault.ts'
 
 const homeFault = (run: Fault['run']): Fault => ({ at: 'home', run })
 
-/** Statements that change who owns home, or what it holds; and any other. */
+/**
+ * The statements after which a fault can be triggered: those that change the owner or the contents of home. The last
+ * pattern matches any statement.
+ */
 const trapPatterns = [
   /for update$/,
   /for no key update$/,
@@ -21,7 +24,7 @@ const trapPatterns = [
   /./,
 ]
 
-/** The same for a database beside home: the steps of a branch, and of recovery. */
+/** Like `trapPatterns`, but for a database other than home. Matches the statements of a two-phase commit and of its recovery. */
 const branchTrapPatterns = [
   /^prepare transaction/,
   /^(commit|rollback) prepared/,
@@ -38,7 +41,10 @@ export const homeFaults: Readonly<Record<string, Fault>> = {
     await world.sleep(200 + random.int(random.pick([500, 8_000])))
     home.start()
   }),
-  /** Databases beside home, queues and sagas are promised nothing then. */
+  /**
+   * Crashes the server and promotes a lagging standby. If the run has a database other than home, a queue or sagas, the
+   * server only restarts, because Headrace guarantees nothing for them after a failover.
+   */
   failover: homeFault(async ({ world, home, nodes, components }, _, random) => {
     home.crash()
     await world.sleep(1_000 + random.int(random.pick([1_000, 9_000])))
@@ -69,7 +75,7 @@ export const homeFaults: Readonly<Record<string, Fault>> = {
     await world.sleep(random.int(5_000))
     network.latencyFactor = 1
   }),
-  /** Something happens just after a statement. */
+  /** Injects a random fault immediately after a statement that matches a random pattern. */
   trap: homeFault(async (context, _, random) => {
     const { world, home, nodes, outside } = context
     const pattern = random.pick(nodes.length > 1 ? trapPatterns : branchTrapPatterns)
@@ -109,7 +115,7 @@ export const homeFaults: Readonly<Record<string, Fault>> = {
       world.log(`the trap at '${text.slice(0, 40).replaceAll('\n', ' ')}' of ${session.host}`)
       injectFault(session.host, session)
     }
-    // Somebody has to take home for it.
+    // Sometimes kill the owner, because some of the trapped statements run only when a node takes over home.
     if (random.chance(0.5)) ownerOf(context)?.owner?.kill()
     await world.sleep(random.int(8_000))
     home.afterStatement = null

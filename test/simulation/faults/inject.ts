@@ -1,4 +1,4 @@
-/** Whatever comes, also at several places at once. A new fault is an entry in a file of this folder. */
+/** Injects random faults, sometimes into several targets at once. To add a fault, add an entry to one of the fault lists in this folder. */
 import type { Fault, SimulationContext } from './fault.ts'
 import { componentFaults } from './component-faults.ts'
 import { fileFaults } from './file-faults.ts'
@@ -7,7 +7,7 @@ import { nodeFaults } from './node-faults.ts'
 
 export const faults: Readonly<Record<string, Fault>> = { ...nodeFaults, ...homeFaults, ...fileFaults, ...componentFaults }
 
-/** Until `endMs`, of the kinds named; resolves when all of them are over. */
+/** Injects faults of the named kinds until the time `endMs`. Resolves when all of the faults have ended. */
 export async function injectFaults(context: SimulationContext, names: readonly string[], endMs: number): Promise<void> {
   const { world, nodes } = context
   const pauses = world.fork('pauses')

@@ -1,17 +1,20 @@
-/** One fault at a time, which lasts: mostly the owner of home is away, and the other nodes must answer all the same. */
+/**
+ * Injects one long-lasting fault at a time. The fault usually makes the node that owns home unavailable, and the other
+ * nodes must still respond to requests.
+ */
 import { network } from '../net/network.ts'
 import type { Node } from '../node.ts'
 import { ownerOf, type SimulationContext } from './fault.ts'
 
-/** How long a fault lasts at least, and what may come to that, in milliseconds. */
+/** The minimum duration of a fault, and the maximum random time that is added to it, in milliseconds. */
 const durationMsMin = 10_000
 const extraMsMax = 20_000
-/** How long all is well between two of them, in milliseconds. */
+/** The fault-free time between two faults, in milliseconds. */
 const healthyMs = 10_000
-/** How often the waits of callers are looked at meanwhile, in milliseconds. */
+/** How often the waiting times of the callers are checked during a fault, in milliseconds. */
 const pollMs = 500
 
-/** Each takes a node away, and returns what brings it back. */
+/** Each function makes a node unavailable, and returns a function that restores the node. */
 const faults: Readonly<Record<string, (context: SimulationContext, node: Node) => () => void>> = {
   killed(_, node) {
     for (const process of node.processes) process.kill()
@@ -35,7 +38,7 @@ const faults: Readonly<Record<string, (context: SimulationContext, node: Node) =
     network.cut([node.host], [home.name, ...nodes.filter((each) => each !== node).map(({ host }) => host)]),
 }
 
-/** Until `endMs`; resolves when the last one is over. */
+/** Injects faults until the time `endMs`. Resolves when the last fault has ended. */
 export async function injectLastingFaults(context: SimulationContext, endMs: number): Promise<void> {
   const { world, nodes, callers, rules } = context
   for (let n = 1; world.now < endMs; n++) {

@@ -1,4 +1,7 @@
-/** Faults of one node: its processes, its power, its network, its clocks; and what operators do with it. */
+/**
+ * Faults of a single node, which affect its processes, power, network or clocks. Also includes operator actions:
+ * restart, upgrade and drain.
+ */
 import { network } from '../net/network.ts'
 import { type Fault, randomDurationMs } from './fault.ts'
 

@@ -1,10 +1,10 @@
 /**
- * The disk of a node. Each process that applies commands has a folder of its own:
- * it begins with what the last one left. After a kill that is all that was written;
- * after a power cut the end of a log may be missing that no commit has waited for.
+ * Simulates the disk of a node. Each owner process gets a new folder, which starts as a copy of the files that the
+ * previous owner left. After a kill, the copy contains everything that was written. After a power cut, the end of a
+ * write-ahead log (WAL) may be missing if no commit has synced it.
  *
- * Only the logs are cut: SQLite writes to a file itself in checkpoints alone, and
- * waits for the disk there before it relies on that.
+ * Only WAL files are truncated. SQLite writes to the main database file only in checkpoints, and it syncs these writes
+ * before it relies on them.
  */
 import {
   closeSync,
@@ -27,14 +27,14 @@ import { closeAll, setWriteListener, type WritePoint, type OpenFile, RealDatabas
 const headerBytes = 32
 const frameHeaderBytes = 24
 
-/** How much of a log is on disk for sure. */
+/** The part of a WAL file that is known to be synced to disk. */
 interface SyncPoint {
-  /** Names the log among those that were begun in the same file. */
+  /** The salts from the WAL header. They change whenever SQLite restarts the WAL in the same file. */
   readonly salts: string
   readonly frames: number
 }
 
-// A disk that waits for nothing, where there is one: what is synced is known here.
+// Use a RAM disk if there is one. Real fsyncs are not needed, because this module tracks which data counts as synced.
 const root = mkdtempSync(path.join(existsSync('/dev/shm') ? '/dev/shm' : tmpdir(), 'headrace-simulation-'))
 process.on('exit', () => rmSync(root, { recursive: true, force: true }))
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => process.exit(2))
@@ -49,7 +49,10 @@ function newFolder(): string {
 
 export class Disk {
   folder = newFolder()
-  /** Called at each moment; who kills the process here leaves the files as they are now. */
+  /**
+   * Called before and after each commit, and after each checkpoint. If the callback kills the process, the files are
+   * left as they are at that point.
+   */
   trap: ((point: WritePoint) => void) | null = null
   readonly #synced = new Map<string, SyncPoint>()
   readonly #outside: Process
@@ -59,7 +62,7 @@ export class Disk {
     this.#outside = outside
   }
 
-  /** The files are those of this process, until it ends. */
+  /** Assigns the disk's files to this process until the process exits. */
   mount(process: Process, hasPower: () => boolean): void {
     this.#process = process
     setWriteListener(process, (point, database) => {
@@ -72,7 +75,7 @@ export class Disk {
       this.folder = newFolder()
       for (const name of readdirSync(oldFolder)) this.#copySurviving(path.join(oldFolder, name), path.join(this.folder, name), hasPower())
       this.#synced.clear()
-      // Its code may still be at work in this turn.
+      // Close the files in a later event, because the killed process may still be running code in the current event.
       world.schedule(0, this.#outside, () => {
         closeAll(process)
         rmSync(oldFolder, { recursive: true })
@@ -80,12 +83,12 @@ export class Disk {
     })
   }
 
-  /** To a process that only reads. */
+  /** Registers a process that only reads the files, so that its connections are closed when it exits. */
   mountReadOnly(process: Process): void {
     process.exitHandlers.push(() => void world.schedule(0, this.#outside, () => closeAll(process)))
   }
 
-  /** The rows of a table, as the next process would find them. */
+  /** Returns the rows of a table, as the next owner process would read them. */
   rows(name: string, table: string): Record<string, unknown>[] {
     const database = new RealDatabase(path.join(this.folder, `${name}.sqlite`), { readOnly: true })
     try {
@@ -110,13 +113,16 @@ export class Disk {
   }
 
   #copySurviving(from: string, to: string, hasPower: boolean): void {
-    // The index of a log is in memory, and the lock is that of a process.
+    // Skip the WAL index, which is only shared memory, and the lock file, which belongs to the dead process.
     if (from.endsWith('-shm') || from.includes('.lock')) return
     if (hasPower || !from.endsWith('-wal')) copyFileSync(from, to)
     else writeFileSync(to, this.#truncateLog(readFileSync(from), this.#synced.get(path.basename(from, '-wal'))))
   }
 
-  /** What a power cut leaves of a log: some of what was not synced is there, and not always the first of it. */
+  /**
+   * Returns the WAL as a power cut could leave it. Some of the unsynced frames survive, and a later frame may survive
+   * although an earlier frame is lost.
+   */
   #truncateLog(log: Buffer, synced: SyncPoint | undefined): Buffer {
     if (log.length < headerBytes) return log
     const salts = log.subarray(16, 24)

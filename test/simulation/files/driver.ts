@@ -1,6 +1,6 @@
 /**
- * The driver of SQLite, which is the real one: it learns here whose process opens
- * a file, and tells of each commit. Import it before anything that loads SQLite.
+ * Wraps the real SQLite driver, to track which simulated process opens each file and to report every commit. Import
+ * this module before any module that loads SQLite.
  */
 import { createRequire } from 'node:module'
 import path from 'node:path'
@@ -14,21 +14,21 @@ const require = createRequire(import.meta.url)
 const folder = path.dirname(require.resolve('@photostructure/sqlite/package.json'))
 const binding = createRequire(`${folder}/package.json`)('node-gyp-build')(folder) as { DatabaseSync: Driver }
 
-/** For what the simulation itself looks up. */
+/** The unwrapped SQLite class, for the simulation's own queries. */
 export const RealDatabase = binding.DatabaseSync
 
-/** What a process does with a file that keeps its changes. */
+/** The points at which the simulation can observe a process that persists changes to a SQLite file. */
 export type WritePoint = 'before a commit' | 'after a commit' | 'after a checkpoint'
 export type WriteListener = (point: WritePoint, database: OpenFile) => void
 
 export class OpenFile extends RealDatabase {
   readonly file: string
   readonly #process: Process
-  /** Whether a commit waits for the disk. */
+  /** True if a commit waits for fsync. */
   isSynchronous = true
 
   constructor(...args: DriverArguments) {
-    // It minds options that are not given.
+    // Forward exactly the given arguments, because the driver does not accept `undefined` as its options.
     super(...args)
     this.file = String(args[0])
     this.#process = currentProcess()
@@ -80,12 +80,12 @@ function filesOf(process: Process): ProcessFiles {
   return known
 }
 
-/** Tells of what the process does from now on. */
+/** Sets the listener that is notified of the process's commits and checkpoints. */
 export function setWriteListener(process: Process, listener: WriteListener): void {
   filesOf(process).listener = listener
 }
 
-/** What the kernel does when a process has ended. */
+/** Closes all SQLite files of a process, as the kernel does when a process exits. */
 export function closeAll(process: Process): void {
   for (const database of filesOf(process).databases.splice(0)) if (database.isOpen) database.close()
 }

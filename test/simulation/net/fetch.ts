@@ -1,8 +1,7 @@
 /**
- * HTTP over simulated connections: both ends of it. `fetchFrom` is the `fetch` of
- * Node.js, as far as time, errors and connections go: they are kept for a while,
- * carry one request at a time, and end with a request that is given up. On the
- * wire a message is a line of JSON.
+ * Implements the client and the server side of HTTP over simulated connections. `fetchFrom` imitates the timeouts,
+ * errors and connection handling of the `fetch` in Node.js. A connection is kept alive for a limited time, carries one
+ * request at a time, and is closed when its request is aborted. Each message is sent as one line of JSON.
  */
 import type { FastifyInstance } from 'fastify'
 import type { Fetch, FetchInit } from '../../../dist/client/single-request.js'
@@ -11,9 +10,9 @@ import { listenAt } from './modules.ts'
 import { socketError } from './network.ts'
 import { Socket } from './socket.ts'
 
-/** Where each node answers. */
+/** The HTTP port of every simulated node. */
 export const port = 8080
-/** How long Node.js tries to connect, and keeps a connection that nobody uses, in milliseconds. */
+/** The connect timeout and the idle-connection timeout of the `fetch` in Node.js, in milliseconds. */
 const connectMsMax = 10_000
 const idleMsMax = 4_000
 
@@ -25,7 +24,7 @@ interface Response {
 
 export function serveHttp(edge: Process, server: FastifyInstance): void {
   listenAt(edge, `${edge.host}:${port}`, (socket) => {
-    // Its request goes on.
+    // Ignore socket errors. The server continues to process a request after its connection has broken.
     socket.on('error', () => {})
     onLine(socket, (line) => {
       server.inject(JSON.parse(line), (error, response) => {
@@ -52,7 +51,7 @@ function onLine(socket: Socket, listener: (line: string) => void): void {
   })
 }
 
-/** Call it, and what it returns, in the process of the client. */
+/** Creates a simulated `fetch`. Call both this function and the returned `fetch` in the client's simulated process. */
 export function fetchFrom(): Fetch {
   const idle = new Map<string, HttpConnection[]>()
   return async (url, init) => {
@@ -69,7 +68,7 @@ export function fetchFrom(): Fetch {
   }
 }
 
-/** One connection of a client. */
+/** The client side of one HTTP connection. */
 class HttpConnection {
   readonly #socket = new Socket()
   #resolve: ((response: Response) => void) | null = null

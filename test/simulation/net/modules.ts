@@ -1,4 +1,4 @@
-/** As much of `node:net` and `node:tls` as the code and its packages use. */
+/** Simulated versions of `node:net` and `node:tls`. They implement only the parts that Headrace and its dependencies use. */
 import { EventEmitter } from 'node:events'
 import { isIP, isIPv4, isIPv6 } from 'node:net'
 import { type Process, currentProcess, errorText, world } from '../world.ts'
@@ -44,7 +44,7 @@ class Server extends EventEmitter {
       try {
         secret = pskCallback(socket, socket.identity)
       } catch (error) {
-        // Node.js ends the connection since January 2026; before that, the process.
+        // If `pskCallback` throws, Node.js releases since January 2026 close the connection. Earlier releases terminate the process.
         world.log(`${socket.process.name} threw in pskCallback: ${errorText(error).slice(0, 80)}`)
       }
       if (!secret || socket.secret === undefined || Buffer.compare(socket.secret, secret) !== 0) {

@@ -1,19 +1,21 @@
 /**
- * TCP between simulated hosts: bytes arrive in order, late, in pieces; or not for
- * a while, or never. The kernel of a host goes on when a process on it is stopped,
- * and says that a process has ended; a host without power says nothing.
+ * Simulates TCP between hosts. Bytes arrive in order, but delayed and in pieces. During a fault they may be held back
+ * for a while, or never arrive.
+ *
+ * The kernel of a host keeps working while a process on that host is paused, and it notifies the peers when a process
+ * exits. A host without power sends nothing.
  */
 import { type Event, type Process, world } from '../world.ts'
 
-/** How long a kernel sends again what nobody acknowledges, in milliseconds (Linux). */
+/** How long the Linux kernel retransmits unacknowledged data before it gives up, in milliseconds. */
 const retransmitTimeoutMs = 924_000
-/** The longest pause between two tries to send it again, in milliseconds. */
+/** The maximum delay between two retransmissions, in milliseconds. */
 const retransmitDelayMsMax = 120_000
 
-/** What goes over a connection. */
+/** A unit that is sent over a connection: data, an orderly close (FIN), or a reset (RST). */
 export type Packet = Buffer | 'end' | 'reset'
 
-/** One end of a connection, as the network sees it. */
+/** The interface through which the simulated network uses one end of a connection. */
 export interface Endpoint {
   readonly process: Process
   readonly destroyed: boolean
@@ -30,10 +32,10 @@ export const socketError = (code: string, syscall: string): Error => Object.assi
 const resetError = (): Error => socketError('ECONNRESET', 'read')
 
 export class Network {
-  /** By `host:port`, or the path of a socket in a file. */
+  /** The listening sockets, keyed by `host:port` or by the path of a Unix socket. */
   readonly listeners = new Map<string, Listener>()
   readonly connections = new Set<Connection>()
-  /** How many times slower than usual. */
+  /** The factor by which the latency between hosts is currently multiplied. */
   latencyFactor = 1
   readonly #downHosts = new Set<string>()
   readonly #cuts = new Set<{ readonly a: ReadonlySet<string>; readonly b: ReadonlySet<string> }>()
@@ -51,7 +53,7 @@ export class Network {
     return !this.#downHosts.has(host)
   }
 
-  /** Whether nothing passes between two hosts now. */
+  /** Returns true if no packets can currently travel between the two hosts. */
   isBlocked(a: string, b: string): boolean {
     if (this.#downHosts.size === 0 && this.#cuts.size === 0) return false
     if (this.#downHosts.has(a) || this.#downHosts.has(b)) return true
@@ -59,7 +61,7 @@ export class Network {
     return false
   }
 
-  /** Nothing passes between these hosts, and nobody is told; ends the cut when called. */
+  /** Silently blocks all traffic between the hosts in `a` and the hosts in `b`. Returns a function that ends the partition. */
   cut(a: readonly string[], b: readonly string[]): () => void {
     const cut = { a: new Set(a), b: new Set(b) }
     this.#cuts.add(cut)
@@ -69,7 +71,7 @@ export class Network {
     }
   }
 
-  /** The host and its processes are gone, and nobody is told; it has power again when the result is called. */
+  /** Cuts the power of a host, which kills its processes without notifying their peers. Returns a function that restores the power. */
   powerOff(host: string, processes: readonly Process[]): () => void {
     const at = world.now
     this.#downHosts.add(host)
@@ -85,13 +87,13 @@ export class Network {
     }
   }
 
-  /** A firewall forgets a connection: both sides are told, one later than the other. */
+  /** Resets a connection, as a firewall does when it drops the connection's state. The two ends get ECONNRESET at different times. */
   reset(connection: Connection): void {
     for (const { endpoint } of connection.directions)
       world.schedule(world.random.next() * 50, endpoint.process, () => endpoint.fail(resetError()))
   }
 
-  /** From one host to another, in milliseconds. */
+  /** Returns a random one-way latency between two hosts, in milliseconds. */
   delayMs(from: string, to: string): number {
     const { random } = world
     if (from === to) return 0.02 + random.next() * 0.03
@@ -99,7 +101,7 @@ export class Network {
     return (0.1 + random.next() * 0.4 + tail) * this.latencyFactor
   }
 
-  /** What was held back is sent again, after a pause that grew meanwhile. */
+  /** Retransmits the packets that an outage held back. The retransmission delay grows with the duration of the outage. */
   #retransmit(lastedMs: number): void {
     for (const connection of this.connections) connection.retransmit(lastedMs)
   }
@@ -107,20 +109,20 @@ export class Network {
 
 export let network: Network
 
-/** What the kernel says when a process ends: not when the host has no power. */
+/** The exit handlers that represent the kernel's cleanup after a process exits. They do not run when the host loses power. */
 const kernelExitHandlers = new WeakSet<() => void>()
 export function onKernelExit(process: Process, handler: () => void): void {
   kernelExitHandlers.add(handler)
   process.exitHandlers.push(handler)
 }
 
-/** One direction: what it carries arrives in order. */
+/** One direction of a connection. Its packets arrive in the order in which they were sent. */
 class Direction {
   readonly endpoint: Endpoint
   readonly backlog: Packet[] = []
-  /** Nothing passes: the kernel tries again. */
+  /** True while packets cannot be delivered and are waiting for retransmission. */
   isBlocked = false
-  /** The host has lost its power since, and does not know the connection. */
+  /** True if the endpoint's host has lost power since the connection was opened, and therefore no longer knows the connection. */
   isReset = false
   timeout: Event | null = null
   arrivesAt = 0
@@ -157,7 +159,7 @@ export class Connection {
       direction.timeout = world.schedule(retransmitTimeoutMs, process, () => from.fail(socketError('ETIMEDOUT', 'read')))
       return
     }
-    // A host that has started anew does not know the connection, and says so.
+    // A host that has rebooted does not know the connection, and responds with a reset.
     if (to.isReset) {
       world.schedule(1, process, () => from.fail(resetError()))
       return
@@ -177,7 +179,7 @@ export class Connection {
         continue
       if (direction.timeout !== null) direction.timeout.isActive = false
       const retransmitDelayMs = Math.min(retransmitDelayMsMax, 1 + lastedMs * world.random.next())
-      // The kernel sends it, also when the process is gone.
+      // The kernel retransmits the data even if the sending process has exited.
       world.schedule(retransmitDelayMs, to.endpoint.process, () => {
         direction.isBlocked = false
         for (const packet of direction.backlog.splice(0)) this.send(direction.endpoint, packet)
@@ -189,7 +191,7 @@ export class Connection {
     for (const direction of this.directions) if (direction.endpoint.process.host === host) direction.isReset = true
   }
 
-  /** One side has closed. */
+  /** Called when one end closes. Removes the connection from the network once both ends are closed or reset. */
   onEndpointClosed(): void {
     if (this.directions.every(({ endpoint, isReset }) => endpoint.destroyed || isReset)) network.connections.delete(this)
   }

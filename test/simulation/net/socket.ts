@@ -1,9 +1,12 @@
-/** A socket of `node:net` on the simulated network, as far as the code and its packages use one. */
+/** A `node:net` socket on the simulated network. It implements only the parts that Headrace and its dependencies use. */
 import { EventEmitter } from 'node:events'
 import { runAs, type Process, currentProcess, world } from '../world.ts'
 import { Connection, socketError, onKernelExit, network, type Packet, type Endpoint } from './network.ts'
 
-/** How long a kernel tries to connect, in milliseconds (Linux), and its pauses between two tries. */
+/**
+ * The connect timeout of the Linux kernel, followed by the initial and the maximum delay between connection attempts.
+ * All are in milliseconds.
+ */
 const connectMsMax = 127_000
 const retryMs = 1_000
 const retryMsMax = 64_000
@@ -17,9 +20,9 @@ export class Socket extends EventEmitter implements Endpoint {
   readonly writableLength = 0
   bytesRead = 0
   localAddress = this.process.host
-  /** The secret that this side of a TLS connection has. */
+  /** The pre-shared key that this end of a TLS connection uses. */
   secret: Buffer | undefined
-  /** The name under which it has that secret. */
+  /** The TLS identity that belongs to the pre-shared key. */
   identity = ''
   connection: Connection | null = null
   #chunks: Buffer[] = []
@@ -27,7 +30,7 @@ export class Socket extends EventEmitter implements Endpoint {
   #paused = false
   #buffered: Packet[] = []
 
-  // What makes no difference here.
+  // The following socket options have no effect in the simulation.
   setNoDelay(): this {
     return this
   }
@@ -77,7 +80,7 @@ export class Socket extends EventEmitter implements Endpoint {
       openSockets(listener.process).add(peer)
       this.connection = peer.connection = new Connection(this, peer)
       this.connecting = false
-      // The kernel takes the connection, also when the process is stopped.
+      // The kernel completes the connection even if the listening process is paused.
       world.schedule(0, listener.process, () => listener.accept(peer))
       this.emit('connect')
       this.#flush()
@@ -122,7 +125,7 @@ export class Socket extends EventEmitter implements Endpoint {
 
   receive(packet: Packet): void {
     if (this.destroyed) {
-      // The kernel answers for a process that has closed the connection.
+      // The kernel responds with a reset when data arrives for a closed socket.
       if (typeof packet !== 'string') this.connection?.send(this, 'reset')
     } else if (packet === 'reset') this.fail(socketError('ECONNRESET', 'read'))
     else if (this.#paused) this.#buffered.push(packet)
@@ -184,7 +187,7 @@ export class Socket extends EventEmitter implements Endpoint {
     this.emit('error', error)
   }
 
-  /** Its process has ended: the kernel closes it. */
+  /** Closes the socket as the kernel does when the socket's process exits. */
   closeOnExit(): void {
     if (this.destroyed) return
     this.destroyed = true
@@ -195,7 +198,7 @@ export class Socket extends EventEmitter implements Endpoint {
 
 const socketsByProcess = new WeakMap<Process, Set<Socket>>()
 
-/** The sockets that a process has open. The kernel closes them when it ends. */
+/** Returns the open sockets of a process. The simulated kernel closes these sockets when the process exits. */
 function openSockets(process: Process): Set<Socket> {
   const known = socketsByProcess.get(process)
   if (known !== undefined) return known

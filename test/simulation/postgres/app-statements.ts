@@ -1,4 +1,7 @@
-/** What a connection and a start ask first, and the verbs of src/databases/postgres/methods/methods.ts that the app uses. */
+/**
+ * Simulates the queries that Headrace sends when it connects and starts up. Also simulates the database methods of
+ * src/databases/postgres/methods/methods.ts that the simulated app uses.
+ */
 import { nonBlocking, commandTag, type Parser, registerParser, rowsOf, toInteger } from './statement.ts'
 import type { AppTable, Result, Session, Statement, Values } from './contract.ts'
 import { parseArray, type Row, type Value } from './wire.ts'
@@ -84,14 +87,14 @@ registerParser((text) => {
   }
 })
 
-/** The key of a row: of several columns, their values together. */
+/** Returns the key of a row as one string. The values of a composite key are joined with slashes. */
 export const keyOf = ({ key }: Pick<AppTable, 'key'>, row: Row): string =>
   (key ?? '')
     .split(',')
     .map((column) => String(row[column]))
     .join('/')
 
-/** Without the condition that names the types of the columns. */
+/** Removes the always-true condition in which a statement names the column types that it was generated for. */
 export const withoutTypeProbe = (text: string): string =>
   text.replace(/\nwhere \(true or exists .*\)\)\n(and )?/, (_, and: string | undefined) => (and === undefined ? ' ' : ' where ')).trimEnd()
 const parseValue = (type: string | undefined, value: string | null | undefined): Value =>
@@ -154,7 +157,10 @@ const insert: Parser = (sql, { schema }) => {
   return statement
 }
 
-/** One row as its values, or several rows as one array for each column. No two rows have the same key. */
+/**
+ * Parses an UPDATE. The parameters are either the values of one row, or one array per column for several rows. No two
+ * rows have the same key.
+ */
 const update: Parser = (sql, { schema }) => {
   const found = /^update "(\w+)" as t set (.*?)( from unnest.*)? where t\."(\w+)" = (\S+)$/.exec(withoutTypeProbe(sql))
   if (found === null) return null

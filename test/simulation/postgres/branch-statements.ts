@@ -1,4 +1,7 @@
-/** The statements of a branch of a transaction over several databases: markers, decisions, epochs, and what is prepared. */
+/**
+ * Simulates the statements that one database runs as part of a transaction over several databases. They cover prepared
+ * transactions, commit markers (rows that prove how a branch ended), decisions and epochs.
+ */
 import { terminateOlderSessions, holdEpochLock } from '../../../dist/databases/postgres/epoch-locks.js'
 import {
   exchangePart,
@@ -13,14 +16,15 @@ import { nonBlocking, commandTag, register, registerPattern, registerParser, row
 import { SqlError } from './transaction.ts'
 import { parseArray, type Row } from './wire.ts'
 
-// Only the log wants to know who holds a lock. A server may keep that from a role.
+// Headrace queries the holders of a lock only for its log messages. A real server may deny a role this query, so the simulated
+// server always denies it.
 registerPattern(/pg_blocking_pids/, () =>
   nonBlocking(() => {
     throw new SqlError('42501', 'permission denied for view pg_locks')
   }),
 )
 
-// What is prepared.
+// Statements for prepared transactions.
 
 registerPattern(
   /^prepare transaction '(.*)'$/,
@@ -66,10 +70,10 @@ registerParser((text) =>
       )
     : null,
 )
-// A server has one database here, and one set of tables.
+// This query finds no rows, because a simulated server has only one database and one set of tables.
 registerParser((text) => (text.includes('from pg_prepared_xacts where gid = any(') ? nonBlocking(() => rowsOf('gid:text', [])) : null))
 
-// Markers.
+// Statements for commit markers, the rows that prove how a branch ended.
 
 const markers = 'headrace_branch'
 const markerResult = (session: Session, key: string): Result => {
@@ -103,7 +107,7 @@ register(
   }),
 )
 
-// Decisions.
+// Statements for the stored decisions to commit or roll back.
 
 const decisions = 'headrace_decision'
 const decisionColumns = 'gid:text verdict:text participants:text decided_at:int'
@@ -162,7 +166,7 @@ registerPattern(/^select .* from headrace.headrace_decision where gid = '(.*)'$/
 )
 registerParser(parseDecisionQuery)
 
-// Epochs.
+// Statements for epochs, the increasing numbers that lock out a replaced owner.
 
 const epochs = 'headrace_epoch'
 const [heldEpochsQuery] = lockEpochsParts([{ deployment: '', partition: 0, epoch: 0 }])

@@ -1,9 +1,15 @@
-/** The statements of src/databases/postgres/catalog/declared-tables.ts. No table is altered during a history, so each has one version. */
+/**
+ * Simulates the catalog queries of src/databases/postgres/catalog/declared-tables.ts. No table is altered during a
+ * simulation, so each table has only one version.
+ */
 import { versionCheck } from '../../../dist/connections/postgres/errors.js'
 import type { AppTable } from './contract.ts'
 import { nonBlocking, registerParser, rowsOf } from './statement.ts'
 
-/** `confirm/` compares all of this with a real server, except `identity` and `version`. */
+/**
+ * Returns the catalog description of a table. The test in `confirm/` compares every field except `identity` and
+ * `version` with a real server.
+ */
 function factsOf(name: string, { key, columns }: AppTable): object {
   return {
     identity: String(Buffer.from(name).reduce((sum, byte) => sum + byte, 16_384)),

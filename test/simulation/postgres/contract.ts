@@ -1,4 +1,4 @@
-/** What statements, sessions and the server know of each other. */
+/** The interfaces between the statements, the sessions and the server of the simulated PostgreSQL. */
 import type { Socket } from '../net/socket.ts'
 import type { Process } from '../world.ts'
 import type { Locks } from './locks.ts'
@@ -7,7 +7,7 @@ import type { Columns, Row } from './wire.ts'
 
 export type Table = Map<string | number, Row>
 
-/** A table of the app. Without a key it takes everything, so that what is done twice is seen. */
+/** A table of the simulated app. A table without a key accepts duplicate rows, which makes a command that was applied twice visible. */
 export interface AppTable {
   readonly key: string | null
   readonly columns: Readonly<Record<string, 'text' | 'int'>>
@@ -16,11 +16,14 @@ export interface AppTable {
 export interface Result {
   readonly columns?: Columns
   readonly rows?: readonly Row[]
-  /** `SELECT` and the number of rows, unless given. */
+  /** The command tag of the result. Defaults to `SELECT` followed by the number of rows. */
   readonly tag?: string
 }
 
-/** What a statement yields when it has to wait: calls `resume` later, with the error that ended the wait. */
+/**
+ * A statement yields this function when it has to wait. The function calls `resume` when the wait ends, and passes an
+ * error if the wait failed.
+ */
 export type Wait = (resume: (error?: SqlError) => void) => void
 export type Values = readonly (string | null)[]
 export type Statement = (session: Session, values: Values) => Generator<Wait, Result, void>
@@ -30,7 +33,7 @@ export interface Server {
   readonly schema: Readonly<Record<string, AppTable>>
   readonly sessions: Set<Session>
   readonly locks: Locks
-  /** By the name that it was prepared under. */
+  /** The prepared transactions, keyed by the identifier given to PREPARE TRANSACTION. */
   readonly prepared: Map<string, Transaction>
   readonly process: Process
   readonly startedAt: number
@@ -38,7 +41,7 @@ export interface Server {
   readonly isDiskFull: boolean
   readonly afterStatement: ((session: Session, text: string) => void) | null
   table(name: string): Table
-  /** For processes, and for rows without a key. */
+  /** Returns a unique number, which is used as the process id of a session or to identify a row in a table without a key. */
   nextId(): number
   apply(transaction: Transaction): void
 }
@@ -50,27 +53,33 @@ export interface Session {
   readonly socket: Socket
   readonly transaction: Transaction | null
   readonly settings: Settings
-  /** Advisory locks of the session. */
+  /** The session-level advisory locks that this session holds. */
   readonly advisoryLocks: Set<string>
-  /** Ends with an error what the session waits for. */
+  /** Aborts the session's current lock wait with the given error. Null if the session is not waiting for a lock. */
   readonly interrupt: ((error: SqlError) => void) | null
   begin(): void
-  /** Throws in a transaction that has failed: nothing runs there but its end. */
+  /** Throws if the transaction has failed. A failed transaction accepts only the statements that end it. */
   assertNotAborted(): void
   commit(): Generator<Wait, void, void>
-  /** The transaction outlives the session, until somebody ends it by this name. */
+  /** Prepares the transaction. It then outlives the session, until any session commits it or rolls it back under this name. */
   prepare(name: string): Generator<Wait, void, void>
-  /** Ends the transaction, and gives its locks to who waits for them. */
+  /** Ends the transaction, and grants its locks to the transactions that are waiting for them. */
   rollback(): void
-  /** By an administrator, or a time limit. A commit that is under way comes to its end. */
+  /** Terminates the session, as an administrator or a timeout would. A commit in progress finishes first. */
   terminate(code?: string): void
-  /** Waits for a row, as long as the session may. */
+  /** Locks a row. Waits for the lock if necessary, up to the session's timeouts. */
   lock(table: string, key: Key, shared?: boolean): Generator<Wait, void, void>
-  /** A row, as this transaction sees it. */
+  /** Returns a row as the current transaction sees it. */
   get(table: string, key: Key): Row | undefined
   all(table: string): Row[]
-  /** Returns whether a row was written; `onConflict` says what becomes of one that is there. */
+  /**
+   * Inserts a row, and returns true if a row was written. If the key already exists, `onConflict` returns the
+   * replacement row, or null to keep the existing row.
+   */
   insert(table: string, key: Key, row: Row, constraint: string, onConflict?: (before: Row) => Row | null): Generator<Wait, boolean, void>
-  /** Returns the row from before, or null when `next` leaves it as it is; a row of null is deleted. */
+  /**
+   * Replaces a row with the result of `next`, and returns the old row. If `next` returns null, the row is deleted. If
+   * the row is missing or `next` returns undefined, nothing changes and null is returned.
+   */
   change(table: string, key: Key, next: (row: Row) => Row | null | undefined): Generator<Wait, Row | null, void>
 }

@@ -1,4 +1,4 @@
-/** The statements of src/home/postgres/statements.ts: events that wait until a queue has them. */
+/** Simulates the statements of src/home/postgres/statements.ts that store events in home until a queue has accepted them. */
 import * as home from '../../../dist/home/postgres/statements.js'
 import { nonBlocking, commandTag, register, rowsOf } from './statement.ts'
 import { parseArray, type Row } from './wire.ts'

@@ -1,4 +1,4 @@
-/** The statements of src/home/postgres/statements.ts: who owns home, and commands that wait. */
+/** Simulates the statements of src/home/postgres/statements.ts for the ownership of home and for waiting commands. */
 import * as home from '../../../dist/home/postgres/statements.js'
 import { initialRotation } from '../../../dist/home/postgres/table-rotation.js'
 import type { Session } from './contract.ts'
@@ -21,7 +21,7 @@ const sampleHome: HomeRow = {
 }
 const parseArrays = (columns: readonly (string | null)[]): string[][] => columns.map(parseArray)
 
-// Who owns home.
+// Statements for the ownership of home.
 
 const homeColumns =
   'app:text identity:text node:text owner:text epoch:int batch:int position:int open_ms:int turns:text tried:int closed:bool queue:text'
@@ -53,7 +53,10 @@ register(home.advanceHome(sampleHome, sampleHome), function* (session, [owner, e
   if (moved === null) throw new SqlError('22012', 'division by zero')
   return rowsOf('?column?:int', [{ '?column?': 1 }])
 })
-/** What the fence asks is read from the statement, so that one that asks less lets more pass. */
+/**
+ * The conditions of the fence, which refuses the commits of a replaced owner. They are parsed from the real statement,
+ * so that weakening the statement also weakens the simulated fence.
+ */
 const fenceConditions = (/where (.*) returning 1/.exec(home.advanceHome(sampleHome, sampleHome).text)?.[1] ?? '').split(' and ')
 function meetsCondition(condition: string, row: Row, expected: Record<'owner' | 'epoch' | 'batch', string | null | undefined>): boolean {
   if (condition === 'owner = $1') return row['owner'] === expected.owner
@@ -110,7 +113,7 @@ register(
   ),
 )
 
-// Commands that wait.
+// Statements for the waiting commands that are stored in home.
 
 const commands = (session: Session): Row[] => session.all('headrace_command').sort((a, b) => Number(a['position']) - Number(b['position']))
 
@@ -127,7 +130,7 @@ register(
   }),
 )
 
-/** The first of them, up to a number and a size, and at least one. */
+/** Returns the first rows, up to `limit` rows and `bytesMax` bytes. The first row is returned even if it exceeds `bytesMax`. */
 function pageOf(rows: readonly Row[], limit: unknown, bytesMax: unknown): ReturnType<typeof rowsOf> {
   let sum = 0
   const fits = ({ units }: Row): boolean => {
@@ -173,7 +176,7 @@ register(
         blockedKeys: session.all('headrace_blocked_key').length,
         dead: session.all('headrace_dead_letter').length,
         events: events.length,
-        // Every event of a simulation can go out.
+        // There are no dead events, because every event in the simulation can be published.
         deadEvents: 0,
         lastEvent: events.reduce((last, { n }) => Math.max(last, Number(n)), 0),
       },

@@ -1,4 +1,7 @@
-/** The statements of src/home/postgres/statements.ts: blocked keys, dead letters, and what batches made old. */
+/**
+ * Simulates the statements of src/home/postgres/statements.ts for blocked keys, dead letters, and the cache keys that
+ * batches have invalidated.
+ */
 import * as home from '../../../dist/home/postgres/statements.js'
 import { nonBlocking, commandTag, register, rowsOf, toInteger } from './statement.ts'
 import { parseArray, type Row } from './wire.ts'

@@ -1,4 +1,7 @@
-/** Locks on rows: one transaction has a row to change it, or several share it. Others wait in turn. */
+/**
+ * Row locks of the simulated PostgreSQL. A lock is either held exclusively by one transaction or shared by several.
+ * Waiting transactions get the lock in order of arrival.
+ */
 import { type Process, world } from '../world.ts'
 import type { Transaction } from './transaction.ts'
 
@@ -24,7 +27,7 @@ export class Lock {
   }
 
   grant(transaction: Transaction, shared: boolean): void {
-    // Who has it to change it may also share it.
+    // A transaction that holds the exclusive lock may also request the shared lock. The lock then stays exclusive.
     this.#shared = shared && (this.#shared || !this.holders.has(transaction))
     this.holders.add(transaction)
     transaction.locks.add(this.name)
@@ -34,7 +37,7 @@ export class Lock {
 export class Locks {
   readonly #locks = new Map<string, Lock>()
 
-  /** Returns null when the transaction has the row, and else the lock to wait for. */
+  /** Tries to acquire a row lock. Returns null on success, and otherwise the lock that the transaction must wait for. */
   tryAcquire(name: string, transaction: Transaction, shared: boolean): Lock | null {
     const lock = this.#locks.get(name) ?? new Lock(name)
     const isNext = lock.waiters.length === 0 || lock.holders.has(transaction)
@@ -44,7 +47,7 @@ export class Locks {
     return null
   }
 
-  /** The transaction has ended: its rows go to those who wait for them. */
+  /** Releases all locks of a finished transaction, and grants them to the waiting transactions. */
   releaseAll(transaction: Transaction, process: Process): void {
     for (const name of transaction.locks) {
       const lock = this.#locks.get(name)
@@ -55,7 +58,7 @@ export class Locks {
     }
   }
 
-  /** Returns false when it has just got the row. */
+  /** Removes a waiter from the lock's queue. Returns false if the waiter has just been granted the lock. */
   cancelWait(lock: Lock, waiter: Waiter, process: Process): boolean {
     const index = lock.waiters.indexOf(waiter)
     if (index < 0) return false
@@ -72,7 +75,7 @@ export class Locks {
     }
   }
 
-  /** Whether a transaction that waits for the lock waits for itself. */
+  /** Returns true if the transaction, by waiting for this lock, is indirectly waiting for itself. */
   isDeadlocked(lock: Lock, transaction: Transaction): boolean {
     const blockers = new Set(lock.holders)
     blockers.delete(transaction)
@@ -85,7 +88,7 @@ export class Locks {
     return false
   }
 
-  /** After a crash only what is prepared has its rows still. */
+  /** Releases all locks except those of the given transactions. After a crash, only prepared transactions keep their locks. */
   keepOnly(transactions: Iterable<Transaction>): void {
     this.#locks.clear()
     for (const transaction of transactions)

@@ -1,4 +1,4 @@
-/** The statements of src/home/postgres/cluster-statements.ts: the nodes that share a home. */
+/** Simulates the statements of src/home/postgres/cluster-statements.ts, which coordinate the nodes that share a home. */
 import * as nodes from '../../../dist/home/postgres/cluster-statements.js'
 import { invalidationSlots } from '../../../dist/home/postgres/statements.js'
 import { world } from '../world.ts'

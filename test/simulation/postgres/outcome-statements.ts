@@ -1,4 +1,7 @@
-/** The statements of src/home/postgres/outcome-statements.ts. No simulation has tables of version 1, or a segment that is complete. */
+/**
+ * Simulates the statements of src/home/postgres/outcome-statements.ts. The simulation omits two cases that never occur
+ * in it: outcome tables of schema version 1, and a segment of the outcome index that has filled up.
+ */
 import { firstLocatedTable, outcomeTables } from '../../../dist/databases/postgres/system-tables/home-tables.js'
 import * as home from '../../../dist/home/postgres/outcome-statements.js'
 import type { Session, Values } from './contract.ts'

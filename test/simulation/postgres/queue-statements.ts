@@ -1,6 +1,6 @@
 /**
- * The functions of src/queue/postgres/sql.ts, on tables like those beside it. Each
- * call that changes something has its topic for itself until its commit.
+ * Simulates the SQL functions of src/queue/postgres/sql.ts, on tables that resemble the real queue tables. Each call
+ * that writes holds an exclusive lock on its topic until it commits.
  */
 import { queueStatements } from '../../../dist/queue/postgres/statements.js'
 import { leaseLostSqlState, queueChannel } from '../../../dist/queue/postgres/sql.js'
@@ -17,10 +17,10 @@ import { parseArray, MessageWriter, type Row } from './wire.ts'
 const calls = queueStatements('public')
 const voidResult = rowsOf('nothing:text', [{}])
 const numbers = (text: string | null | undefined): number[] => parseArray(text).map(Number)
-/** The clock of the server, in milliseconds since 1970. */
+/** Returns the time on the server's clock, in milliseconds since 1970. */
 const nowMs = (): number => Math.floor(1_700_000_000_000 + world.now)
 
-/** What a group sees of a partition: two rows of the real tables. */
+/** Identifies the state of one partition for one consumer group. The real tables store this state in two rows. */
 interface GroupPartition {
   readonly key: string
   readonly topic: number
@@ -51,7 +51,10 @@ const messagesAt = (session: Session, { key }: GroupPartition): Row[] =>
 const putMessage = (session: Session, row: Row): void => write(session, 'queue_message', `${row['place']}/${row['position']}`, row)
 const deleteMessage = (session: Session, row: Row): void => write(session, 'queue_message', `${row['place']}/${row['position']}`, null)
 
-/** Those who listen hear it at once: they look again, and wait for the commit. */
+/**
+ * Sends a notification to all listening sessions immediately, before the commit. The listeners then query the queue
+ * again, and their queries wait for the commit.
+ */
 function notify(session: Session, topic: number, partition: number): void {
   for (const each of session.server.sessions) {
     if (!each.advisoryLocks.has(queueChannel)) continue
@@ -65,9 +68,9 @@ function notify(session: Session, topic: number, partition: number): void {
   }
 }
 
-/** A function that changes something. */
+/** Registers a queue function that writes. The function locks its topic before it runs. */
 function registerWrite(text: string, run: (session: Session, values: Values) => Result): void {
-  // Those that do something with messages that are there.
+  // The functions that work on already stored messages commit without waiting for the disk.
   const isAsyncCommit = /_(take|acknowledge|record|put_back|bury|extend)\(/.test(text)
   register(text, function* (session: Session, values: Values): Generator<Wait, Result, void> {
     yield* session.lock('queue', String(values[0]))
@@ -88,7 +91,7 @@ function assertLease(session: Session, target: GroupPartition, epoch: number): v
   if (!holdsLease(session, target, epoch)) throw new SqlError(leaseLostSqlState, 'the lease is over')
 }
 
-/** Gives delayed messages that are due their place in the order. */
+/** Appends the delayed messages whose delay has expired to the partition's delivery order. */
 function promoteDue(session: Session, target: GroupPartition): void {
   const due = messagesAt(session, target)
     .filter((row) => row['due'] !== null && Number(row['due']) <= nowMs())
@@ -116,7 +119,7 @@ register(
 register(
   calls.written,
   nonBlocking((session) => {
-    // It changes something, so that its commit waits for the disk.
+    // This statement writes a row only to make its commit wait for the disk.
     write(session, 'queue_written', 'last', { at: world.now })
     return voidResult
   }),
@@ -168,7 +171,7 @@ register(
   nonBlocking((session, [topic, name]) => rowsOf('paused:bool', session.get('queue_group', `${topic}/${name}`) ? [{ paused: false }] : [])),
 )
 
-// State 0: kept; 1: the id waits already; 2: the partition is full.
+// Returns a state for each message: 0 if it was stored, 1 if a message with the same id is already queued, and 2 if the partition is full.
 registerWrite(calls.append, (session, [topicText, , messages]) => {
   const topic = Number(topicText)
   const max = Number(session.all('queue_topic').find((row) => row['n'] === topic)?.['messages_max'])
@@ -209,7 +212,7 @@ registerWrite(calls.lease, (session, [topic, partition, group, ttlMs]) => {
   const isShared = target.partition < 0
   const now = nowMs()
   if (!isShared && row['held'] === true && Number(row['ends']) > now) return rowsOf('epoch:int', [{ epoch: null }])
-  // It was not released: its holder died, or stands still.
+  // The lease expired without being released, so its holder has died or is paused. Mark the holder's messages as interrupted.
   if (!isShared && row['held'] === true)
     for (const message of messagesAt(session, target))
       if (Number(message['position']) >= 1 && Number(message['position']) <= Number(row['taken']))
@@ -231,7 +234,7 @@ registerWrite(calls.take, (session, [topic, partitions, group, epoch, after, lim
   const member = `${topic}/${group}/${epoch}`
   for (const target of targets) {
     const isShared = target.partition < 0
-    // A take that comes late: its client has given it up.
+    // This request for messages arrived late, after its client had abandoned it, so it returns no messages.
     if (isShared && Number(session.get('queue_member', member)?.['turn']) > Number(turn)) return rowsOf(takenColumns, [])
     const from = isShared ? Number(rowAt(session, target)?.['taken']) : Number(after)
     const free = messagesAt(session, target).filter((row) => Number(row['position']) > from && row['holder'] === null)
@@ -297,7 +300,10 @@ registerWrite(calls.bury, (session, [topic, partition, group, epoch, position, c
   return voidResult
 })
 
-/** Ends a lease, or only one take of the shared partition; what it had is free again. */
+/**
+ * Releases a lease, and makes its messages available again. On the shared partition, a non-null `turn` releases only
+ * the messages that one `take` call fetched.
+ */
 function releaseLease(
   session: Session,
   { topic, partition, group, key }: GroupPartition,
@@ -357,7 +363,7 @@ const countMembers = (session: Session, topic: unknown, group: unknown): number 
   session.all('queue_member').filter((row) => row['topic'] === Number(topic) && row['name'] === group && Number(row['ends']) > nowMs())
     .length
 
-/** Of src/queue/postgres/polling-sql.ts. */
+/** One request to a polling statement of src/queue/postgres/polling-sql.ts. */
 type PollRequest = Record<'ord' | 'topic' | 'partition' | 'epoch' | 'ttl' | 'taken' | 'within', number> & { readonly name: string }
 const pollRequestsOf = ([json]: Values): PollRequest[] =>
   (JSON.parse(String(json)) as PollRequest[]).map((each, n) => ({ ...each, ord: n + 1 }))
@@ -379,7 +385,7 @@ register(
     return rowsOf('ord:int consumers:int free:text', rows)
   }),
 )
-// It waits for its topics, so it finds no row locked.
+// Unlike the real statement, this simulation waits for the locks on its topics, so it never reports a row as locked.
 register(calls.extendAll, function* (session, values) {
   const requests = pollRequestsOf(values)
   for (const topic of new Set(requests.map(({ topic }) => String(topic)).sort())) yield* session.lock('queue', topic)

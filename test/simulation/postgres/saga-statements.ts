@@ -1,4 +1,7 @@
-/** The verbs and texts of a saga log and of barriers, in databases of their own. */
+/**
+ * Simulates the database methods and SQL statements that the saga log and the barriers of services use in their
+ * separate databases. A barrier is a table with which a service detects duplicate calls.
+ */
 import { inaccessibleTablesSql } from '../../../dist/connections/postgres/row-security.js'
 import type { AppTable, Result, Session } from './contract.ts'
 import { nonBlocking, commandTag, type Parser, registerParser, rowsOf, toInteger } from './statement.ts'
@@ -8,7 +11,10 @@ import { parseArray, type Row, type Value } from './wire.ts'
 const text = 'text'
 const int = 'int'
 
-/** As src/transaction makes them. `effect` is what the services do: it has no key, so that what is done twice is seen. */
+/**
+ * The tables that src/transaction creates, plus `effect`, which records the operations that the services execute.
+ * `effect` has no key, so that an operation that ran twice is visible.
+ */
 export const sagaSchema = {
   saga_run: {
     key: 'id',
@@ -40,7 +46,7 @@ const parseValue = (type: string | undefined, value: string | null | undefined):
 const columnSpec = (table: AppTable, names: readonly string[]): string => names.map((name) => `${name}:${table.columns[name]}`).join(' ')
 const sortedBy = (rows: readonly Row[], column: string): Row[] => [...rows].sort((a, b) => ((a[column] ?? '') < (b[column] ?? '') ? -1 : 1))
 
-/** Some columns of the rows with these values. */
+/** Parses a SELECT of some columns, from the rows in which one column has one of the given values. */
 const selectColumns: Parser = (sql, { schema }) => {
   const found = /^select ("[\w", ]+) from "(\w+)" where "(\w+)" = (any\()?\$1/.exec(withoutTypeProbe(sql))
   if (found === null) return null
@@ -56,7 +62,7 @@ const selectColumns: Parser = (sql, { schema }) => {
   })
 }
 
-/** The rows with a key of several columns. */
+/** Parses a SELECT of rows by a composite key. */
 const selectKeys: Parser = (sql, { schema }) => {
   const found = /^select t\.\* from "(\w+)" as t where (.*)$/.exec(withoutTypeProbe(sql))
   if (found === null) return null
@@ -111,7 +117,10 @@ const remove: Parser = (sql, { schema }) => {
   }
 }
 
-/** The templates of src/transaction/orchestrator/participant-log.ts, on one line. */
+/**
+ * The following code simulates the SQL templates of src/transaction/orchestrator/participant-log.ts. Each template is
+ * matched with its whitespace collapsed to one line.
+ */
 const running = (session: Session): Row[] => session.all('saga_run').filter(({ status }) => status === 'running')
 const ids = (rows: readonly Row[], limit: unknown): Result => rowsOf('id:text', rows.slice(0, Number(limit)))
 const templates: Readonly<Record<string, ReturnType<Parser>>> = {

@@ -1,4 +1,7 @@
-/** A PostgreSQL server as far as a home needs one: tables, rows that are locked, commits that take time, and its faults. */
+/**
+ * A simulated PostgreSQL server with the features that home needs: tables, row locks and commits that take time. It
+ * also simulates crashes, failovers and a full disk.
+ */
 import { listenAt } from '../net/modules.ts'
 import { type Process, world } from '../world.ts'
 import type { AppTable, Server, Session, Table } from './contract.ts'
@@ -8,16 +11,16 @@ import { type LostCommit, Standby } from './standby.ts'
 import type { Transaction } from './transaction.ts'
 import type { Row } from './wire.ts'
 
-/** What the rules see of a commit. */
+/** The information about a commit that the simulation's rules receive. */
 export interface Commit {
   readonly host: string
-  /** What it changed, by table; null: a row that was deleted. */
+  /** The changed rows, by table and key. Null stands for a deleted row. */
   readonly changes: ReadonlyMap<string, ReadonlyMap<string | number, Row | null>>
   readonly before: Row | undefined
   readonly after: Row | undefined
 }
 
-/** What no commit waits for is on the disk after this time, in milliseconds: three times `wal_writer_delay`. */
+/** The time after which an asynchronous commit is certain to be on disk, in milliseconds. This is three times `wal_writer_delay`. */
 const walFlushMs = 600
 
 export class Postgres implements Server {
@@ -28,19 +31,16 @@ export class Postgres implements Server {
   readonly prepared = new Map<string, Transaction>()
   process: Process
   startedAt = 0
-  /** How long a commit takes, in milliseconds, at most. */
+  /** The maximum duration of a commit, in milliseconds. */
   commitMsMax = 2.5
-  /** The disk is full. */
   isDiskFull = false
-  /** Called after each statement. */
   afterStatement: ((session: Session, text: string) => void) | null = null
-  /** Called with each commit. */
   onCommit: (commit: Commit) => void = () => {}
-  /** Called with what a failover has undone, the last commit first. */
+  /** Called after a failover with the commits that were lost, newest first. */
   onLostCommits: (commits: readonly LostCommit[]) => void = () => {}
   readonly #standby = new Standby()
   readonly #tables = new Map<string, Table>()
-  /** Commits that did not wait for the disk, since the last that did. */
+  /** The asynchronous commits since the last synchronous commit. A crash may undo them. */
   #unflushed: { readonly at: number; readonly undo: () => void }[] = []
   #lastId = 0
 
@@ -59,7 +59,7 @@ export class Postgres implements Server {
     return process
   }
 
-  /** Nothing that was not on the disk survives; of a commit that is under way nobody knows. */
+  /** Crashes the server. Only data that has reached the disk survives. A commit in progress takes effect or is lost, at random. */
   crash(): void {
     if (!this.process.alive) return
     const open = [...this.sessions].flatMap(({ transaction }) => transaction ?? [])
@@ -75,7 +75,7 @@ export class Postgres implements Server {
     this.process.kill('killed')
   }
 
-  /** Its standby takes its place, and did not get what was committed last. */
+  /** Replaces the server with its standby, which lacks the commits of the last `behindMs` milliseconds. */
   failOver(behindMs: number): void {
     this.crash()
     const batch = (): unknown => this.table('headrace_home').get(1)?.['batch']
@@ -95,14 +95,14 @@ export class Postgres implements Server {
     return table
   }
 
-  /** For processes, and for rows without a key. */
+  /** Returns a unique number, which is used as the process id of a session or to identify a row in a table without a key. */
   nextId(): number {
     this.#lastId += 1
     return this.#lastId
   }
 
   apply({ changes, host, isAsyncCommit }: Transaction): void {
-    // The log is written in its order.
+    // The write-ahead log is written in order, so a synchronous commit also makes all earlier asynchronous commits durable.
     if (!isAsyncCommit) this.#unflushed = []
     else this.#unflushed.push({ at: world.now, undo: this.#undoOf(changes) })
     this.#standby.recordCommit(this, changes)

@@ -1,6 +1,6 @@
 /**
- * One connection: the messages of the client in their order, the transaction that
- * is open, and what it may wait for. READ COMMITTED, one savepoint.
+ * One connection to the simulated PostgreSQL. The session processes the client's messages in order, and tracks the open
+ * transaction and its waits. It supports only READ COMMITTED and a single savepoint.
  */
 import type { Socket } from '../net/socket.ts'
 import { type Event, world } from '../world.ts'
@@ -18,10 +18,10 @@ export class OpenSession implements Session {
   readonly socket: Socket
   transaction: Transaction | null = null
   readonly settings: Settings = new Map()
-  /** Advisory locks of the session. */
+  /** The session-level advisory locks that this session holds. */
   readonly advisoryLocks = new Set<string>()
   isEnded = false
-  /** Ends with an error what the session waits for. */
+  /** Aborts the session's current lock wait with the given error. Null if the session is not waiting for a lock. */
   interrupt: ((error: SqlError) => void) | null = null
   readonly #reader = new MessageReader()
   readonly #writer = new MessageWriter()
@@ -30,11 +30,14 @@ export class OpenSession implements Session {
   #described = false
   #hasStarted = false
   #busy = false
-  /** The client has gone. What it had sent is done all the same. */
+  /** True if the client has disconnected. The messages that it has already sent are still executed. */
   #closed = false
-  /** What runs is a script, or a Sync: after an error no other Sync is waited for. */
+  /**
+   * True if the current message is a simple Query or a Sync. After an error in such a message, the session does not
+   * wait for another Sync.
+   */
   #isSyncPoint = false
-  /** After an error nothing runs before the next Sync. */
+  /** True after an error in the extended query protocol. The session then skips all messages until the next Sync. */
   #skipsUntilSync = false
   #idleTimer: Event | null = null
   #startedAt = 0
@@ -56,7 +59,7 @@ export class OpenSession implements Session {
     server.sessions.add(this)
   }
 
-  /** Takes messages until one has to wait. */
+  /** Processes the received messages until none is left or a statement has to wait. */
   #processMessages(): void {
     if (this.#idleTimer !== null) this.#idleTimer.isActive = false
     while (!this.#busy && !this.isEnded) {
@@ -127,13 +130,13 @@ export class OpenSession implements Session {
     this.#sendReady()
   }
 
-  /** Statements without parameters, one after the other. */
+  /** Runs the statements of a simple Query message, which have no parameters, one after the other. */
   #runScript(texts: readonly string[], index: number): void {
     const text = texts[index]?.trim()
     if (text === undefined) this.#commitImplicit()
     else if (text === '') this.#runScript(texts, index + 1)
     else {
-      // Statements in one message are one transaction.
+      // All statements of one Query message run in one implicit transaction.
       if (texts.length > 1) this.transaction ??= new Transaction(this.host, true)
       this.#execute(parseStatement(text, this.server), [], (result) => {
         this.#writeResult(result, true)
@@ -142,7 +145,7 @@ export class OpenSession implements Session {
     }
   }
 
-  /** What came without BEGIN is committed. */
+  /** Commits the implicit transaction of statements that were sent without BEGIN, and then sends ReadyForQuery. */
   #commitImplicit(): void {
     if (this.transaction?.isImplicit)
       this.#drive(this.commit(), () => {
@@ -171,7 +174,7 @@ export class OpenSession implements Session {
     })
   }
 
-  /** Runs a statement until it ends, or waits. */
+  /** Runs a statement until it finishes or has to wait. A waiting statement is resumed later. */
   #drive<T>(steps: Generator<Wait, T, void>, onResult: (result: T) => void, error?: unknown): void {
     const step = error === undefined ? steps.next() : steps.throw(error)
     if (step.done === true) {
@@ -237,14 +240,14 @@ export class OpenSession implements Session {
     this.socket.write(this.#writer.take())
   }
 
-  // Transactions.
+  // The following methods manage transactions and locks.
 
   begin(): void {
     if (this.transaction === null) this.transaction = new Transaction(this.host, false)
     else this.transaction.isImplicit = false
   }
 
-  /** In a transaction that has failed nothing runs but its end. */
+  /** Throws if the transaction has failed. A failed transaction accepts only the statements that end it. */
   assertNotAborted(): void {
     if (this.transaction?.failed) throw new SqlError('25P02', 'current transaction is aborted')
   }
@@ -268,7 +271,7 @@ export class OpenSession implements Session {
     this.transaction = null
   }
 
-  /** Its end is true once it is on disk. */
+  /** Simulates the disk write of a COMMIT or PREPARE, and then calls `end` to make the statement take effect. */
   *#flushToDisk(transaction: Transaction, end: () => void): Generator<Wait, void, void> {
     const { server } = this
     if (server.isDiskFull && world.random.chance(0.7)) throw new SqlError('53100', 'could not extend file: No space left on device')
@@ -278,7 +281,7 @@ export class OpenSession implements Session {
     end()
   }
 
-  /** Ends the transaction, and gives its locks to who waits for them. */
+  /** Ends the transaction, and grants its locks to the transactions that are waiting for them. */
   rollback(): void {
     const { transaction, server } = this
     if (transaction === null) return
@@ -286,7 +289,7 @@ export class OpenSession implements Session {
     server.locks.releaseAll(transaction, server.process)
   }
 
-  /** Waits for a row, as long as the session may. */
+  /** Locks a row. Waits for the lock if necessary, up to the session's timeouts. */
   *lock(table: string, key: Key, shared = false): Generator<Wait, void, void> {
     const { server, transaction } = this
     if (transaction === null) return
@@ -323,7 +326,7 @@ export class OpenSession implements Session {
     timers.push(world.schedule(1_000, process, () => isDeadlocked() && this.interrupt?.(new SqlError('40P01', 'deadlock detected'))))
   }
 
-  /** By an administrator, or a time limit. A commit that is under way comes to its end. */
+  /** Terminates the session, as an administrator or a timeout would. A commit in progress finishes first. */
   terminate(code = '57P01'): void {
     if (this.isEnded) return
     if (this.transaction?.pendingEnd) {
@@ -347,7 +350,7 @@ export class OpenSession implements Session {
     this.socket.destroy()
   }
 
-  // Rows, as this transaction sees them.
+  // The following methods read and write rows as the current transaction sees them.
 
   get(table: string, key: Key): Row | undefined {
     const own = this.transaction?.changes.get(table)?.get(key)
@@ -361,7 +364,10 @@ export class OpenSession implements Session {
     return [...new Map<Key, Row | null>([...rows, ...own]).values()].filter((row) => row !== null)
   }
 
-  /** Returns whether a row was written; `onConflict` says what becomes of one that is there. */
+  /**
+   * Inserts a row, and returns true if a row was written. If the key already exists, `onConflict` returns the
+   * replacement row, or null to keep the existing row.
+   */
   *insert(table: string, key: Key, row: Row, constraint: string, onConflict?: (before: Row) => Row | null): Generator<Wait, boolean, void> {
     yield* this.lock(table, key)
     const before = this.get(table, key)
@@ -372,7 +378,10 @@ export class OpenSession implements Session {
     return written !== null
   }
 
-  /** Returns the row from before, or null when `next` leaves it as it is; a row of null is deleted. */
+  /**
+   * Replaces a row with the result of `next`, and returns the old row. If `next` returns null, the row is deleted. If
+   * the row is missing or `next` returns undefined, nothing changes and null is returned.
+   */
   *change(table: string, key: Key, next: (row: Row) => Row | null | undefined): Generator<Wait, Row | null, void> {
     yield* this.lock(table, key)
     const row = this.get(table, key)

@@ -1,15 +1,18 @@
-/** A standby that has each commit some time after it was answered, and may take the place of its server. */
+/**
+ * A simulated PostgreSQL standby with asynchronous replication. It receives each commit some time after the primary has
+ * acknowledged the commit, and it can replace the primary.
+ */
 import { world } from '../world.ts'
 import type { Server } from './contract.ts'
 import type { Key } from './transaction.ts'
 import type { Row } from './wire.ts'
 
-/** How far it may be behind, in milliseconds. */
+/** The maximum replication lag of the standby, in milliseconds. */
 export const lagMsMax = 5_000
 
 export type Changes = ReadonlyMap<string, ReadonlyMap<Key, Row | null>>
 
-/** A commit that the standby did not get: what it changed, and how that was before. */
+/** A commit that the standby did not receive, with the new and the previous values of the changed rows. */
 export interface LostCommit {
   readonly at: number
   readonly changes: Changes
@@ -19,7 +22,7 @@ export interface LostCommit {
 export class Standby {
   #commits: LostCommit[] = []
 
-  /** Called before the rows change. */
+  /** Records a commit. Must be called before the rows change, because it saves their previous values. */
   recordCommit({ table }: Pick<Server, 'table'>, changes: Changes): void {
     const { now: at } = world
     const before = new Map(
@@ -29,7 +32,7 @@ export class Standby {
     if ((this.#commits[100]?.at ?? at) < at - lagMsMax) this.#commits = this.#commits.filter((commit) => commit.at >= at - lagMsMax)
   }
 
-  /** Undoes what it did not get in time, the last commit first, and returns that. */
+  /** Undoes the commits of the last `lagMs` milliseconds, which the standby has not received. Returns these commits, newest first. */
   takeOver({ table }: Pick<Server, 'table'>, lagMs: number): readonly LostCommit[] {
     const since = (this.#commits.at(-1)?.at ?? 0) - lagMs
     const lost = this.#commits.filter(({ at }) => at > since).reverse()

@@ -1,41 +1,41 @@
 /**
- * Statements are known by the text that the code makes. Another text is refused,
- * so what the simulation does not know is a violation, and no wrong answer.
+ * The registry of simulated SQL statements. A statement is recognized by the text that Headrace generates. Any other
+ * text is rejected with an error, so an unsupported statement causes a violation instead of a wrong result.
  */
 import type { Result, Server, Session, Statement, Values } from './contract.ts'
 import { SqlError } from './transaction.ts'
 import { columnsOf, type Row } from './wire.ts'
 
-/** A statement that never waits. */
+/** Creates a simulated statement from a function that never has to wait. */
 export const nonBlocking = (run: (session: Session, values: Values) => Result): Statement =>
   // biome-ignore lint/correctness/useYield: it is of the kind that may wait.
   function* (session, values) {
     return run(session, values)
   }
 
-/** A statement as it is kept by its text. */
+/** A SQL text together with the function that simulates it. */
 export interface ParsedStatement {
   readonly text: string
   readonly run: Statement
-  /** It begins or ends transactions, or sets something; others run in one. */
+  /** True if the statement begins or ends a transaction, or changes a setting. All other statements run inside a transaction. */
   readonly isControl: boolean
 }
 
 const statements = new Map<string, ParsedStatement>()
 
-/** By the text, or the part of a message that has it. */
+/** Registers the simulation of an exact SQL text. `entry` is either the text or an object that contains the text. */
 export function register(entry: string | { readonly text: string }, statement: Statement): void {
   const text = typeof entry === 'string' ? entry : entry.text
   statements.set(text, { text, run: statement, isControl: false })
 }
 
-/** Texts with values in them. They are many, so each is read when it comes. */
+/** Patterns for statements that contain literal values. Such texts are too many to cache, so each is parsed whenever it arrives. */
 const patterns: { readonly pattern: RegExp; readonly make: (...parts: string[]) => Statement; readonly isControl: boolean }[] = []
 export function registerPattern(pattern: RegExp, make: (...parts: string[]) => Statement, isControl = false): void {
   patterns.push({ pattern, make, isControl })
 }
 
-/** Makes a statement for a text that comes for the first time; null when it is not of its kind. */
+/** Creates the simulation of a SQL text that arrives for the first time. Returns null if this parser does not recognize the text. */
 export type Parser = (text: string, server: Server) => Statement | null
 const parsers: Parser[] = []
 export function registerParser(parser: Parser): void {
@@ -67,7 +67,7 @@ export const rowsOf = (columns: string, rows: readonly Row[], tag?: string): Res
 export const commandTag = (tag: string, count: number): Result => ({ tag: `${tag} ${count}` })
 export const toInteger = (value: string | null | undefined): number | null => (value === null || value === undefined ? null : Number(value))
 
-/** BEGIN, COMMIT, savepoints and settings. */
+/** Parses BEGIN, COMMIT, ROLLBACK, savepoint statements and SET. Returns null for any other statement. */
 function parseControl(text: string): Statement | null {
   const word = /^\w+/.exec(text)?.[0].toLowerCase()
   if (word === 'begin')

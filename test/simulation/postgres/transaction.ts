@@ -1,4 +1,4 @@
-/** What a transaction has changed and holds, until it ends. */
+/** The state of an open transaction in the simulated PostgreSQL: its uncommitted changes and its locks. */
 import type { Row } from './wire.ts'
 
 export class SqlError extends Error {
@@ -16,17 +16,20 @@ export type Settings = Map<string, number>
 
 export class Transaction {
   readonly host: string
-  /** One statement alone, without BEGIN. */
+  /** True if the transaction was started by a statement without BEGIN. */
   isImplicit: boolean
   failed = false
-  /** While its end is on its way to the disk: what that makes true. */
+  /**
+   * The function that makes the transaction's COMMIT, PREPARE or ROLLBACK PREPARED take effect. It is set only while
+   * that statement is being written to disk.
+   */
   pendingEnd: (() => void) | null = null
-  /** Its commit does not wait for the disk: a crash soon after it may take it back. */
+  /** True if the commit does not wait for the disk. A crash soon after the commit may then undo the transaction. */
   isAsyncCommit = false
-  /** The rows that it has, and those of them that it shares. */
+  /** The names of all row locks that the transaction holds. `sharedRowLocks` lists the locks that it requested in shared mode. */
   readonly locks = new Set<string>()
   readonly sharedRowLocks = new Set<string>()
-  /** Advisory locks that others may have too. */
+  /** The advisory locks that the transaction holds in shared mode. */
   readonly sharedAdvisoryLocks = new Set<string>()
   readonly settings: Settings = new Map()
   savepoint = 0

@@ -1,14 +1,11 @@
-/**
- * The wire protocol of PostgreSQL, as a server reads and writes it.
- * https://www.postgresql.org/docs/current/protocol-message-formats.html
- */
+/** The server side of the PostgreSQL wire protocol. See https://www.postgresql.org/docs/current/protocol-message-formats.html */
 export type Value = string | number | boolean | null
 export type Row = { readonly [column: string]: Value }
 type ColumnType = 'text' | 'int' | 'bool' | 'float'
 
 const oids: Record<ColumnType, number> = { text: 25, int: 20, bool: 16, float: 701 }
 
-/** The columns of an answer, with the message that describes them. */
+/** The column names of a result, and the RowDescription message for these columns. */
 export interface Columns {
   readonly names: readonly string[]
   readonly rowDescription: Buffer
@@ -16,7 +13,7 @@ export interface Columns {
 
 const columnsCache = new Map<string, Columns>()
 
-/** From `name:type name:type`. */
+/** Parses a column list of the form `name:type name:type`. */
 export function columnsOf(text: string): Columns {
   const cached = columnsCache.get(text)
   if (cached !== undefined) return cached
@@ -41,7 +38,7 @@ export function textOf(value: Value | undefined): string | null {
   return typeof value === 'boolean' ? (value ? 't' : 'f') : String(value)
 }
 
-/** Messages to the client, in one buffer. */
+/** Collects messages for the client in one buffer. */
 export class MessageWriter {
   #bytes = Buffer.allocUnsafeSlow(16_384)
   #offset = 0
@@ -58,7 +55,7 @@ export class MessageWriter {
     this.#bytes.writeInt32BE(this.#offset - this.#messageStart, this.#messageStart)
   }
 
-  /** A message that says nothing but its kind. */
+  /** Writes a message that has a type but no body. */
   emptyMessage(kind: string): void {
     this.begin(kind)
     this.end()
@@ -80,7 +77,7 @@ export class MessageWriter {
     this.#offset += count
   }
 
-  /** With the zero at its end. */
+  /** Writes a null-terminated string. */
   text(text: string): void {
     this.#write(text)
     this.zeros(1)
@@ -112,7 +109,7 @@ export class MessageWriter {
     this.#ensureCapacity(size * 3)
     const bytes = this.#bytes
     let at = this.#offset
-    // A call of Buffer costs more than a few characters.
+    // Copy short ASCII strings in a loop, which is faster than a call to `Buffer.write`.
     if (size < 32) {
       let i = 0
       for (; i < size; i++) {
@@ -136,11 +133,11 @@ export class MessageWriter {
   }
 }
 
-/** Messages of the client, read where they lie. */
+/** Parses the client's messages in place, in the buffer of received bytes. */
 export class MessageReader {
   #bytes: Buffer = Buffer.alloc(0)
   #offset = 0
-  /** The end of the message that was taken last. */
+  /** The offset at which the current message ends. */
   #end = 0
 
   append(bytes: Buffer): void {
@@ -148,7 +145,10 @@ export class MessageReader {
     this.#offset = this.#end = 0
   }
 
-  /** Moves to the next message; null when it is not there yet. The first of a connection has no kind. */
+  /**
+   * Advances to the next message and returns its type, or null if the message has not fully arrived. The first message
+   * of a connection has no type, so the result is an empty string.
+   */
   next(hasStarted: boolean): string | null {
     const from = this.#end + (hasStarted ? 1 : 0)
     const bytes = this.#bytes
@@ -171,7 +171,7 @@ export class MessageReader {
     return this.#bytes.readInt32BE(this.#offset - 4)
   }
 
-  /** Up to a zero. */
+  /** Reads a null-terminated string. */
   text(): string {
     const from = this.#offset
     const end = this.#bytes.indexOf(0, from)
@@ -179,7 +179,7 @@ export class MessageReader {
     return end === from ? '' : this.#bytes.toString('utf8', from, end)
   }
 
-  /** The parameters of a message that binds them. */
+  /** Reads the parameter values of a Bind message. */
   values(): (string | null)[] {
     const formats = this.int16()
     this.#offset += 2 * formats
@@ -196,7 +196,7 @@ export class MessageReader {
   }
 }
 
-/** The items of an array, from PostgreSQL's notation. */
+/** Parses a PostgreSQL array literal, and returns its items. */
 export function parseArray(text: string | null | undefined): string[] {
   const items: string[] = []
   if (!text) return items

@@ -1,10 +1,10 @@
-/** A program that hears the events of the app, over `headrace/queue`. */
+/** A simulated program that consumes the app's events through `headrace/queue`. */
 import { createQueue } from 'headrace/queue'
 import type { Rule } from '../rules/rule.ts'
 import type { Process, World } from '../world.ts'
 import { type CountedEvent, eventTopic, openEngine } from './queues.ts'
 
-/** How long its partitions stay taken after its death, in milliseconds. */
+/** How long the consumer's partitions stay leased after the consumer has died, in milliseconds. */
 const leaseTtlMs = 2_000
 
 export const createListener =

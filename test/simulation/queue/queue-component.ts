@@ -1,4 +1,4 @@
-/** A server with queues, and who listens there. */
+/** A simulated queue server, together with the programs that consume events from it. */
 import { Postgres } from '../postgres/server.ts'
 import type { Rule } from '../rules/rule.ts'
 import type { Action } from '../workload/caller.ts'
@@ -13,11 +13,11 @@ const listenersCount = 2
 export class QueueComponent implements Component {
   readonly server = new Postgres('queue', {})
   readonly programs: readonly Program[]
-  /** Whether commands emit events. */
+  /** True if the app's commands emit events. */
   readonly emits: boolean
-  /** What callers do beside the rest. */
+  /** The extra actions that callers perform in addition to their usual requests. */
   readonly actions: readonly Action[]
-  /** For an app that starts. */
+  /** Creates the queue options for an app that is starting. */
   readonly queues: () => Queues
   readonly #world: World
   readonly #received = new Set<string>()
@@ -41,7 +41,7 @@ export class QueueComponent implements Component {
       : []
   }
 
-  /** Resolves when so many commands were heard of, or the time is over. */
+  /** Resolves when the consumers have received the events of `count()` commands, or when the timeout expires. */
   async waitForEvents(count: () => number, timeoutMs: number): Promise<void> {
     const since = this.#world.now
     while (this.emits && this.#received.size < count() && this.#world.now - since < timeoutMs) await this.#world.sleep(100)

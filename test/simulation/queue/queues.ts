@@ -1,11 +1,11 @@
-/** The queues of the app: one that commands come through, and one that hears what they emit. */
+/** The queues of the simulated app. One queue delivers commands to the app, and the other receives the events that the commands emit. */
 import type { AppDefinition } from 'headrace'
 import { postgresQueue } from 'headrace/postgres'
 
-/** As the app is defined with them. */
+/** The queue-related options of the app's definition. */
 export type Queues = Pick<AppDefinition, 'queue' | 'events' | 'queuePartitions'>
 
-/** What an event says: the command of this id has counted its key up to `n`. */
+/** The payload of an event. It states that the command `id` incremented the counter `key` to the value `n`. */
 export interface CountedEvent {
   readonly id: string
   readonly key: string
@@ -18,7 +18,7 @@ export const commandTopic = 'counters.commands'
 export const openEngine = (): ReturnType<typeof postgresQueue> =>
   postgresQueue({ url: 'postgres://sim@queue:5432/queue', connectionsMax: 4 })
 
-/** What goes through a queue in a history. */
+/** Specifies whether commands, events or both go through a queue in a simulation run. */
 export interface QueueUsage {
   readonly commands: boolean
   readonly events: boolean

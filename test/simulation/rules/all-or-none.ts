@@ -1,4 +1,4 @@
-/** All that a command writes is there, or none of it: a counter is as high as it has steps. */
+/** Checks that either all writes of a command are committed or none. Each counter must equal the number of its rows in the `step` table. */
 import type { MakeRule } from './rule.ts'
 
 export const allOrNone: MakeRule = (violated) => ({

@@ -1,4 +1,7 @@
-/** All rules of a history, as one. A new rule is a new file, and a line here. `no-surprise` is checked where an error shows itself. */
+/**
+ * Combines all rules of the simulation into one rule. To add a rule, create a file for it and list the rule here. The
+ * rule `no-surprise` has no file: it is reported wherever an unexpected error occurs.
+ */
 import type { World } from '../world.ts'
 import { allOrNone } from './all-or-none.ts'
 import { durable } from './durable.ts'

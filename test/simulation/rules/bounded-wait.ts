@@ -1,8 +1,8 @@
-/** While one node is away, requests to the others wait two or three seconds at most (docs/operate/nodes.md). */
+/** Checks that while one node is unavailable, requests to the other nodes wait at most about three seconds (see docs/operate/nodes.md). */
 import { clockDriftMax } from '../world.ts'
 import type { MakeRule } from './rule.ts'
 
-/** Three seconds of the slowest clock, in milliseconds. */
+/** The simulated time in which the slowest possible clock advances by three seconds, in milliseconds. */
 const waitMsMax = 3_000 / (1 - clockDriftMax)
 
 export const boundedWait: MakeRule = (violated) => ({

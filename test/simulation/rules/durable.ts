@@ -1,4 +1,7 @@
-/** Accepted means durable: what was answered or kept is in the database in the end, whatever crashed. */
+/**
+ * Checks that accepted commands are durable. Every command that was acknowledged or returned a result must be in the
+ * database at the end, regardless of crashes.
+ */
 import type { MakeRule } from './rule.ts'
 
 export const durable: MakeRule = (violated) => {

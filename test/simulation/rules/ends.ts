@@ -1,7 +1,7 @@
-/** Every wait ends: soon after the last fault everybody has an answer. */
+/** Checks that no request waits forever. Every caller must get a response soon after the last fault has ended. */
 import type { MakeRule } from './rule.ts'
 
-/** In milliseconds. What was held back on its way is sent again within 20 seconds. */
+/** The maximum wait after the last fault, in milliseconds. The network retransmits delayed packets within 20 seconds. */
 const faultFreeMsMax = 22_000
 
 export const ends: MakeRule = (violated) => ({

@@ -1,7 +1,10 @@
-/** What a command emits arrives if and only if it was committed, in order per key. After a fault it may come again, under its id. */
+/**
+ * Checks that a command's event is delivered if and only if the command was committed, and in order per key. After a
+ * fault, an event may be redelivered with the same id.
+ */
 import type { ReceivedEvent, MakeRule } from './rule.ts'
 
-/** How long after a fault it may still be the reason, in milliseconds. */
+/** How long after its end a fault may still explain a duplicate event, in milliseconds. */
 const faultWindowMs = 25_000
 
 export const eventsDelivered: MakeRule = (violated) => {

@@ -1,4 +1,7 @@
-/** A client that says that nothing was written is right for ever: no copy of the command is under way. */
+/**
+ * Checks that a refusal is final. If the client reports that a command wrote nothing, the command must never be
+ * applied, so no copy of it may still be in flight.
+ */
 import type { MakeRule } from './rule.ts'
 
 export const final: MakeRule = (violated) => {

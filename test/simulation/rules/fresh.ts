@@ -1,4 +1,7 @@
-/** No query answers with less than what anybody knew before it was asked, on any node; nor with more than the database has. */
+/**
+ * Checks that queries are never stale, on any node. A query must not return a lower count than any command result
+ * reported before the query started. It also must not return a higher count than the database contains.
+ */
 import type { MakeRule, Read } from './rule.ts'
 
 type Counts = Map<string, number>
@@ -8,7 +11,7 @@ const countOf = (counts: Counts, key: string | null): number =>
 
 export const fresh: MakeRule = (violated) => {
   const known: Counts = new Map()
-  /** What is committed; null where nobody tells of that. */
+  /** The committed counter values, or null if commits are not reported to the rules in this run. */
   let stored: Counts | null = null
   let lowerBounds = new WeakMap<Read, number>()
   return {
@@ -16,7 +19,7 @@ export const fresh: MakeRule = (violated) => {
     readStarted: (read) => lowerBounds.set(read, countOf(known, read.key)),
     readFinished(read, n) {
       const before = lowerBounds.get(read)
-      // It was asked before a failover.
+      // The query started before a database failover, so its result is not checked.
       if (before === undefined) return
       const description = `${read.node} says ${n} for ${read.key ?? 'all'}`
       if (n < before) violated(`${description}, and ${before} was known before it was asked`)

@@ -1,4 +1,4 @@
-/** A command is applied once, however often it is sent. */
+/** Checks that a command is applied only once, no matter how often it is sent. */
 import type { MakeRule } from './rule.ts'
 
 export const once: MakeRule = (violated) => {

@@ -1,4 +1,7 @@
-/** Only the owner commits: home goes from one batch to the next, and each epoch belongs to one node. */
+/**
+ * Checks that only the owner commits. The batch number in home must increase by one with each batch, and only one node
+ * may commit in each epoch.
+ */
 import { schema } from '../app.ts'
 import type { MakeRule } from './rule.ts'
 
@@ -15,7 +18,7 @@ export const oneOwner: MakeRule = (violated) => {
       const { batch, epoch } = after
       if (Number(batch) !== Number(before['batch']) + 1) violated(`batch ${before['batch']} was followed by ${batch}`)
       if (Number(epoch) < Number(before['epoch'])) violated(`epoch ${before['epoch']} was followed by ${epoch}`)
-      // A commit belongs to whoever sent it, whatever it writes into the row.
+      // Attribute the commit to the host that sent it, regardless of the owner that the commit records in home.
       const owner = owners.get(epoch) ?? host
       if (owner !== host) violated(`${owner} and ${host} committed in epoch ${epoch}`)
       owners.set(epoch, owner)

@@ -1,4 +1,7 @@
-/** Commands of a key are applied in the order in which they were accepted: what a caller was told before it sent the next one comes first. */
+/**
+ * Checks that commands with the same key are applied in the order in which they were accepted. If a command was
+ * acknowledged before its caller sent the next command, the acknowledged command must be applied first.
+ */
 import type { Command, MakeRule } from './rule.ts'
 
 export const order: MakeRule = (violated) => {

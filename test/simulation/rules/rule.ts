@@ -1,35 +1,35 @@
 /**
- * A rule is a promise of the product, as callers and the database see it. Each has
- * a file of this folder, with its name, and a fault in planted.ts that breaks it.
+ * A rule checks one guarantee of Headrace, using only what the callers and the database can observe. Each rule has a
+ * file in this folder, and a planted fault in planted.ts that violates the rule.
  */
 import type { Commit } from '../postgres/server.ts'
 
-/** A command that adds one to the counter of its key. */
+/** A command that increments the counter of its key. */
 export interface Command {
   readonly id: string
   readonly caller: string
   readonly key: string
 }
 
-/** A query for the counter of a key, or for the sum of all. */
+/** A query for the counter of one key, or for the sum of all counters if `key` is null. */
 export interface Read {
   readonly node: string
   readonly key: string | null
 }
 
-/** An event, as a program hears it: the command counted its key up to `n`. */
+/** An event that a consumer has received. It states that the command incremented the counter of its key to `n`. */
 export interface ReceivedEvent {
-  /** Its id. */
+  /** The id of the event. */
   readonly event: string
   readonly key: string
   readonly command: string
   readonly n: number
   readonly atMs: number
-  /** When the last fault before it was over. */
+  /** The time at which the last fault before this event ended. */
   readonly lastFaultAt: number
 }
 
-/** A saga or TCC, and what its services did for it, in order. */
+/** A run of a saga or TCC transaction, with the operations that each service executed for it, in order. */
 export interface Run {
   readonly id: string
   readonly name: string
@@ -37,45 +37,48 @@ export interface Run {
   readonly effects: readonly { readonly branch: string; readonly operations: readonly string[] }[]
 }
 
-/** What the database has in the end: the rows that each command left, and what the counters say. */
+/** The contents of the database at the end of the simulation: the row that each command inserted, and the counter values. */
 export interface FinalState {
   readonly steps: readonly { readonly id: string; readonly key: string; readonly n: number }[]
   readonly counters: ReadonlyMap<string, number>
-  /** Whether each command emits an event. */
+  /** True if every command emits an event. */
   readonly emits: boolean
   readonly runs: readonly Run[]
 }
 
-/** What a failover of home has undone. */
+/** Describes the changes that were lost when the home database failed over to a lagging standby. */
 export interface FailoverLoss {
-  /** Commands that were accepted or applied since. */
+  /** The ids of the commands that were accepted or applied in the lost commits. */
   readonly ids: ReadonlySet<string>
-  /** Those of them that home has still, and applies again. */
+  /** The ids in `ids` whose commands are still stored in home, and will therefore be applied again. */
   readonly survivingIds: ReadonlySet<string>
-  /** As they are now. */
+  /** The counter values after the failover. */
   readonly counters: ReadonlyMap<string, number>
   readonly epoch: number
 }
 
-/** Called in the order in which it happens; a rule hears what it needs. */
+/** The callbacks of a rule, which are called in the order in which things happen. A rule implements only the callbacks that it needs. */
 export interface Rule {
-  /** The caller was told 200 or 202, and sends its next command after that. */
+  /** Called when a caller has received status 200 or 202 for a command, before the caller sends its next command. */
   accepted?(command: Command): void
-  /** An outcome says what the counter was then. */
+  /** Called when a caller receives the outcome of a command. `n` is the counter value that the command produced. */
   resultReturned?(command: Command, n: number): void
-  /** After `accepted` somebody was told that no such command was ever accepted. */
+  /** Called when a node reports that a command is unknown, although the command was accepted earlier. */
   reportedUnknown?(command: Command, response: string): void
-  /** A client said that nothing of the command was written, and sends it no more. */
+  /** Called when a client has reported that a command wrote nothing. The client does not resend the command. */
   refused?(command: Command, code: string): void
   readStarted?(read: Read): void
   readFinished?(read: Read, n: number): void
   eventReceived?(event: ReceivedEvent): void
-  /** A request had waited for so long while nothing failed, or waits still. */
+  /** Reports how long a request has waited while no fault was active. The request may still be waiting. */
   waited?(what: string, faultFreeMs: number): void
-  /** A request to a node that works has waited for so long while another one does not. */
+  /** Reports how long a request to a healthy node has waited while another node is unavailable. */
   waitedDuringOutage?(what: string, ms: number): void
   committed?(commit: Commit): void
-  /** Of these commands nothing is promised any more; what is told of them later is not heard. */
+  /**
+   * Called when a database failover has lost commits. No guarantee applies to the lost commands, so the rules receive
+   * no later reports about them.
+   */
   lost?(lost: FailoverLoss): void
   ended?(final: FinalState): void
 }

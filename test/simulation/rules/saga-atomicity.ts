@@ -1,7 +1,10 @@
-/** A saga or TCC ends: done at each service, once, or undone at each that had done something. */
+/**
+ * Checks that every saga or TCC transaction finishes atomically. Either every service executed its step exactly once,
+ * or every executed step was undone.
+ */
 import type { MakeRule } from './rule.ts'
 
-/** What a service may have done, by the end of the run. */
+/** For each final status of a run, the sequences of operations that a service may have executed. */
 const allowedOperations: Readonly<Record<string, readonly string[]>> = {
   completed: ['do', 'try confirm'],
   undone: ['', 'do undo', 'try cancel'],

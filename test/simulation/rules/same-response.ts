@@ -1,4 +1,4 @@
-/** Whoever asks again hears the same outcome, and it is what the database has. */
+/** Checks that repeated requests for a command return the same outcome, and that this outcome matches the database. */
 import type { MakeRule } from './rule.ts'
 
 export const sameResponse: MakeRule = (violated) => {

@@ -1,10 +1,10 @@
-/** Calls to the services of sagas and TCCs: they are lost, late, or come again by themselves, as over any network. */
+/** Simulates calls to the services of sagas and TCC transactions. As on a real network, a call can be lost, delayed or duplicated. */
 import { type CallReply, StepRefused } from 'headrace/transaction'
 import { network } from '../net/network.ts'
 import type { Program } from '../programs.ts'
 import { currentProcess, world } from '../world.ts'
 
-/** What a service is called with: headers, as `receiveCall` reads them, and whether it is to say no. */
+/** A call to a service. It has the headers that `receiveCall` reads, and a flag that makes the service refuse the call. */
 export interface Call {
   readonly headers: Readonly<Record<string, string>>
   readonly refuses: boolean
@@ -15,7 +15,7 @@ export interface Service {
   receive(call: Call): Promise<CallReply>
 }
 
-/** Of a step, as far as a call needs it. */
+/** The fields of a saga step that are needed to call a service. */
 export interface Step {
   readonly gid: string
   readonly branch: string
@@ -23,10 +23,13 @@ export interface Step {
   readonly attempt: number
 }
 
-/** How late a copy of a call may come, in milliseconds. */
+/** The maximum delay of a duplicated call, in milliseconds. */
 export const duplicateDelayMsMax = 4_000
 
-/** Rejects as `httpStep` does. Without an answer it never ends: the time limit of the step does. */
+/**
+ * Calls a service, and rejects with the same kinds of errors as `httpStep`. If no response arrives, the promise never
+ * settles, and the step's timeout ends the attempt.
+ */
 export function callService({ program, receive }: Service, step: Step, refuses: boolean): Promise<unknown> {
   const from = currentProcess()
   const { gid, branch, operation, attempt } = step

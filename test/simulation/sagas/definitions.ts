@@ -1,4 +1,4 @@
-/** A saga and a TCC over three services. Some are told that one of them will say no. */
+/** Defines a saga and a TCC transaction that each use three services. The input of a run can name one service that will refuse its call. */
 import { defineSaga, defineTcc } from 'headrace/transaction'
 import { z } from 'zod'
 import { callService, type Service, type Step } from './calls.ts'
@@ -13,7 +13,7 @@ const finishLimits = { ...limits, retriesMax: 10, retryMaxMs: 1_000 }
 export function definitionsOf(services: readonly Service[]) {
   const call = (step: Step & { readonly input: z.infer<typeof input> }): Promise<unknown> => {
     const index = branches.indexOf(step.branch as Name)
-    // The last step has no service of its own.
+    // The final step of the saga has no dedicated service, so it calls the first service.
     const service = services[index < 0 ? 0 : index] as Service
     return callService(service, step, step.input.refuses === step.branch)
   }

@@ -1,4 +1,4 @@
-/** Sagas and TCCs beside the app: two coordinators on one log, and the services that they call. */
+/** Runs sagas and TCC transactions alongside the simulated app. Two coordinators share one saga log, and call the simulated services. */
 import { postgres } from 'headrace/postgres'
 import { createOrchestrator, type Orchestrator, participantSagaLog } from 'headrace/transaction'
 import { sagaSchema } from '../postgres/saga-statements.ts'
@@ -10,9 +10,12 @@ import { duplicateDelayMsMax } from './calls.ts'
 import { branches, definitionsOf } from './definitions.ts'
 import { SimulatedService } from './service.ts'
 
-/** Pauses between two runs that are started, in milliseconds. */
+/** The maximum delay between the starts of two runs, in milliseconds. */
 const startEveryMsMax = 3_000
-/** How soon runs are free when their coordinator died, and how often it shows that it lives, in milliseconds. */
+/**
+ * The coordinators' poll interval, heartbeat interval and lease duration, in milliseconds. They determine how soon the
+ * runs of a dead coordinator are taken over.
+ */
 const times = { pollMs: 500, beatMs: 500, leaseMs: 2_000 }
 
 export class Sagas implements Component {
@@ -23,7 +26,7 @@ export class Sagas implements Component {
   readonly #definitions: ReturnType<typeof definitionsOf>
   readonly #coordinators: Program[]
   readonly #orchestrators = new Map<Process, Orchestrator>()
-  /** Those that somebody was told of: they are on disk. */
+  /** The ids of the runs whose start was acknowledged. These runs must be on disk. */
   readonly #started = new Set<string>()
   #ended = false
 
@@ -46,7 +49,7 @@ export class Sagas implements Component {
     this.#orchestrators.set(process, createOrchestrator({ deployment: 'sim', log, runs, node: process.name, ...times }))
   }
 
-  /** One after the other, by whoever lives. Whoever hears nothing starts the same run again. */
+  /** Starts runs one after the other, each on a random coordinator. If a start is not acknowledged, it is retried with the same id. */
   async #startRuns(): Promise<void> {
     const world = this.#world
     for (let n = 1; !this.#ended; n++) {
@@ -77,13 +80,13 @@ export class Sagas implements Component {
     return new Promise((resolve) => this.#world.schedule(ms, this.#outside, resolve))
   }
 
-  /** Starts nothing more, and resolves when all runs have ended, or the time is over. Those that were parked go on. */
+  /** Stops starting new runs, and redrives the parked runs. Resolves when all runs have finished or the timeout expires. */
   async end(timeoutMs: number): Promise<void> {
     this.#ended = true
     const rows = () => [...this.server.table('saga_run').values()]
     for (const since = this.#world.now; this.#world.now - since < timeoutMs; await this.#sleep(500)) {
       if (rows().every(({ status }) => status === 'completed' || status === 'undone'))
-        // The last copies have come by then.
+        // Wait until the last duplicated calls have arrived.
         return this.#sleep(duplicateDelayMsMax)
       for (const { id } of rows().filter(({ status }) => status === 'parked')) {
         const process = this.#coordinators[0]?.process as Process
@@ -100,7 +103,7 @@ export class Sagas implements Component {
     }
   }
 
-  /** How each ended, and what the services did for it. */
+  /** Returns the final status of each run, and the operations that the services executed for the run. */
   runs(): Run[] {
     const effects = [...this.server.table('effect').values()]
     const rowsById = new Map([...this.server.table('saga_run').values()].map((row) => [String(row['id']), row]))

@@ -1,4 +1,4 @@
-/** A service with a database of its own, behind the barrier of `headrace/transaction`. */
+/** A simulated service with its own database. It detects duplicate calls with the barrier of `headrace/transaction`. */
 import type { Database } from 'headrace'
 import { postgres } from 'headrace/postgres'
 import { branchCall, type CallReply, receiveCall, StepRefused } from 'headrace/transaction'
@@ -29,7 +29,7 @@ export class SimulatedService implements Service {
     const database = this.#database
     if (database === null) return unavailable
     const { random } = this.program.process
-    // Now and then it takes longer than its caller waits.
+    // Occasionally the service takes longer than the caller's timeout.
     await this.#world.sleep(random.int(random.chance(0.05) ? 3_000 : 10))
     const handle = async (effects: Database): Promise<string> => {
       const { gid, branch, operation } = branchCall(headers)

@@ -1,4 +1,4 @@
-/** Callers over HTTP: each sends one request after the other, to any node, until it has its answer. */
+/** Simulated HTTP callers. Each caller sends one request at a time, and retries it on random nodes until it gets a response. */
 import type { Random } from '../../../dist/std/random.js'
 import { type HttpResponse, type Request, send } from '../http.ts'
 import type { Node } from '../node.ts'
@@ -6,23 +6,26 @@ import type { Command, Rule } from '../rules/rule.ts'
 import type { Event, Process, World } from '../world.ts'
 
 const responseMsMax = 35_000
-/** How long a caller rests when nothing goes wrong, in milliseconds: an idle second costs little. */
+/** The maximum time that a caller stays idle unless it is woken for a fault, in milliseconds. Idle time is cheap to simulate. */
 const idleMsMax = 20_000
-/** Within this time after it was stirred it sends something, in milliseconds. */
+/** The maximum time between waking a caller and its next request, in milliseconds. */
 const wakeMsMax = 40
 
-/** One kind of request. Its chance is its own, so that other requests stay the same when one is left out. */
+/**
+ * One kind of request that a caller can make. Each request gets a separate random generator, so leaving out one request
+ * does not change the other requests.
+ */
 export type Action = (caller: Caller, id: string, random: Random) => Promise<void>
 
 export interface Workload {
   readonly world: World
   readonly nodes: readonly Node[]
   readonly rules: Required<Rule>
-  /** What callers do; what they do often stands there often. */
+  /** The actions from which callers choose at random. An action that is listed several times is chosen more often. */
   readonly mix: readonly Action[]
 }
 
-/** A request that is under way. */
+/** A request that is in flight. */
 interface Attempt {
   readonly description: string
   readonly target: Node
@@ -35,15 +38,15 @@ export class Caller {
   readonly name: string
   readonly process: Process
   readonly #workload: Workload
-  /** Those that may be asked. */
+  /** The nodes to which this caller may send requests. */
   nodes: readonly Node[]
   node: Node
-  /** What it waits for; null once it has all its answers. */
+  /** A description of what the caller is waiting for, or null once the caller has received all of its responses. */
   waitsFor: string | null = null
   readonly attempts = new Set<Attempt>()
   #ended = false
   #idleTimer: Event | null = null
-  /** Accepted commands whose outcome it still asks for. */
+  /** The number of accepted commands whose outcomes the caller is still polling for. */
   #background = 0
 
   constructor(workload: Workload, number: number) {
@@ -79,12 +82,12 @@ export class Caller {
     })
   }
 
-  /** Something is about to go wrong: it is to meet requests that are under way. */
+  /** Wakes the caller with a probability of one half. Called just before a fault, so that the fault hits requests in flight. */
   wakeSoon(): void {
     if (this.process.random.chance(0.5)) this.#wake(this.process.random.int(wakeMsMax))
   }
 
-  /** It sends nothing new. */
+  /** Stops the caller from sending new requests. */
   end(): void {
     this.#ended = true
     this.#wake(0)
@@ -97,14 +100,17 @@ export class Caller {
     this.#idleTimer = this.world.schedule(ms, this.process, idleTimer.run)
   }
 
-  /** It asks the other nodes from now on, and what it has asked this one does not count. */
+  /**
+   * Makes the caller send its requests only to the other nodes. Its requests in flight to the avoided node are excluded
+   * from the check of waiting times.
+   */
   avoidNode(node: Node): void {
     this.nodes = this.nodes.filter((each) => each !== node)
     for (const each of this.attempts) if (each.target === node) this.attempts.delete(each)
     if (this.node === node) this.node = this.process.random.pick(this.nodes)
   }
 
-  /** What is asked for while the caller goes on. */
+  /** Tracks work that continues in the background while the caller sends further requests. */
   trackBackground(work: Promise<void>): void {
     this.#background += 1
     void work.then(() => {
@@ -112,7 +118,7 @@ export class Caller {
     })
   }
 
-  /** One try. */
+  /** Sends a request once, without retrying. */
   async send(request: Request, node: Node, timeoutMs = responseMsMax): Promise<HttpResponse | null> {
     const description = `${request.method} ${request.url} of ${this.name}`
     const attempt: Attempt = { description, target: node, sentAt: this.world.now }
@@ -124,7 +130,10 @@ export class Caller {
     return response
   }
 
-  /** Until there is an answer: the same request, to this node or another. Null after an error that must not be. */
+  /**
+   * Resends the same request, to the same node or another node, until it succeeds. Returns null after status 500, which
+   * must never occur.
+   */
   async sendWithRetry(request: Request, random: Random): Promise<HttpResponse | null> {
     const { method, url, headers } = request
     this.waitsFor = `${method} ${url} ${headers?.['idempotency-key'] ?? ''}`
@@ -144,7 +153,7 @@ export class Caller {
     }
   }
 
-  /** The outcome of a command as it was sent: how high the counter was. */
+  /** Reports the outcome of a command to the rules. `body` is the outcome as the node sent it, and contains the counter value. */
   recordOutcome(command: Command, body: string): void {
     const { status, result } = JSON.parse(body) as { readonly status: string; readonly result: number }
     if (status === 'committed') {

@@ -1,4 +1,7 @@
-/** Calls through `headrace/client`: it chooses the nodes, waits, and sends again by itself. What it tells is held against the same rules. */
+/**
+ * Requests through `headrace/client`, which selects nodes, waits and retries by itself. The client's results are
+ * checked against the same rules as plain HTTP responses.
+ */
 import { ClientError, createClient, type Fetch } from 'headrace/client'
 import type { Random } from '../../../dist/std/random.js'
 import { keys } from '../app.ts'
@@ -8,11 +11,11 @@ import type { Action, Caller } from './caller.ts'
 import { chooseCommand } from './commands.ts'
 import { readOnAllNodes } from './queries.ts'
 
-/** After these errors the command may take effect all the same; after every other one nothing was written. */
+/** The error codes after which a command may still take effect. Every other error code means that nothing was written. */
 const inDoubtCodes: ReadonlySet<string> = new Set(['outcome-unknown', 'outcome-pending', 'wait-aborted'])
 
 type Client = ReturnType<typeof createClient>
-/** The client of each caller lives as long as it. */
+/** One client per caller, which is reused for the caller's whole lifetime. */
 const clients = new WeakMap<Caller, Client>()
 
 function clientOf(caller: Caller): Client {
@@ -24,10 +27,13 @@ function clientOf(caller: Caller): Client {
   return client
 }
 
-/** The header field by which a call that leaves its id to the client says its name. */
+/** The HTTP header that carries the deterministic name of a call whose command id the client generates. */
 const callHeader = 'x-call'
 
-/** The client makes ids by a chance that no seed repeats: on their way they become the names of their calls, and back again. */
+/**
+ * Wraps `fetch` to make command ids deterministic, because the client's random ids do not depend on the seed. Replaces
+ * each id with the name of its call in requests, and restores the id in responses.
+ */
 function withStableIds(caller: Caller, fetch: Fetch): Fetch {
   const ids = new Map<string, string>()
   return async (url, init) => {
@@ -46,7 +52,7 @@ function withStableIds(caller: Caller, fetch: Fetch): Fetch {
   }
 }
 
-/** Ends a wait early. */
+/** Returns a signal that aborts after `ms` milliseconds. */
 function abortAfter(ms: number): AbortSignal {
   const controller = new AbortController()
   setTimeout(() => controller.abort(), ms)
@@ -55,14 +61,14 @@ function abortAfter(ms: number): AbortSignal {
 
 const randomTimeoutMs = (random: Random): number => random.pick([500, 5_000, 30_000])
 
-/** One command, sent until its outcome is known; or given up, as a caller may. */
+/** Sends one command through the client. Usually retries until the outcome is known, but sometimes gives up, as a real caller might. */
 export const clientCommand: Action = async (caller, id, random) => {
   const { world, rules } = caller
   const client = clientOf(caller)
   const { method: name, key } = chooseCommand(random)
   const command: Command = { id, caller: caller.name, key }
   const input = { name: command.key, ...(name !== 'raise' && random.chance(0.1) ? { fails: 1 } : {}) }
-  // Only who has an id can ask again.
+  // A caller can resend a command only if the caller chose the id itself.
   const usesGeneratedId = random.chance(0.3)
   const keepsRetrying = random.chance(0.8)
   const since = world.now
@@ -90,7 +96,7 @@ export const clientCommand: Action = async (caller, id, random) => {
       if (code === 'outcome-pending') rules.accepted(command)
       isInDoubt ||= inDoubtCodes.has(code)
       if (!isInDoubt) rules.refused(command, code)
-      // A node that is away, has no room, or stops.
+      // These statuses are expected from a node that is unreachable, overloaded or shutting down.
       const isExpected = status === 0 || status === 429 || status > 500
       if (!isExpected && !inDoubtCodes.has(code)) world.reportViolation('no-surprise', `${id}: ${status} ${error.message}`)
       if (usesGeneratedId || !isInDoubt || !keepsRetrying) return
@@ -98,7 +104,7 @@ export const clientCommand: Action = async (caller, id, random) => {
   }
 }
 
-/** A query, of any node. */
+/** Sends one query through the client, which selects the node. */
 export const clientQuery: Action = async (caller, id, random) => {
   const { world, rules } = caller
   const client = clientOf(caller)

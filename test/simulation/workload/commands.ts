@@ -5,12 +5,12 @@ import { keys, tallyKey } from '../app.ts'
 type Method = 'add' | 'raise' | 'bump' | 'tally'
 
 export interface CommandChoice {
-  /** The command's name without `counter.`. */
+  /** The name of the command without the prefix `counter.`. */
   readonly method: Method
   readonly key: string
 }
 
-/** Half of the commands use tables. */
+/** The commands to choose from, repeated according to their weights. Half of the entries are table commands. */
 const weightedMethods: readonly Method[] = ['add', 'add', 'raise', 'bump', 'bump', 'tally']
 
 export function chooseCommand(random: Random, methods = weightedMethods): CommandChoice {

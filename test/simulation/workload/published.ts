@@ -1,4 +1,4 @@
-/** Commands that other programs put into the queue of the app, without HTTP. */
+/** Simulates programs that publish commands to the app's queue instead of sending them over HTTP. */
 import { createQueue, type Queue } from 'headrace/queue'
 import { commandTopic, openEngine } from '../queue/queues.ts'
 import type { Command } from '../rules/rule.ts'
@@ -17,7 +17,10 @@ function queueOf(caller: Caller): Queue {
   return queue
 }
 
-/** Under its key a command has its place among those of callers over HTTP. Without one, the node finds it. */
+/**
+ * Publishes one command. A message with a key is ordered with the caller's HTTP commands for that key. If the message
+ * has no key, the node computes the key, and the order is not checked.
+ */
 export const publish: Action = async (caller, id, random) => {
   const { world } = caller
   const { method, key } = chooseCommand(random)

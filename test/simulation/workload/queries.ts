@@ -1,9 +1,12 @@
-/** Queries, by HTTP. A node that has not heard of the last changes shows itself beside the others. */
+/** Sends queries over HTTP. Querying all nodes at once reveals a node that has missed the latest changes. */
 import { keys } from '../app.ts'
 import type { Node } from '../node.ts'
 import type { Action, Caller } from './caller.ts'
 
-/** Returns whether the node has answered. A key of null asks for the sum of all counters. */
+/**
+ * Sends one query to a node, and returns true if the node returned a result. If `key` is null, the query is for the sum
+ * of all counters.
+ */
 async function read(caller: Caller, node: Node, query: string, key: string | null): Promise<boolean> {
   const request = { node: node.name, key }
   caller.rules.readStarted(request)
@@ -14,7 +17,7 @@ async function read(caller: Caller, node: Node, query: string, key: string | nul
   return true
 }
 
-/** All that a change of a counter makes old, at every node. */
+/** Runs, on every node, both cached queries that a change of this counter invalidates. */
 export async function readOnAllNodes(caller: Caller, key: string): Promise<void> {
   await Promise.all(caller.nodes.flatMap((node) => [read(caller, node, 'counter.count', key), read(caller, node, 'counter.total', null)]))
 }

@@ -1,4 +1,4 @@
-/** What callers do with the counters of the app. A new kind of request is a function here, and a place in `mix`. */
+/** The requests that callers send to the app's counters. To add a kind of request, write a function here and add it to `mix`. */
 import type { Request } from '../http.ts'
 import type { Command } from '../rules/rule.ts'
 import type { Action, Caller } from './caller.ts'
@@ -8,7 +8,7 @@ import { readOnAllNodes, query } from './queries.ts'
 
 const jsonHeaders = { 'content-type': 'application/json' }
 
-/** One command; some want no more than 202, and ask for the outcome later. */
+/** Sends one command. Some of these requests wait only for status 202, and poll for the outcome later. */
 const singleCommand: Action = async (caller, id, random) => {
   const { method, key } = chooseCommand(random)
   const command: Command = { id, caller: caller.name, key }
@@ -32,12 +32,16 @@ const singleCommand: Action = async (caller, id, random) => {
   }
   caller.recordOutcome(command, response.body)
   if (random.chance(0.2)) await readOnAllNodes(caller, command.key)
-  // A copy that comes later gets the same answer.
+  // Sometimes resend the command, to check that a duplicate gets the same response.
   const repeated = random.chance(0.1) ? await caller.sendWithRetry(request, random) : null
   if (repeated?.status === 200) caller.recordOutcome(command, repeated.body)
 }
 
-/** Asks all nodes in turn, until one has it; some ask to be told by an event. Of what others have put into the queue a node hears when it takes it. */
+/**
+ * Polls random nodes until one returns the command's outcome. Some polls request the outcome as a server-sent event.
+ * Pass false for `isKnown` if the command was published to the queue, because the nodes do not know such a command
+ * until they consume it.
+ */
 export async function pollOutcome(caller: Caller, command: Command, name: string, isKnown = true): Promise<void> {
   const { world, nodes, process } = caller
   for (;;) {
@@ -54,7 +58,7 @@ export async function pollOutcome(caller: Caller, command: Command, name: string
       if (!name.startsWith('counter.version')) caller.recordOutcome(command, outcome)
       return
     }
-    // A node whose app is older does not know the command.
+    // A node with an older version of the app does not know the command's name, so `command-unknown` is not a violation.
     if (response?.status === 404 && isKnown && !response.body.includes('command-unknown')) {
       caller.rules.reportedUnknown(command, response.body)
       return
@@ -67,7 +71,7 @@ export async function pollOutcome(caller: Caller, command: Command, name: string
   }
 }
 
-/** Many commands in one request: its lines are taken in their order. */
+/** Sends many commands in one bulk request. The node accepts the lines of the request in order. */
 const bulkCommands: Action = async (caller, id, random) => {
   const { method, key } = chooseCommand(random, ['raise', 'raise', 'bump', 'bump', 'tally'])
   const commands = Array.from({ length: 1 + random.int(40) }, (_, n): Command => ({ id: `${id}.${n}`, caller: caller.name, key }))
@@ -85,7 +89,7 @@ const bulkCommands: Action = async (caller, id, random) => {
     const lines = response.body.trim().split('\n')
     const isDone = (line: string): boolean => line.includes('"status":"committed"')
     const isAll = lines.length === commands.length && lines.every(isDone)
-    // Those of a request that was answered whole were accepted in their order.
+    // If the first attempt returned an outcome for every line, the commands were accepted in the order of the lines.
     if (isAll && first) for (const command of commands) caller.rules.accepted(command)
     for (const [n, line] of lines.entries()) if (isDone(line)) caller.recordOutcome(commands[n] as Command, line)
     if (isAll) return
@@ -94,7 +98,10 @@ const bulkCommands: Action = async (caller, id, random) => {
   }
 }
 
-/** A command that only the nodes with the newest version of the app know. Once it is kept, it waits for one of them. */
+/**
+ * Sends a command that only nodes with the newest version of the app know. Once stored in home, the command waits until
+ * such a node applies it.
+ */
 const newestVersionCommand: Action = async (caller, id, random) => {
   const version = Math.max(...caller.nodes.map((node) => node.version))
   if (version === 0) return
@@ -108,7 +115,7 @@ const newestVersionCommand: Action = async (caller, id, random) => {
   }
   for (let attempt = 0; attempt < 20; attempt++) {
     caller.waitsFor = `${name} ${id}`
-    // A node that is newer still knows it, too.
+    // A node that has been upgraded to an even newer version also knows the command.
     const response = await caller.send(request, random.pick(caller.nodes.filter((node) => node.version >= version)))
     if (response?.status === 202) caller.trackBackground(pollOutcome(caller, command, name))
     if (response !== null && response.status < 300) return

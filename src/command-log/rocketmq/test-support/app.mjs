@@ -1,4 +1,4 @@
-/** Counters in PostgreSQL. Each time that a command is applied leaves a row, and an event. */
+/** A test app with counters in PostgreSQL. Each time a command is applied, the handler inserts a row and emits an event. */
 import { accept, command, defineApp } from 'headrace'
 import { postgres } from 'headrace/postgres'
 import { z } from 'zod'

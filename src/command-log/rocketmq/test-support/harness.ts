@@ -1,17 +1,20 @@
-/** For the tests of the bridge: apps of their own on one broker, and commands as other programs send them. */
+/** Helpers for the RocketMQ tests. They create separate apps on one shared broker, and send commands as an external producer would. */
 import { brokerSkipSuffix } from '../../../../test/support/java-brokers.ts'
 import { afterTest } from '../../../../test/support/apps.ts'
 import { type RocketmqServer, rocketmqArtifacts, rocketmqMissing } from '../../../dev-servers/test-support/rocketmq.ts'
 import type { LogEngine, LogEntry, LogEvent, LogReader } from '../../contract.ts'
 import { type RocketmqLogOptions, rocketmqLog } from '../engine.ts'
 
-/** For the name of a test. */
+/** A suffix for test names that explains why the RocketMQ tests are skipped. Empty if the tests can run. */
 export const skipped = await brokerSkipSuffix(rocketmqMissing(), rocketmqArtifacts)
 
 const maxElapsedMs = 90_000
 let apps = 0
 
-/** The name of a new app, which has its group, its topic of commands, and the topic `<app>.events` with a group `<app>-events`. */
+/**
+ * Creates the topics and consumer groups for a new app, and returns the app's name. The app gets a command topic and a
+ * consumer group. It also gets the topic `<app>.events` with the group `<app>-events`.
+ */
 export async function newApp(broker: RocketmqServer, queues = 4): Promise<string> {
   const app = `app${++apps}`
   for (const topic of ['commands', 'events']) await broker.makeTopic(`${app}_${topic}`, { queues })
@@ -19,7 +22,7 @@ export async function newApp(broker: RocketmqServer, queues = 4): Promise<string
   return app
 }
 
-/** It is closed after the test. */
+/** Creates a RocketMQ log engine that is closed automatically after the test. */
 export function logAt(url: string, options: Omit<RocketmqLogOptions, 'url'> = {}): LogEngine {
   const log = rocketmqLog({ url, ...options })
   afterTest(() => log.close())
@@ -33,7 +36,7 @@ export const readerOf = (log: LogEngine, app: string): Promise<LogReader> => log
 export const eventsReaderOf = (broker: RocketmqServer, app: string): Promise<LogReader> =>
   readerOf(logAt(broker.url, { topics: [`${app}.events`], group: `${app}-events` }), app)
 
-/** Step `n` of a counter. */
+/** Returns the `n`th increment command of the counter `name`. */
 export const step = (name: string, n: number): LogEvent => ({
   key: name,
   id: `${name}-${n}`,
@@ -41,7 +44,10 @@ export const step = (name: string, n: number): LogEvent => ({
   body: JSON.stringify({ name, n }),
 })
 
-/** So many steps of so many counters, mixed, each counter from step `from` on. */
+/**
+ * Returns `count` increment commands that take turns among `counters` counters. The commands of each counter are
+ * numbered starting at `from`.
+ */
 export const steps = (count: number, counters: number, from = 1): LogEvent[] =>
   Array.from({ length: count }, (_, index) => step(`c${index % counters}`, from + Math.floor(index / counters)))
 
@@ -56,7 +62,7 @@ export async function publish(log: LogEngine, topic: string, events: readonly Lo
 
 export const idOf = ({ message }: LogEntry): string => message?.headers['id'] ?? message?.id ?? ''
 
-/** Reads until so many different ids have come. Acknowledges them unless it `keeps` them. */
+/** Reads until `count` distinct message ids have arrived. Acknowledges the messages unless `keeps` is true. */
 export async function take(reader: LogReader, count: number, { keeps = false } = {}): Promise<LogEntry[]> {
   const taken: LogEntry[] = []
   for (const until = performance.now() + maxElapsedMs; new Set(taken.map(idOf)).size < count; ) {
@@ -68,7 +74,7 @@ export async function take(reader: LogReader, count: number, { keeps = false } =
   return taken
 }
 
-/** Ids of steps by their counter, in the order given. */
+/** Groups command ids by counter name, and preserves their order. */
 export function byCounter(ids: Iterable<string>): Record<string, string[]> {
   const counters: Record<string, string[]> = {}
   for (const id of ids) {

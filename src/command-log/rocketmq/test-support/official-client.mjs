@@ -1,4 +1,7 @@
-/** Another program, with RocketMQ's own producer and consumer: sends a command without an id, and prints its event. */
+/**
+ * An external program that uses RocketMQ's official client. The program sends a command without an `id` header, and
+ * prints the resulting event.
+ */
 import { Producer, SimpleConsumer } from 'rocketmq-client-nodejs'
 
 const [, , url, app] = process.argv

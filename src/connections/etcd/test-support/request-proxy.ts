@@ -1,27 +1,30 @@
-/** Passes connections on to etcd, and can catch one request: to lose its answer, or to deliver it when its sender has given up. It can be slow, too. */
+/**
+ * A TCP proxy in front of etcd that can intercept one request. A test can then drop the request's response, or deliver
+ * the request after its sender has given up. The proxy can also delay responses.
+ */
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { onFinished } from '../../../../test/support/concurrent.ts'
 import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 
 export interface InterceptedRequest {
-  /** Hands the request to etcd, and resolves when etcd has answered. The sender hears nothing. */
+  /** Sends the intercepted request to etcd, and resolves when etcd has responded. The original sender does not receive the response. */
   deliver(): Promise<void>
-  /** Cuts the connection of the sender. */
+  /** Closes the connection to the client that sent the request. */
   cut(): void
 }
 
 export interface RequestProxy {
   readonly url: string
-  /** Catches the next request that has this text in it. */
+  /** Intercepts the next request that contains `text`. */
   intercept(text: string): Promise<InterceptedRequest>
-  /** From now on, all that etcd sends takes this long. Only ever raise it: pieces must keep their order. */
+  /** Delays all further data from etcd by `ms` milliseconds. Never lower the delay, because the chunks must stay in order. */
   delay(ms: number): void
-  /** The connections there are go on. */
+  /** Refuses new connections. Existing connections keep working. */
   refuseNew(): void
 }
 
-/** Ends with the test. */
+/** Starts a proxy to the etcd server on `port`. The proxy stops when the test finishes. */
 export async function startRequestProxy(port: number): Promise<RequestProxy> {
   let wanted: { readonly text: string; readonly caught: Deferred<InterceptedRequest> } | null = null
   let delayMs = 0
@@ -71,7 +74,7 @@ export async function startRequestProxy(port: number): Promise<RequestProxy> {
   }
 }
 
-/** Until a frame of HTTP/2 with headers ends a stream. */
+/** Sends the request to etcd, and resolves when an HTTP/2 HEADERS frame with the END_STREAM flag arrives. */
 function sendAndAwaitResponse(etcd: Socket, request: Buffer): Promise<void> {
   return new Promise((resolve) => {
     let bytes = Buffer.alloc(0)

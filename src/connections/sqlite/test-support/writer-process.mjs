@@ -1,22 +1,22 @@
 /**
- * A process that writes to a SQLite file through one of its users, until three
- * writes were refused; a test makes an fsync fail under it.
+ * A process that writes to a SQLite file through one Headrace component, until three writes have failed. The test makes
+ * one of the process's fsync calls fail.
  *
- *   argv  { user, file }
- *   out   { end: 'written' | code }  after each write
+ *   argv  { user, file }             the component, and the file's path
+ *   out   { end: 'written' | code }  one line after each write
  *
- * Plain JavaScript on the built package, since Node 20 runs no TypeScript.
+ * This file is plain JavaScript and imports the built package, because Node 20 cannot run TypeScript.
  */
 import { writeSync } from 'node:fs'
 import { sqlite, sqliteLocks, sqliteQueue, sqliteSagaLog, sqliteTransactions } from 'headrace/sqlite'
 
 const { user, file } = JSON.parse(process.argv[2])
-/** Enough of them fill the log several times. */
+/** The payload of each write. It is large enough that the writes fill the WAL several times. */
 const text = 'x'.repeat(200_000)
 const writesMax = 150
 const schema = 'create table if not exists item (text text)'
 
-/** Each opens the file, and gives its way to write. */
+/** The components that write to a SQLite file. Each function opens the file, and returns a function that performs one write. */
 const users = {
   async queue() {
     const topic = await sqliteQueue({ file }).declare({ name: 't', partitions: 1, groups: ['g'], messagesMax: writesMax })
@@ -53,5 +53,5 @@ for (let n = 0, refused = 0; n < writesMax && refused < 3; n++) {
   if (end !== 'written') refused += 1
   writeSync(1, `${JSON.stringify({ end })}\n`)
 }
-// Not by closing the file, which moves the log.
+// Exit without closing the file, because closing would run a WAL checkpoint.
 process.kill(process.pid, 'SIGKILL')

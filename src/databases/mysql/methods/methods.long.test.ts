@@ -1,4 +1,7 @@
-/** What the verbs mean on MariaDB beyond the shared suite: types, collations, duplicates, sizes, and statements that try to be two. */
+/**
+ * Tests the behaviour of the database methods on MariaDB that the shared suite does not cover: types, collations,
+ * duplicate keys, size limits, and SQL text that contains more than one statement.
+ */
 import mysql2 from 'mysql2/promise'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { Database, Row, SqlValue } from '../../contract.ts'
@@ -21,7 +24,7 @@ const schema = `
   create table prefixed (id int primary key, name varchar(20), unique key (name(2)));
   create table \`order\` (\`group\` varchar(20) primary key, \`select\` int);`
 
-/** Values come as documented all the same. */
+/** Unusual driver settings for the user's pool. Values must still be returned in the documented form. */
 const theirSettings = {
   decimalNumbers: true,
   dateStrings: true,
@@ -57,7 +60,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
     })
 
     const begin = (): Promise<Branch> => one.begin({ gid: `v_${gids++}`, statementTimeoutMs: 10_000 })
-    /** In a branch that is committed. */
+    /** Runs the callback in a new branch, and commits the branch. */
     const within = async <T>(run: (database: Database) => Promise<T>): Promise<T> => {
       const branch = await begin()
       try {
@@ -299,7 +302,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       await empty('code')
       for (const upsert of [
         (database: Database) => database.upsertMany('item', 'note', [{ id: 'q', n: 1, note: 'x' }]),
-        // Names that begin alike are one key to the server.
+        // A prefix index does not qualify, because the server treats all names with the same prefix as one key.
         (database: Database) => database.upsertMany('prefixed', 'name', [{ id: 1, name: 'ana' }]),
       ]) {
         const branch = await begin()

@@ -1,4 +1,7 @@
-/** Headrace's tables in a database of their own: made, moved, and never there twice or for two. */
+/**
+ * Tests creating Headrace's tables in a separate MySQL database, and moving them there. The tables must never exist in
+ * two places, and must never serve two user databases.
+ */
 import { readFileSync } from 'node:fs'
 import mysql2 from 'mysql2/promise'
 import { describe, expect, it, onTestFinished } from 'vitest'
@@ -112,7 +115,7 @@ describe.skipIf(missing !== null)(`headraceSchema of MySQL${missing === null ? '
     await expect(before.migrate()).rejects.toThrow(`Set headraceSchema to '${own}'`)
     await expect(sql(before.migration())).rejects.toThrow('are elsewhere')
     expect(await tablesIn(database)).toBe(0)
-    // As an older Headrace would.
+    // Create a second `headrace_meta` in the user's database, as an older Headrace release would.
     await sql('create table headrace_meta (name int)')
     expect(await errorsOf(after)).toContain('twice')
     await expect(before.move(database)).rejects.toThrow('twice')

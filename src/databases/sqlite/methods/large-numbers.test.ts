@@ -8,7 +8,10 @@ import { DatabaseMethods } from './methods.ts'
 const phone = 4915112345678
 let names = 0
 
-/** With rows as a release has stored them: the driver binds the number as a double. */
+/**
+ * Opens a database with rows in the format of earlier releases. The driver binds a large number as a double, so a text
+ * column stores the number with a '.0' suffix.
+ */
 function open() {
   const file = new DatabaseSync(':memory:')
   onTestFinished(() => file.close())

@@ -274,7 +274,7 @@ describe('values', () => {
     expect(await db.sql`insert into item (sku, remaining, price) values ('a', ${big}, 2.5) returning remaining, price, 7 as small`).toEqual(
       [{ remaining: big, price: 2.5, small: 7 }],
     )
-    // Once: a repeated statement would have met its own row.
+    // The insert ran only once. A second run would have conflicted with the row of the first run.
     expect(file.prepare('select count(*) as n from item').get()).toEqual({ n: 1 })
     expect(await db.sql`select remaining, 7 as small from item`).toEqual([{ remaining: big, small: 7 }])
     expect(await db.sql`with x as (select ${-big} as n) select n, 1 as one from x`).toEqual([{ n: -big, one: 1 }])
@@ -292,7 +292,7 @@ describe('values', () => {
       fc.integer(),
       fc.maxSafeInteger(),
       fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n }),
-      // The driver takes numbers nearer to 0 than 2^-52 for 0.
+      // The driver treats a number whose absolute value is below 2^-52 as 0.
       fc.double({ noNaN: true }).filter((n) => !Number.isInteger(n) && Math.abs(n) >= 2 ** -52),
       fc.uint8Array(),
       fc.constant(null),

@@ -1,4 +1,4 @@
-/** Homes on databases of PostgreSQL, for the tests of this folder. */
+/** Creates homes in PostgreSQL databases for the tests in `src/home/postgres`. */
 import pg from 'pg'
 import { onTestFinished } from 'vitest'
 import { newDatabase } from '../../../../test/support/shared-servers.ts'
@@ -17,13 +17,16 @@ const schema = `
 
 export interface DatabaseStore extends HomeStore {
   readonly url: string
-  /** Opens home as `open` does, with any option changed. */
+  /** Like `open`, but any option of home or of the PostgreSQL connection can be overridden. */
   openWith(options: Partial<HomeOptions>, postgresOptions?: PostgresOptions): Promise<Home>
-  /** Runs SQL past Headrace. */
+  /** Runs SQL directly on the database, bypassing Headrace. */
   sql(text: string): Promise<Row[]>
 }
 
-/** An empty home in a database of its own. `through`: the url that homes connect by, such as that of a pooler. */
+/**
+ * Creates an empty home in the database at `url`, or in a new database. `through` maps the database's URL to the URL
+ * that home connects to, such as the URL of a connection pooler.
+ */
 export async function newStore(url?: string, through?: (url: string) => string): Promise<DatabaseStore> {
   const direct = url ?? (await newDatabase('postgres'))
   const admin = new pg.Pool({ connectionString: direct, max: 1 })
@@ -57,21 +60,21 @@ export async function newStore(url?: string, through?: (url: string) => string):
   }
 }
 
-/** An empty home that goes with its test. */
+/** Creates an empty home, and releases it when the current test finishes. */
 export async function store(): Promise<DatabaseStore> {
   const created = await newStore()
   onTestFinished(() => created.remove())
   return created
 }
 
-/** Closes home after the test. */
+/** Waits for home to open, and closes it when the current test finishes. */
 export async function opened(home: Promise<Home>): Promise<Home> {
   const now = await home
   onTestFinished(() => now.close().catch(() => undefined))
   return now
 }
 
-/** Home through a network that can break. */
+/** Opens home through a TCP proxy, so that the test can inject network faults. */
 export async function behindProxy(
   at: DatabaseStore,
   options: Partial<HomeOptions> = {},

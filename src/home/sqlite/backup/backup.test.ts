@@ -1,4 +1,4 @@
-/** A backup of a running app is whole: what was true at one moment, in all files. */
+/** Tests that a backup of a running app is consistent: all of its files show the state at the same moment. */
 import { appendFileSync, copyFileSync, existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
@@ -24,7 +24,7 @@ const backUp = async (dataDir: string): Promise<string> => {
   return folder
 }
 
-/** Restores into a folder of its own, and opens home there. */
+/** Restores the backup into a new folder, and opens home there. */
 async function restored(copy: string, names: readonly string[] = three): Promise<{ readonly dataDir: string; readonly home: Home }> {
   const dataDir = newFolder()
   await restoreApp(filesOfCopy(copy, dataDir))
@@ -39,7 +39,7 @@ describe('a backup', () => {
     let goesOn = true
     const load = (async () => {
       for (let number = 1; goesOn; number++) {
-        // Not each batch changes each file.
+        // Only every third batch changes all of the files.
         await put(home, number % 3 === 0 ? three : ['left', 'right'], number)
         last = number
         await new Promise(setImmediate)
@@ -135,7 +135,7 @@ describe('a backup', () => {
     const home = await openOn(dataDir, three)
     await put(home, three, 1)
     await home.close()
-    // A start has taken home, and not yet the other files.
+    // Simulate a start that has taken over home, but not yet the other files.
     const other = new DatabaseSync(join(dataDir, 'right.sqlite'))
     other.exec('begin immediate')
     expect(await codeOf(openOn(dataDir, three))).toBe('sql-busy')
@@ -168,7 +168,8 @@ describe('a backup', () => {
     for (let number = 1; number <= 200; number++) await put(home, names, number)
     await home.close()
     const parent = newFolder()
-    // A page of outcomes, which a start reads, and one with rows of the app, which nobody else looks at.
+    // Damage two kinds of page in turn: a page of outcomes, which a start reads, and a page of the app's rows, which only the
+    // backup's verification reads.
     for (const [name, text] of [
       ['left', '"id-200"'],
       ['right', 'id-200'],
@@ -243,7 +244,8 @@ describe('a restore', () => {
     await put(home, ['right'], 1)
     expect(rowsIn(elsewhere, 'right')).toEqual(['id-1'])
     await home.close()
-    // As the end of the process leaves it: the driver keeps a file open while there are statements of it.
+    // Replace the file with a copy that nothing has open, as after a process exit. The SQLite driver keeps a file open for as
+    // long as any of its prepared statements exist.
     renameSync(join(copyAsIfKilled(elsewhere), 'right.sqlite'), join(elsewhere, 'right.sqlite'))
     await restoreApp(filesOfCopy(copy, dataDir))
     expect(rowsIn(elsewhere, 'right')).toEqual([])

@@ -1,4 +1,7 @@
-/** The pieces of a snapshot make the file of its moment, whatever others do to the file meanwhile. */
+/**
+ * Tests that the chunks of a snapshot reproduce the SQLite file as it was when the snapshot was taken, regardless of
+ * concurrent changes to the file.
+ */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { rmSync, symlinkSync } from 'node:fs'
@@ -36,7 +39,7 @@ const steps = {
   shrink: 'delete from item where n = (select max(n) from item) and n > 0; pragma incremental_vacuum',
   move: 'pragma wal_checkpoint(passive)',
   empty: 'pragma wal_checkpoint(truncate)',
-  // Of another reader, which lets only a part of the log be moved.
+  // A second connection runs this step. Its open read transaction allows only a partial checkpoint of the WAL.
   hold: 'begin; select * from item limit 1',
   release: 'rollback',
 }

@@ -1,4 +1,4 @@
-/** A backup finds damage in its copy, also where home has too many outcomes for SQLite to check. */
+/** Tests that a backup detects damage in its copy, even when home has too many outcomes for SQLite's full integrity check. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
@@ -65,7 +65,8 @@ describe.each([1_000, fullCheckRowsMax + 1])('the check of a copy with %i rows o
     )
     const path = homeWith(rows)
     const bytes = readFileSync(path)
-    // The table was made first, and has the second page as its root. A cell there is a child, and its highest key.
+    // The outcome table was created first, so its root is the file's second page. Each cell of that page holds a child's page
+    // number, followed by the child's highest key.
     const key = 4_096 + bytes.readUInt16BE(4_096 + 12) + 4
     bytes[key] = (bytes[key] as number) ^ 0x08
     writeFileSync(path, bytes)
@@ -73,7 +74,7 @@ describe.each([1_000, fullCheckRowsMax + 1])('the check of a copy with %i rows o
   })
 
   test('finds rows that are lost at the beginning', async () => {
-    // Its first id is in the row 2 or 3 before its last.
+    // Inserts a fingerprint page that ends at outcome row 7. The page's first id is in the row that lies `before` rows earlier.
     const page = (before: number) => `insert into headrace_id_page values (7, x'000000000${before}0000ff')`
     expect(await found(homeWith(rows, page(2)))).toBe('nothing')
     expect(await found(homeWith(rows, page(3)))).toContain('row 4 of its outcomes is missing')

@@ -79,7 +79,7 @@ test('outcomes expire beside many dead letters, whose own stay', async () => {
   expect((await home.outcomes(ids)).size).toBe(9_000)
 })
 
-/** Makes the file what 0.2.0 would have written: pages with 32 bits of each hash. */
+/** Converts the home file to the format of release 0.2.0, whose fingerprint pages store 32 bits of each hash. */
 function toVersion1(dataDir: string): void {
   const database = new DatabaseSync(join(dataDir, 'left.sqlite'))
   const seed = crc32((database.prepare('select home from headrace_home').get() as { home: string }).home)

@@ -1,4 +1,7 @@
-/** Rows with null in their primary key, in a file beside home: no changeset has them, so no crash may find one that was acknowledged. */
+/**
+ * Tests rows with null in their primary key, in a SQLite file other than home. A changeset does not record such rows,
+ * so they could not be redone after a crash. A batch that leaves such a row must therefore never be acknowledged.
+ */
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, onTestFinished, test } from 'vitest'
@@ -36,7 +39,10 @@ async function change(home: Home, act: (right: Database) => Promise<unknown>): P
   await batch.commit(recordOf({}))
 }
 
-/** What a power cut leaves: the log of a file beside home is gone. */
+/**
+ * Simulates a power cut: copies the data directory, deletes the secondary file's WAL, and opens home on the copy.
+ * Returns the path of the copy.
+ */
 async function afterPowerCut(dataDir: string): Promise<string> {
   const copy = copyAsIfKilled(dataDir)
   rmSync(join(copy, 'right.sqlite-wal'))
@@ -112,7 +118,7 @@ test('a table that another program makes, drops or changes while home runs is wa
   const refused = { code: 'table-without-key', message: expect.stringContaining("'later'") }
   for (const column of ['id', 'name']) {
     tamper(dataDir, 'right', `create table later (${column} text primary key)`)
-    // The first batch that sees the table is undone, and the next one sees it no less.
+    // The first batch that sees the new table is rolled back. The next batch must still check that table.
     await expect(insert(null)).rejects.toMatchObject(refused)
     await expect(insert(null)).rejects.toMatchObject(refused)
     await insert('a')

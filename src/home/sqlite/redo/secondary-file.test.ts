@@ -1,4 +1,4 @@
-/** Redo reproduces a SQLite file that is not home: its rows, their rowids, `sqlite_sequence` and its virtual tables. */
+/** Tests that redo reproduces a SQLite file other than home: its rows, their rowids, `sqlite_sequence` and its virtual tables. */
 import { join } from 'node:path'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import fc from 'fast-check'
@@ -55,7 +55,10 @@ function run(database: DatabaseSyncInstance, { statements, isRejected }: Command
   return results
 }
 
-/** Every stored value with its type, and every rowid. The rowids of shadow tables mean nothing to SQLite. */
+/**
+ * Returns every stored value with its type, and every rowid. The rowids of shadow tables are left out, because SQLite
+ * does not depend on them.
+ */
 function dump(database: DatabaseSyncInstance): Record<string, unknown[]> {
   const all = (sql: string, ...values: string[]) => database.prepare(sql).all(...values)
   const tables = all(`select name, type, wr from pragma_table_list where schema = 'main' and type in ('table', 'shadow')
@@ -71,8 +74,8 @@ function dump(database: DatabaseSyncInstance): Record<string, unknown[]> {
 }
 
 /**
- * Applies the batches to a plain database and to a side file. A second side file gets the redo of
- * each batch, and a third gets all the redo at once. All of them must equal the plain database.
+ * Applies the batches to a plain database and to a secondary file. A second secondary file receives the redo after each
+ * batch, and a third receives all the redo at once. All three files must equal the plain database.
  */
 async function compare(folder: string, schema: string, batches: readonly (readonly Command[])[]): Promise<void> {
   const plain = new DatabaseSync(':memory:')
@@ -312,7 +315,10 @@ test('redo prepares as many statements for rows of many shapes as for one row', 
 
 const pick = <T>(...values: T[]): fc.Arbitrary<T> => fc.constantFrom(...values)
 
-/** Few values, so that they collide. Many are equal to SQLite without being the same, and the driver cannot bind some. */
+/**
+ * A small set of SQL values, so that collisions are frequent. Many of the values compare as equal in SQLite without
+ * being identical, and the driver cannot bind some of them.
+ */
 const value = fc.oneof(
   pick('1', '2', '3', "'a'", "'A'", "'b'"),
   pick('1.0', "'1'", "'a '", "''", "'ä'", "x''", "x'01'", '0.1 + 0.2', '1e-300', '9e999', '-0.9999999999999999', '9007199254740993'),
@@ -358,7 +364,7 @@ const table = (name: string): fc.Arbitrary<string> =>
         ${index && `create unique index ${name}_index on ${name} ${index};`} ${extras.map((extra) => parts[extra]).join('\n')}`
     })
 
-/** The statements of one step. A statement that does not suit the table fails, in the same way on every file. */
+/** Generates the statements of one step. A statement that does not match the table's schema fails in the same way on every file. */
 const step = fc
   .record({
     t: pick('one', 'two'),

@@ -1,4 +1,4 @@
-/** Homes on SQLite files in temporary folders, for the tests of this folder. */
+/** Creates homes in SQLite files in temporary folders, for the tests in `src/home/sqlite`. */
 import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -13,7 +13,7 @@ const schema = `
   create table if not exists item (id text primary key not null, n bigint not null, note text);
   create table if not exists pair (a text, b integer, n integer not null, primary key (a, b));`
 
-/** Removed when the test that asked for it has ended. */
+/** Creates a temporary folder, which is deleted when the current test finishes. */
 export function newFolder(): string {
   const folder = mkdtempSync(join(tmpdir(), 'headrace-home-'))
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
@@ -34,14 +34,14 @@ function optionsOf(dataDir: string, names: readonly string[], overrides: Partial
   }
 }
 
-/** Opens home in the first of these files; it is closed when the test has ended. */
+/** Opens the named SQLite files, with the first file as home. Home is closed when the current test finishes. */
 export async function openOn(dataDir: string, names: readonly string[], overrides?: Partial<HomeOptions>): Promise<Home> {
   const home = await openHome(optionsOf(dataDir, names, overrides))
   onTestFinished(() => home.close().catch(() => undefined))
   return home
 }
 
-/** A command decided, and a row in each of the files. */
+/** Commits a batch with one command that inserts a row into each named file. Resolves when the rows are visible. */
 export async function put(home: Home, names: readonly string[], number: number): Promise<void> {
   const { id } = entryOf(number)
   const batch = await home.begin(names, [id])
@@ -49,20 +49,20 @@ export async function put(home: Home, names: readonly string[], number: number):
   await (await batch.commit(recordOf({ position: number, outcomes: [outcomeOf(entryOf(number))] }))).visible
 }
 
-/** What a process that is killed now would leave. */
+/** Copies the data directory in the state that killing the process at this moment would leave. Returns the path of the copy. */
 export function copyAsIfKilled(dataDir: string): string {
   const copy = newFolder()
   cpSync(dataDir, copy, { recursive: true, filter: (path) => !path.endsWith('.lock') && !path.endsWith('-shm') })
   return copy
 }
 
-/** The bytes of every file, but for what SQLite makes anew at each start. */
+/** Returns the contents of every file in the data directory, except the `-shm` and `.lock` files, which each start recreates. */
 export function bytesIn(dataDir: string): Map<string, string> {
   const names = readdirSync(dataDir).filter((name) => !name.endsWith('-shm') && !name.endsWith('.lock'))
   return new Map(names.sort().map((name) => [name, readFileSync(join(dataDir, name), 'latin1')]))
 }
 
-/** Changes a file behind the back of Headrace. */
+/** Runs SQL directly on a SQLite file, bypassing Headrace. */
 export function tamper(dataDir: string, name: string, sql: string): void {
   const database = new DatabaseSync(join(dataDir, `${name}.sqlite`))
   database.exec(sql)

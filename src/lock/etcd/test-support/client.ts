@@ -1,18 +1,21 @@
-/** A client of locks on etcd by hand, which notes what is pushed to it. Its acquisitions have numbers. */
+/**
+ * A test client that calls the etcd lock engine directly, and records the notifications that it receives. Tests
+ * identify each acquisition by a number.
+ */
 import { type LockAnswer, type LockEnd, type LockEngine, type LockRequest, readWriteLimit } from '../../contract.ts'
 import { onFinished } from '../../../../test/support/concurrent.ts'
 import { type EtcdLocksOptions, etcdLocks } from '../engine.ts'
 
 export interface Client {
   readonly engine: LockEngine
-  /** Ids that were granted, and 'gap'. */
+  /** The notifications received so far: the id of each granted acquisition, and `'gap'` whenever notifications may have been lost. */
   readonly received: readonly string[]
   id(number: number): string
   acquire(key: string, number: number, request?: Partial<LockRequest>): Promise<LockAnswer>
   release(key: string, number: number): Promise<LockEnd>
 }
 
-/** Closed with the test. */
+/** Creates a test client that is closed automatically when the test ends. */
 export function clientAt(url: string, options: EtcdLocksOptions = {}): Client {
   const engine = etcdLocks({ url, timeoutMs: 20_000, clientTtlMs: 60_000, ...options })
   onFinished(() => engine.close())

@@ -1,4 +1,4 @@
-/** What commands with `tables` guarantee on every engine. */
+/** The shared test suite for the guarantees that commands with `tables` have on every database engine. */
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { errorOf, collectEvents, startForTest, temporaryFolder } from '../../../../test/support/apps.ts'

@@ -1,4 +1,4 @@
-/** Whoever looks into queues of a real RabbitMQ leaves them as they were. */
+/** Checks that inspecting the queues of a real RabbitMQ broker does not lose or reorder messages. */
 import { beforeAll, describe, it } from 'vitest'
 import { newVirtualHost } from '../../../../test/support/shared-servers.ts'
 import { rabbitmqQueue } from '../../../entries/rabbitmq.ts'
@@ -39,7 +39,7 @@ describe.skipIf(missing !== null)(`a look into RabbitMQ${missing === null ? '' :
     }
   }
 
-  /** Null while the broker still counts the last one. */
+  /** Acquires the lease of partition 0. Retries while the broker still counts the previous holder as a consumer. */
   async function leased(topic: QueueTopic): Promise<QueueLease> {
     for (;;) {
       const lease = await topic.lease({ group: 'g', partition: 0, ttlMs: 60_000 })

@@ -1,4 +1,7 @@
-/** What operators are told of a real RabbitMQ is true, and asking changes nothing: also beside other looks and a busy queue. */
+/**
+ * Checks that inspecting a real RabbitMQ broker returns correct results and changes nothing, even during other
+ * inspections or while a queue is busy.
+ */
 import { connect } from 'amqplib'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { pause } from '../../../std/async/backoff.ts'

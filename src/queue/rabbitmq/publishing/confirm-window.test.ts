@@ -2,9 +2,8 @@ import { describe, expect, it } from 'vitest'
 import { ConfirmWindow, type WindowBounds } from './confirm-window.ts'
 
 /**
- * A virtual broker: a confirm is `pathMs` on its way, and it takes `eachMs` for
- * each message and `syncMs` for each group that it syncs together. Answers how
- * many messages it confirms in a second, with that many on their way.
+ * The timing of a simulated broker. A publisher confirm spends `pathMs` in the network. The broker needs `eachMs` per
+ * message, and `syncMs` per group of messages that it syncs to disk together.
  */
 interface Broker {
   readonly pathMs: number
@@ -19,7 +18,10 @@ const bounds: WindowBounds = { min: 32, max: 4_096 }
 
 const perMs = ({ pathMs, eachMs, syncMs }: Broker, size: number): number => Math.min(1 / eachMs, size / (pathMs + syncMs + size * eachMs))
 
-/** Publishes without end for so long, in virtual time; the rate over the last third. */
+/**
+ * Publishes continuously for `ms` milliseconds of simulated time. Returns the confirms per millisecond during the last
+ * third of that time.
+ */
 function run(window: ConfirmWindow, broker: Broker, ms: number, noise: () => number = () => 0): number {
   let now = 0
   let confirmed = 0

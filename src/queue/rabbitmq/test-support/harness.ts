@@ -1,10 +1,13 @@
-/** Clients of one RabbitMQ whose connections can be cut, for the suites of the contract. */
+/**
+ * A harness for the queue conformance suites. Its clients reach one RabbitMQ broker through proxies, so that tests can
+ * cut their connections.
+ */
 import { rabbitmqQueue, rabbitmqQueueCapabilities } from '../../../entries/rabbitmq.ts'
 import { TcpProxy } from '../../../testing/tcp-proxy.ts'
 import type { QueueHarness } from '../../test-support/conformance.ts'
 import type { QueueEngine } from '../../contract.ts'
 
-/** `url` is asked when a test begins; `close` ends what leads there. */
+/** Creates the harness. `url` is called only when a test opens a client, and `close` closes all proxies to the broker. */
 export function rabbitmqHarness(url: () => string): QueueHarness & { close(): Promise<unknown> } {
   const proxies = new Map<QueueEngine, TcpProxy>()
   return {

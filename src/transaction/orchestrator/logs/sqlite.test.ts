@@ -45,7 +45,8 @@ describe('a saga log in a SQLite file', () => {
     other.exec('begin immediate')
     const calls = Array.from({ length: 600 }, () => log.beat('me').catch(() => 'refused'))
     await Promise.all([calls[0], pause(60)])
-    // Each transaction of 256 calls takes a turn of the event loop, and has no time left to wait.
+    // Each transaction of 256 calls takes one turn of the event loop. The timeout of these calls has already expired, so they
+    // fail without waiting for the lock.
     for (let turn = 0; turn < 3; turn += 1) await new Promise(setImmediate)
     other.exec('commit')
     expect(await calls.at(-1)).toBe('refused')

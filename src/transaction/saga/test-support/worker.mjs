@@ -1,8 +1,10 @@
 /**
- * A process of the saga tests: starts runs, or ends what others left, as the
- * first argument says. It runs the build, and dies at the crash point that its
- * environment names. What the steps do is a row each in a SQLite file, behind the
- * barrier of a real service: once, whatever is called twice.
+ * The child process of the saga crash tests. Depending on its first argument, it either starts runs or finishes the
+ * runs that other processes left behind. It uses the compiled build, and is killed at the crash point that
+ * `HEADRACE_CRASH_POINT` names.
+ *
+ * The effect of each step is one row in a SQLite file. As with the barrier of a real service, a repeated call takes
+ * effect only once.
  */
 import { DatabaseSync } from '@photostructure/sqlite'
 import { z } from 'zod'
@@ -33,7 +35,7 @@ const act =
 const forward = act((id, branch, operation) => hold.run(id, branch, operation))
 const compensate = act((id, branch) => drop.run(id, branch))
 const confirm = act((id, branch) => markConfirmed.run(id, branch))
-// Runs whose id says so fail at their end.
+// The last step refuses if the id of the run contains 'bad'.
 const last = act((id, branch, operation) => {
   if (id.includes('bad')) throw new StepRefused('no')
   hold.run(id, branch, operation)
@@ -77,7 +79,7 @@ if (mode === 'work') {
     report({ ended: id })
   }
 } else {
-  // Until nothing goes on any more.
+  // Wait until no run has the status 'running'.
   for (;;) {
     const open = await orchestrator.list({ status: 'running', limit: 1000 })
     if (open.length === 0) break

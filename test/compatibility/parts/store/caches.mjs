@@ -1,4 +1,7 @@
-/** Values and floors of a cache in Redis and Memcached, as base64 by key. The name of a key says how it stands. */
+/**
+ * Saves a cache's values and version floors (the lowest version that a key's value may have) from Redis and Memcached,
+ * as base64 by key. The name of each key describes its state.
+ */
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { connect } from 'node:net'

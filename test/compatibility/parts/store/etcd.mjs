@@ -1,6 +1,6 @@
 /**
- * The keys in etcd, as base64: the lock 'sku' with a token far ahead of any clock, and a decision of each kind.
- * Releases before 0.3.0 have no engine for etcd.
+ * Saves the keys in etcd as base64: the lock 'sku' with a fencing token far ahead of any clock, a commit decision and
+ * an abort decision. Releases before 0.3.0 have no etcd engine.
  */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,6 +1,6 @@
 /**
- * The key 'sku' on each engine, and a fence in each database. The engines were told of a token far ahead of any clock,
- * so that a later one is higher only if it comes from what was stored.
+ * Saves the lock 'sku' on each engine, and a fence in each database. The engines are given a fencing token far ahead of
+ * any clock. A later token can therefore be higher only if it is derived from the stored data.
  */
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -41,7 +41,7 @@ export async function store({ folder, start, dumpOf }) {
   }
   const redis = new Redis(urls.redis)
   const keys = {}
-  // The index lists only locks that are held or awaited, and no token depends on it.
+  // Skip the index key. The index lists only locks that are held or awaited, and no fencing token depends on it.
   for (const key of await redis.keys('*')) if (key !== 'headrace:lock:index') keys[key] = await redis.get(key)
   redis.disconnect()
   writeFileSync(join(folder, 'locks.json'), JSON.stringify({ tokens, redis: keys }))

@@ -1,6 +1,7 @@
 /**
- * The topic 'orders' on each engine, with an inbox and an outbox beside it, while a consumer of the group 'billing' is
- * at work. The id of a message says how it stands for that group. The group 'mail' is paused, and has done nothing.
+ * Saves the topic 'orders' on each engine, with an inbox and an outbox, while a consumer of the group 'billing' is
+ * running. The id of each message describes its state for that group. The group 'mail' is paused and has consumed
+ * nothing.
  */
 import { mkdtempSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -62,7 +63,7 @@ export async function store({ release, folder, start, dumpOf }) {
   await connection.close()
 }
 
-/** AMQP lists nothing, so the calls of the client are written down. */
+/** Records the client's declarations of queues, exchanges and bindings, because AMQP has no way to list them. */
 function recordDeclarations(channel) {
   const declarations = new Map()
   const prototype = Object.getPrototypeOf(channel)
@@ -76,7 +77,7 @@ function recordDeclarations(channel) {
   return declarations
 }
 
-/** The topic 'open': its first three messages are acknowledged, but for the second. */
+/** Creates the topic 'open' with four messages, and acknowledges only the first and the third. */
 async function leaveOpen(queue) {
   await queue.declare('open', { partitions: 1 })
   for (const id of ['1', '2', '3', '4']) await queue.producer.publish('open', id, { id, key: id })
@@ -130,7 +131,8 @@ async function fill(release, options, database) {
   })
   for (const key of keys) await publish(`waiting-${key}`, key)
   for (const n of [1, 2]) await publish(`keyless-${n}`, '')
-  // A companion has no message that is never due: only the queue can publish to it.
+  // Add a message that is delayed until the far future. This is impossible with a companion (the separate queue for delayed
+  // messages in 0.1.0), because only the main queue can publish to the companion.
   if (options.companion === undefined) {
     const far = { key: 'z', id: 'far', headers: {}, body: '1', publishedAt: Date.now(), availableAt: Date.UTC(2200, 0) }
     await (await queue.engine.open('orders')).append([{ ...far, partition: partitionOf('z', 3) }])

@@ -1,6 +1,7 @@
 /**
- * A saga, a TCC and a three-phase commit in each log, three times: done, parked, and in the middle of their last call.
- * And a barrier that has seen a try, and a cancel without one.
+ * Saves a saga, a TCC transaction and a three-phase commit in each saga log, each in three states: done, parked, and in
+ * the middle of the last call. Also saves a barrier that has recorded a TCC `try` call, and a `cancel` call that had no
+ * `try` before it.
  */
 import { mkdtempSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

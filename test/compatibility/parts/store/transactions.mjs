@@ -1,8 +1,9 @@
 /**
- * A coordinator over three databases that has seen epoch 7, and died with four transactions in doubt.
+ * Saves the state of a coordinator over three databases that reached epoch 7 and then crashed with four transactions in
+ * doubt.
  *
- * No dump has prepared branches. So each is committed after the dump, and kept as the rows that it added, under the
- * name that it had on its server.
+ * A database dump cannot contain prepared branches. So each branch is committed after the dump. The rows that the
+ * branch added are saved, with the name that the branch had on its server.
  */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
