@@ -38,7 +38,7 @@ function scriptedContender(numbers: readonly (number | Sample)[], log: string[] 
 const run = (target: Comparison, options = {}) => runBench(bench('trial', { comparisons: [target] }), { directory, ...options })
 
 describe('rounds', () => {
-  test('run every contender in turn, beginning with another each time, after one that is not counted', async () => {
+  test('run every contender once, start with a different contender each time, and follow one warm-up round', async () => {
     const log: string[] = []
     const target = comparison({
       unit: 'things/s',
@@ -50,11 +50,11 @@ describe('rounds', () => {
     expect(figure?.rounds).toBe(3)
   })
 
-  test('turn so that each contender begins equally often', () => {
+  test('rotate the order so that each contender runs first equally often', () => {
     expect([0, 1, 2, 3].map((round) => rotateForRound(['a', 'b', 'c'], round).join(''))).toEqual(['abc', 'bca', 'cab', 'abc'])
   })
 
-  test('are five unless told otherwise, one in a quick run, and as many as the comparison says', async () => {
+  test('default to five, or to one in a quick run, and can be set by the comparison or the run', async () => {
     const count = async (target: Partial<Comparison>, options: object): Promise<number | undefined> => {
       const contenders = { a: scriptedContender(Array.from({ length: 20 }, () => 1)) }
       const [figure] = await run({ unit: '', contenders, figures: [{ name: 'a', of: 'a' }], ...target }, options)
@@ -69,7 +69,7 @@ describe('rounds', () => {
 })
 
 describe('a figure', () => {
-  test('of one contender is its median, with the smallest and the largest, and leaves the warm-up out', async () => {
+  test('of one contender reports the median, minimum and maximum, and excludes the warm-up round', async () => {
     const target = comparison({
       unit: 'orders/s',
       contenders: { a: scriptedContender([9_999, 30, 10, 20]) },
@@ -80,7 +80,7 @@ describe('a figure', () => {
     ])
   })
 
-  test('of two is the ratio of their medians, beside the spread of the ratios of their rounds', async () => {
+  test('of two contenders reports the ratio of their medians, and the spread of the per-round ratios', async () => {
     const target = comparison({
       unit: 'orders/s',
       contenders: { fast: scriptedContender([0, 100, 200, 600]), slow: scriptedContender([0, 10, 10, 20]) },
@@ -99,7 +99,7 @@ describe('a figure', () => {
     expect(figure?.median, 'pairs 1, 2/3, 3').toBe(1)
   })
 
-  test('may take another number than the value, and shows latencies where they were measured', async () => {
+  test('can report any field of the samples, and includes latencies if they were measured', async () => {
     const sample = (value: number, p99Ms: number): Sample => ({ value, p50Ms: p99Ms / 2, p99Ms, rssMb: value * 10 })
     const target = comparison({
       unit: 'requests/s',
@@ -117,7 +117,7 @@ describe('a figure', () => {
     ])
   })
 
-  test('that names no contender, or takes what was not measured, is refused', async () => {
+  test('is refused if it names an unknown contender or a field that was not measured', async () => {
     const contenders = { a: scriptedContender([1, 1]) }
     // @ts-expect-error the types refuse it too
     expect(() => comparison({ unit: '', contenders, figures: [{ name: 'x', of: 'b' }] })).toThrow("the figure 'x' names no contender: b")
@@ -127,7 +127,7 @@ describe('a figure', () => {
 })
 
 describe('a run', () => {
-  test('gives each contender a directory of its own, and leaves nothing behind', async () => {
+  test('gives each contender a separate directory, and deletes the directories afterwards', async () => {
     const seen: string[] = []
     const open: ContenderFactory = async (workplace) => {
       await writeFile(path.join(workplace.directory, 'data'), 'x')
@@ -139,7 +139,7 @@ describe('a run', () => {
     expect(await readdir(directory)).toEqual([])
   })
 
-  test('that fails closes what it opened', async () => {
+  test('closes the opened contenders if it fails', async () => {
     const log: string[] = []
     const failing: ContenderFactory = () => ({ run: () => Promise.reject(new Error('the disk is full')) })
     const target = comparison({ unit: '', contenders: { a: scriptedContender([1, 1], log, 'a'), b: failing }, figures: [] })
@@ -148,7 +148,7 @@ describe('a run', () => {
     expect(await readdir(directory)).toEqual([])
   })
 
-  test('refuses what is no measurement', async () => {
+  test('fails if a contender reports NaN', async () => {
     const target = comparison({ unit: '', contenders: { a: scriptedContender([1, Number.NaN]) }, figures: [] })
     await expect(run(target)).rejects.toThrow('a measured no number')
   })
@@ -168,7 +168,7 @@ describe('a run', () => {
   })
 })
 
-test('a shared server runs from the first that enters to the last that leaves, and is started anew for the next', async () => {
+test('a shared server starts with its first user, stops with its last user, and starts again for the next user', async () => {
   const log: string[] = []
   let started = 0
   const server = shared(async () => {
@@ -185,7 +185,7 @@ test('a shared server runs from the first that enters to the last that leaves, a
   expect(numbers).toEqual([0, 0, 1])
 })
 
-test('latencies are recorded to a microsecond', () => {
+test('latencies are recorded with a resolution of one microsecond', () => {
   const latencies = recordLatencies()
   for (let ms = 1; ms <= 100; ms++) latencies.record(ms)
   const { p50Ms, p99Ms } = latencies.percentiles()
@@ -196,6 +196,6 @@ test('latencies are recorded to a microsecond', () => {
   expect(short.percentiles().p50Ms).toBe(0.004)
 })
 
-test('numbers are shown with three digits that mean something', () => {
+test('numbers are formatted with at least three significant digits', () => {
   expect([0, 1234567, 123.456, 1.23456, 0.0123456, -2.5].map(format)).toEqual(['0', '1,234,567', '123', '1.23', '0.0123', '-2.5'])
 })

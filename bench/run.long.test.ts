@@ -46,7 +46,7 @@ function run(...args: string[]): { readonly status: number | null; readonly stdo
 }
 
 describe('npm run bench', () => {
-  test('with --json prints one object on one line, whatever the bench prints', () => {
+  test('with --json prints only one JSON line to standard output, whatever the benchmark prints', () => {
     const { status, stdout, stderr } = run('counting', '--json', '--rounds', '4')
     expect(status).toBe(0)
     expect(stdout.trimEnd().split('\n')).toHaveLength(1)
@@ -63,7 +63,7 @@ describe('npm run bench', () => {
     expect(stderr).toContain('more noise')
   })
 
-  test('without --json prints a table, with what was missed; with --quick that its figures mean nothing', () => {
+  test('without --json prints a table that marks missed goals, and with --quick warns that the figures mean nothing', () => {
     const { status, stdout } = run('counting', '--quick')
     expect(status).toBe(0)
     expect(stdout).toMatch(/^counted\s+7\s+rounds\s+≥ 100\s+NO\s+7\s+7\s+7\s+1$/m)
@@ -71,17 +71,17 @@ describe('npm run bench', () => {
     expect(stdout).toContain('mean nothing')
   })
 
-  test('of an unknown name lists the known ones', () => {
+  test('lists the known benchmarks if the name is unknown', () => {
     const { status, stdout, stderr } = run('embeded')
     expect({ status, stdout }).toEqual({ status: 2, stdout: '' })
     expect(stderr).toMatch(/There is no bench 'embeded'\.[\s\S]*NAME\s+broken, counting/)
   })
 
-  test('refuses what it does not know', () => {
+  test('refuses an unknown flag', () => {
     expect(run('counting', '--fast')).toMatchObject({ status: 2, stdout: '' })
   })
 
-  test('of a bench that fails says why, exits with 1 and leaves no directory', () => {
+  test('prints the error of a failing benchmark, exits with 1 and leaves no directory behind', () => {
     const { status, stdout, stderr } = run('broken', '--json')
     expect({ status, stdout }).toEqual({ status: 1, stdout: '' })
     expect(stderr).toContain('no disk')

@@ -11,7 +11,7 @@ describe('the median', () => {
     expect(median([100, 1, 3, 2])).toBe(2.5)
   })
 
-  test('sorts numbers, and leaves its input alone', () => {
+  test('sorts numerically, and does not modify its input', () => {
     const numbers = [10, 9, 100]
     expect(median(numbers)).toBe(10)
     expect(numbers).toEqual([10, 9, 100])
@@ -28,12 +28,12 @@ describe('the median', () => {
     )
   })
 
-  test('of nothing is refused', () => {
+  test('throws a RangeError for an empty list', () => {
     expect(() => median([])).toThrow(RangeError)
   })
 })
 
-test('a spread has its median between its ends', () => {
+test('the median of a spread lies between its minimum and its maximum', () => {
   fc.assert(
     fc.property(values, (numbers) => {
       const { median: middle, min, max } = spread(numbers)
@@ -45,21 +45,21 @@ test('a spread has its median between its ends', () => {
   )
 })
 
-describe('ratios of pairs', () => {
-  test('compare what was measured in the same round', () => {
+describe('per-round ratios', () => {
+  test('divide the values that were measured in the same round', () => {
     expect(pairRatios([10, 20, 30], [5, 5, 10])).toEqual([2, 4, 3])
   })
 
-  test('do not see a drift that hits both', () => {
+  test('are not affected by a drift that changes both contenders equally', () => {
     expect(spread(pairRatios([10, 100, 1_000], [5, 50, 500]))).toEqual({ median: 2, min: 2, max: 2 })
   })
 
-  test('of unequal lengths are refused', () => {
+  test('throw a RangeError if the lists differ in length', () => {
     expect(() => pairRatios([1, 2], [1])).toThrow(RangeError)
   })
 })
 
-test('a goal is met at its very number, and never by what is no number', () => {
+test('a goal is met by exactly its limit, and never by NaN', () => {
   expect(isMet(20, { atLeast: 20 })).toBe(true)
   expect(isMet(19.999, { atLeast: 20 })).toBe(false)
   expect(isMet(50, { atMost: 50 })).toBe(true)

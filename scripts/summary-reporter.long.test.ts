@@ -50,7 +50,7 @@ const pass = "test('passes', () => {})"
 const fail = "test('fails', () => { throw new Error('as told') })"
 const late = "test('passes', () => { setTimeout(() => { throw new Error('late') }, 0); return new Promise((r) => setTimeout(r, 20)) })"
 
-test('a run that passes says so, with one line for each reason of a skip', () => {
+test('a successful run prints its counts, and one line for each reason why tests were skipped', () => {
   const group = "describe.skip('disks (skipped: no right (root))', () => { test('one', () => {}); test('two', () => {}) })"
   const lacking = "test.skip('x (not applicable: no SQL)', () => {}); test.skip('y (not applicable: no keys)', () => {})"
   expect(closing({ a: `${group}; ${pass}; test.skip('waits', () => {})`, b: `${group}; ${lacking}; ${pass}` })).toEqual({
@@ -65,7 +65,7 @@ test('a run that passes says so, with one line for each reason of a skip', () =>
   })
 })
 
-test('a run by name says only of the tests that it was asked for why they were skipped', () => {
+test('a run that is filtered by test name prints skip reasons only for the selected tests', () => {
   const { above } = closing({ a: `${pass}; test.skip('waits', () => {}); test.skip('sleeps', () => {})` }, '-t', 'waits')
   expect(above).toEqual(['Skipped:', '    1  a.test.js: waits (no reason given)'])
 })
@@ -78,7 +78,7 @@ test('a failed test, a file that cannot be loaded and an error that belongs to n
   })
 })
 
-test('a group whose preparation fails is a failed run', () => {
+test('a failing beforeAll hook fails the run', () => {
   const { line, failed } = closing({ a: `describe('g', () => { beforeAll(() => { throw new Error('as told') }); ${pass} })` })
   expect(line).toMatch(/^0 passed, 1 failed/)
   expect(failed).toBe(true)

@@ -38,7 +38,7 @@ async function ordered(place: Place, ids: readonly string[]) {
 describe.for(['sqlite', 'postgres'] as const)('a home in %s', (engine) => {
   const missing = engine === 'postgres' ? serverMissing('postgres') : null
 
-  test.skipIf(missing !== null)(`that was filled is as one that was written to${skipSuffix(missing)}`, async () => {
+  test.skipIf(missing !== null)(`has the same outcomes after fill() as after real orders${skipSuffix(missing)}`, async () => {
     const [written, filled] = [await newShop(engine), await newShop(engine)]
     let runs = 0
     const ids = fc.uniqueArray(fc.stringMatching(/^[!-~]{1,100}$/), { minLength: 1, maxLength: 100, size: 'max' })

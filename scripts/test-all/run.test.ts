@@ -32,7 +32,7 @@ function twoJobs() {
   return { run, repair: () => writeFileSync(repaired, '') }
 }
 
-test('a failed job fails the run, and its output is printed and kept', async () => {
+test('a failed job fails the run, and its output is printed and saved to a file', async () => {
   const { hasPassed, output } = await twoJobs().run(7, false)
   expect(hasPassed).toBe(false)
   expect(output).toContain('Error: not repaired')
@@ -48,7 +48,7 @@ test('a resumed run repeats only the jobs that have not passed, with the first s
   expect(await run(9, false)).toMatchObject({ hasPassed: true, calls: ['a/sound all 9 9', 'b/broken all 9 9'] })
 })
 
-test('the shards together have each long test file once', () => {
+test('each long test file is in exactly one shard', () => {
   const jobs = allJobs(root)
   const names = [1, 2, 3, 4, 5, 6, 7].flatMap((index) => shardOf(jobs, index, 7)).map(({ name }) => name)
   expect(names.toSorted()).toEqual(jobs.map(({ name }) => name).toSorted())

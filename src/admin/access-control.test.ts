@@ -47,7 +47,7 @@ async function startGuardedServer(options: GuardOptions = {}, { host = '127.0.0.
 }
 
 describe('without a token', () => {
-  it('refuses this machine without the key, and says what to send, but no path of the user', async () => {
+  it("refuses a local request without the key, and says what to send without revealing the user's paths", async () => {
     const { send, bearer, port } = await startGuardedServer()
     expect(await send()).toEqual({
       status: 403,
@@ -59,7 +59,7 @@ describe('without a token', () => {
     expect((await send({ authorization: bearer().authorization.replace('Bearer', 'bearer') })).status).toBe(200)
   })
 
-  it('counts only loopback names in Host, even with the key', async () => {
+  it('accepts only loopback names in the Host header, even with the key', async () => {
     const { send, bearer, port } = await startGuardedServer()
     for (const host of ['localhost', `LocalHost:${port}`, `127.0.0.1:${port}`, '127.8.9.10', `[::1]:${port}`])
       expect((await send({ ...bearer(), host })).status, host).toBe(200)
@@ -67,7 +67,7 @@ describe('without a token', () => {
       expect((await send({ ...bearer(), host })).status, host).toBe(403)
   })
 
-  it('refuses another machine, a proxy and a web page, even with the key', async () => {
+  it('refuses requests from another machine, a proxy or a web page, even with the key', async () => {
     const { server, send, bearer } = await startGuardedServer()
     const from = async (remoteAddress: string) => (await server.inject({ url: '/admin/host', headers: bearer(), remoteAddress })).statusCode
     for (const address of ['::1', '::ffff:127.0.0.1']) expect(await from(address), address).toBe(200)
@@ -76,7 +76,7 @@ describe('without a token', () => {
       expect((await send({ ...bearer(), [field]: 'x' })).status, field).toBe(403)
   })
 
-  it('keeps a new key for each start in a private file, for as long as it listens', async () => {
+  it('writes a new key to a private file at each start, and deletes the file when the server closes', async () => {
     const first = await startGuardedServer()
     const before = first.bearer()
     expect([statSync(folder).mode & 0o777, statSync(first.file).mode & 0o777]).toEqual([0o700, 0o600])
@@ -91,14 +91,14 @@ describe('without a token', () => {
     expect(readFileSync(other, 'utf8')).toBe('mine')
   })
 
-  it('takes the key that another process on its port has written since', async () => {
+  it('switches to the key that another process on the same port has written later', async () => {
     const { send, bearer, port } = await startGuardedServer()
     const before = bearer()
     writeAdminKey({ address: '127.0.0.1', port })
     expect([(await send(before)).status, (await send(bearer())).status]).toEqual([403, 200])
   })
 
-  it('believes no key that others can have written or read, and writes a new one in its place', async () => {
+  it('distrusts a key that other users could have read or written, and replaces it with a new key', async () => {
     const { send, bearer, file } = await startGuardedServer()
     const spoilers = [() => chmodSync(file, 0o644), () => rmSync(folder, { recursive: true })]
     if (process.geteuid?.() === 0) spoilers.push(() => chownSync(file, 65_534, 65_534))
@@ -109,7 +109,7 @@ describe('without a token', () => {
     }
   })
 
-  it('starts where the key cannot be written, stays closed, and says what to do', async () => {
+  it('starts even if the key cannot be written, refuses all requests, and explains the remedy', async () => {
     writeFileSync(folder, '')
     const warnings = captureWarnings(/^HEADRACE_ADMIN_KEY$/)
     const { send, port } = await startGuardedServer()
@@ -119,7 +119,7 @@ describe('without a token', () => {
 })
 
 describe('with a token', () => {
-  it('lets in whoever has it, from anywhere, and nobody else', async () => {
+  it('accepts requests with the token from any address, and refuses all other requests', async () => {
     const { server, send } = await startGuardedServer({ token })
     const headers = { authorization: `Bearer ${token}`, host: 'shop.example', via: 'proxy' }
     expect((await server.inject({ url: '/admin/host', headers, remoteAddress: '10.0.0.1' })).statusCode).toBe(200)
@@ -127,26 +127,26 @@ describe('with a token', () => {
     expect(existsSync(folder)).toBe(false)
   })
 
-  it('refuses one that could be guessed', async () => {
+  it('refuses a token that is shorter than 16 characters', async () => {
     await expect(startGuardedServer({ token: 'short' })).rejects.toThrow('at least 16')
   })
 })
 
-describe('the user of a node', () => {
-  it('finds its key under each name of the machine, also beside the token of other nodes', async () => {
+describe('fetchAdmin, called by the user who runs the node,', () => {
+  it('finds the key for each local host name, even if a token for other nodes is given', async () => {
     const { port } = await startGuardedServer()
     for (const host of ['127.0.0.1', 'localhost', '0.0.0.0'])
       for (const sentToken of [undefined, token])
         expect((await fetchAdmin(`http://${host}:${port}/admin/host`, { token: sentToken })).status, host).toBe(200)
   })
 
-  it('tells nodes apart that have one port at different addresses', async () => {
+  it('distinguishes nodes that listen on the same port at different addresses', async () => {
     const { port } = await startGuardedServer()
     await startGuardedServer({}, { host: '127.0.0.2', port })
     for (const host of ['127.0.0.1', '127.0.0.2']) expect(await (await fetchAdmin(`http://${host}:${port}/admin/host`)).text()).toBe(host)
   })
 
-  it('sends the key to nobody else, and nothing that is no key', async () => {
+  it('does not send the key to another server, or send a key file whose content is not a key', async () => {
     const { port } = await startGuardedServer()
     const other = createServer(({ headers }, response) => response.end(headers.authorization ?? 'nothing'))
     onTestFinished(() => void other.close())

@@ -43,7 +43,7 @@ describe('a command', () => {
     }
   })
 
-  it('takes as constraints nothing but codes by names', () => {
+  it('accepts as constraints only an object that maps constraint names to rejection codes', () => {
     for (const constraints of [null, 'item_pkey', ['item_pkey'], new Map(), { item_pkey: '' }, { item_pkey: true }])
       expect(refusal(() => make({ ...good, run, constraints })).code).toBe('option-invalid')
   })
@@ -54,7 +54,7 @@ describe('a command', () => {
     ['onDeadLetter', ['stop', true, ''], ['skip', 'block']],
     ['priority', ['urgent', 1, 'toString'], ['high', 'normal', 'low']],
     ['invalidates', ['stock', []], [() => []]],
-  ])('is refused for a %s that makes no sense', (option, bad, fine) => {
+  ])('is refused if its %s option is invalid', (option, bad, fine) => {
     for (const value of bad) {
       const refused = refusal(() => make({ ...good, run, [option]: value }))
       expect(refused.code).toBe('option-invalid')
@@ -64,20 +64,20 @@ describe('a command', () => {
     for (const value of fine) expect(make({ ...good, run, [option]: value })).toMatchObject({ options: { [option]: value } })
   })
 
-  it('is refused for an option that does not exist, and for databases that are none', () => {
+  it('is refused if it has an unknown option or an invalid database', () => {
     expect(refusal(() => make({ ...good, run, retrys: 1 })).message).toContain("did you mean 'retries'?")
     for (const bad of [null, {}, 'stock', sqlite])
       expect(refusal(() => make({ ...good, run, databases: { stock: bad } })).code).toBe('app-invalid')
   })
 
-  it('cannot be changed afterwards', () => {
+  it('is frozen, together with its options', () => {
     expect(Object.isFrozen(make({ ...good, run }))).toBe(true)
     expect(Object.isFrozen((make({ ...good, run }) as { options: object }).options)).toBe(true)
   })
 })
 
 describe('a query', () => {
-  it('needs a name, a schema and a load, and sensible options', () => {
+  it('needs a valid name, a schema, a load function and valid options', () => {
     const fine = { input: z.object({}), load: () => 1 }
     expect(defineQuery(fine)).toMatchObject({ kind: 'query', name: 'thing.get' })
     for (const definition of [{}, { input: z.object({}) }, { load: () => 1 }, { ...fine, databases: { a: {} } }])
@@ -89,8 +89,8 @@ describe('a query', () => {
   })
 })
 
-describe('a decision', () => {
-  it('carries its result, or its code and detail', () => {
+describe('a decision from accept() or reject()', () => {
+  it('contains its result, or its rejection code and detail', () => {
     expect(accept()).toEqual({ accepted: true, result: null })
     expect(accept({ a: 1 })).toEqual({ accepted: true, result: { a: 1 } })
     expect(reject('sold-out')).toEqual({ accepted: false, code: 'sold-out', detail: undefined })

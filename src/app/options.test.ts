@@ -23,7 +23,7 @@ const partners: Partial<Record<LimitName, Partial<Limits>>> = {
 }
 
 describe('the options of an app', () => {
-  it('have defaults within their own bounds, and fit together', () => {
+  it('have defaults that are within their bounds and consistent with each other', () => {
     const options = resolveOptions({}, {})
     for (const name of names) {
       const { min, max, default: defaultValue } = limitTable[name]
@@ -39,7 +39,7 @@ describe('the options of an app', () => {
     for (const name of names) expect(limitTable[name].about).toMatch(/^[A-Z].*\.$/)
   })
 
-  it.each(names)('%s is taken at its bounds and refused past them, from code and from the environment', (name) => {
+  it.each(names)('accept %s at its bounds and refuse values outside them, from code and from the environment', (name) => {
     const { min, max } = limitTable[name]
     const partner = partners[name] ?? {}
     for (const value of [min, max]) {
@@ -67,13 +67,13 @@ describe('the options of an app', () => {
     expect(resolveOptions({}, { HEADRACE_DATA_DIR: 'there' }).dataDir).toBe('there')
   })
 
-  it('are named in the environment in capitals', () => {
+  it('have distinct, upper-case environment variable names', () => {
     expect(environmentName('batchCommandsMax')).toBe('HEADRACE_BATCH_COMMANDS_MAX')
     expect(environmentName('dataDir')).toBe('HEADRACE_DATA_DIR')
     expect(new Set(names.map(environmentName)).size).toBe(names.length)
   })
 
-  it('that do not exist are refused, with the nearest one that does', () => {
+  it('are refused if they are unknown, and the error suggests the nearest known name', () => {
     fc.assert(
       fc.property(fc.constantFrom(...names), fc.nat(), (name, at) => {
         const place = at % name.length
@@ -88,12 +88,12 @@ describe('the options of an app', () => {
     expect(refusal(() => resolveOptions({ zzz: 1 } as never, {})).message).not.toContain('did you mean')
   })
 
-  it('that contradict each other are refused', () => {
+  it('are refused if they contradict each other', () => {
     expect(refusal(() => resolveOptions({ memoryCommandsMax: 16, batchCommandsMax: 17 }, {})).message).toContain('memoryCommandsMax')
     expect(refusal(() => resolveOptions({ retryBaseMs: 100, retryMaxMs: 99 }, {})).message).toContain('retryMaxMs')
   })
 
-  it('want a directory that is a path', () => {
+  it('require dataDir to be a valid path', () => {
     for (const dataDir of ['', 'a\0b', 7])
       expect(refusal(() => resolveOptions({ dataDir: dataDir as string }, {})).code).toBe('option-invalid')
   })

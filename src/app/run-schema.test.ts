@@ -5,7 +5,7 @@ import { validateInput } from './validate.ts'
 
 const check = async (schema: z.ZodType, input: unknown): Promise<unknown> => validateInput('the test', schema, input, 10_000)
 
-it('runs an async check of zod once, so that no rejection of it is left unheard', async () => {
+it('runs an async zod refinement only once, so that it causes no unhandled rejection', async () => {
   let calls = 0
   const known = async (): Promise<boolean> => {
     calls += 1
@@ -15,7 +15,7 @@ it('runs an async check of zod once, so that no rejection of it is left unheard'
   expect(calls).toBe(1)
 })
 
-it('runs any other check that takes time once, from its second input on', async () => {
+it('runs a non-async refinement that returns a promise only once per input, from the second input on', async () => {
   const seen: string[] = []
   const schema = z.object({ to: z.string().refine((to) => Promise.resolve(seen.push(to) > 0 && to !== 'bad')) })
   await check(schema, { to: 'first' })
@@ -24,7 +24,7 @@ it('runs any other check that takes time once, from its second input on', async 
   expect(seen.filter((to) => to !== 'first')).toEqual(['second', 'bad'])
 })
 
-it('answers at once for a schema without such checks, also one that contains itself or has thrown', async () => {
+it('validates synchronously without async refinements, even if the schema is recursive or has thrown', async () => {
   const tree = z.object({
     name: z.string().refine((name) => JSON.parse(name) !== null),
     get children() {
@@ -35,7 +35,7 @@ it('answers at once for a schema without such checks, also one that contains its
   expect(validateInput('the test', tree, { name: '1', children: [] }, 10_000)).toEqual({ name: '1', children: [] })
 })
 
-it('finds a check that takes time behind hundreds of objects', async () => {
+it('detects an async refinement that comes after hundreds of object schemas', async () => {
   let checks = 0
   const events = Array.from({ length: 200 }, (_, n) => z.object({ n: z.literal(n), about: z.object({}) }))
   const schema = z.object({ event: z.union(events), user: z.object({ name: z.string().refine(async () => ++checks > 0) }) })
@@ -43,7 +43,7 @@ it('finds a check that takes time behind hundreds of objects', async () => {
   expect(checks).toBe(1)
 })
 
-it('answers for a schema that makes new ones without end', () => {
+it('validates with a schema whose getters create new schemas endlessly', () => {
   let made = 0
   const filter = (): z.ZodType => {
     if (++made > 5_000) throw new Error('too many schemas')

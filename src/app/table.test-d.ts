@@ -24,7 +24,7 @@ const log = table<{ text: string }>(shop, 'log')
 const common = { input: z.object({}), key: () => 'a' }
 
 describe('tables', () => {
-  it('type the rows, keys and changes of a command', () => {
+  it('give types to the rows, keys and changes in a command', () => {
     command('a', {
       ...common,
       tables: { members, stock, log },
@@ -53,7 +53,7 @@ describe('tables', () => {
     table<Member>(shop, 'member').key('id')
   })
 
-  it('take any column without a type argument', () => {
+  it('accept any column if they have no type argument', () => {
     command('a', {
       ...common,
       tables: { posts: table(shop, 'post').key('id'), likes: table(shop, 'liked').key('post', 'fan') },
@@ -66,7 +66,7 @@ describe('tables', () => {
     })
   })
 
-  it('only read in a query', () => {
+  it('are read-only in a query', () => {
     query('a', {
       input: z.object({}),
       tables: { stock },

@@ -73,7 +73,7 @@ const pay = command('wallet.pay', {
 })
 
 describe('a load / decide / save command', () => {
-  it('knows its name, input, output, result and rejection codes', () => {
+  it('infers its name, input, validated input, result and rejection codes', () => {
     expectTypeOf(buy).toExtend<
       Command<
         'order.buy',
@@ -85,7 +85,7 @@ describe('a load / decide / save command', () => {
     >()
   })
 
-  it('answers with its own result or one of its own codes', () => {
+  it('resolves to an outcome with its result type or one of its rejection codes', () => {
     const submitted = app.submit(buy, { sku: 'a' })
     expectTypeOf(submitted).resolves.toEqualTypeOf<Outcome<{ orderId: string; left: number }, 'too-many' | 'sold-out'>>()
     void submitted.then((outcome) => {
@@ -97,7 +97,7 @@ describe('a load / decide / save command', () => {
     })
   })
 
-  it('takes nothing but its own input', () => {
+  it('accepts only its own input type and known options', () => {
     void app.submit(buy, { sku: 'a', quantity: 2 })
     // @ts-expect-error the sku is missing
     void app.submit(buy, { quantity: 2 })
@@ -111,14 +111,14 @@ describe('a load / decide / save command', () => {
     void app.submit(buy, { sku: 'a' }, { ids: 'x' })
   })
 
-  it('takes one of several words as it is written', () => {
+  it('accepts a string literal for an enum field', () => {
     const sort = command('a', { input: z.object({ by: z.enum(['name', 'age']) }), key: () => 'k', run: () => accept() })
     void app.submit(sort, { by: 'age' })
     // @ts-expect-error there is no such word
     void app.submit(sort, { by: 'size' })
   })
 
-  it('needs all three handlers, and a key that is a text or a number', () => {
+  it('needs all three handlers, and a key that is a string or a number', () => {
     const input = z.object({ sku: z.string() })
     // @ts-expect-error save is missing
     command('a', { input, key: ({ sku }) => sku, load: () => 1, decide: () => accept() })
@@ -130,7 +130,7 @@ describe('a load / decide / save command', () => {
     command('a', { input, key: ({ id }) => id, run: () => accept() })
   })
 
-  it('must decide at once, with a decision', () => {
+  it('needs a decide function that synchronously returns accept() or reject()', () => {
     const rest = { input: z.object({}), key: () => 'k', load: () => 1, save: () => undefined }
     // @ts-expect-error a promise is no decision
     command('a', { ...rest, decide: async () => accept() })
@@ -140,12 +140,12 @@ describe('a load / decide / save command', () => {
 })
 
 describe('a run command', () => {
-  it('knows its input as it is sent, and as the schema makes it', () => {
+  it('infers the input type both before and after validation', () => {
     expectTypeOf(pay).toExtend<Command<'wallet.pay', { amount: unknown }, { amount: number }, { balance: number }, 'negative'>>()
     expectTypeOf(app.submit(pay, { amount: '5' })).resolves.toEqualTypeOf<Outcome<{ balance: number }, 'negative'>>()
   })
 
-  it('without databases has none', () => {
+  it('receives no databases if it declares none', () => {
     command('a', {
       input: z.object({}),
       key: () => 'k',
@@ -156,23 +156,23 @@ describe('a run command', () => {
     })
   })
 
-  it('that never rejects has no codes, and one without a result has null', () => {
+  it('has no rejection codes if it never rejects, and a null result if it returns none', () => {
     const plain = command('a', { input: z.object({}), key: () => 'k', run: () => accept() })
     expectTypeOf(app.submit(plain, {})).resolves.toEqualTypeOf<Outcome<null, never>>()
   })
 
-  it('takes databases of any engine, and nothing else', () => {
+  it('accepts only database handles as databases', () => {
     command('a', { input: z.object({}), key: () => 'k', databases: { stock }, run: () => accept() })
     // @ts-expect-error a name is no database
     command('a', { input: z.object({}), key: () => 'k', databases: { stock: 'stock' }, run: () => accept() })
   })
 })
 
-describe('who sends a command', () => {
+describe('the caller of a command', () => {
   const caller = z.object({ id: z.string(), admin: z.boolean().default(false) })
   type User = { id: string; admin: boolean }
 
-  it('is what its schema makes of it, in every handler, and unknown without one', () => {
+  it('has the output type of the caller schema in every handler, and is unknown without a schema', () => {
     const send = command('a', {
       input: z.object({ to: z.string() }),
       caller,
@@ -219,7 +219,7 @@ describe('a query', () => {
     },
   })
 
-  it('knows its input and its answer', () => {
+  it('infers its input and result types', () => {
     expectTypeOf(app.query(left, { sku: 'a' })).resolves.toEqualTypeOf<{ sku: string; left: number }>()
     // @ts-expect-error the sku is missing
     void app.query(left, {})
@@ -230,12 +230,12 @@ describe('constraints of a command', () => {
   const common = { input: z.object({ file: z.string() }), key: () => 'k', run: () => (Math.random() < 1 ? accept() : reject('closed')) }
   type CodesOf<C extends { readonly types?: { readonly code: string } }> = NonNullable<C['types']>['code']
 
-  it('add their codes to those of its handlers', () => {
+  it('add their codes to the rejection codes of the handlers', () => {
     const add = command('item.add', { ...common, constraints: { item_file_key: 'file-taken', item_pkey: 'id-taken' } })
     expectTypeOf<CodesOf<typeof add>>().toEqualTypeOf<'closed' | 'file-taken' | 'id-taken'>()
   })
 
-  it('add none where there are none, whatever is expected of the command', () => {
+  it('add no codes if none are declared, regardless of the contextual type of the command', () => {
     const listed = <C extends Command<string, { file: string }, { file: string }>>(commands: readonly C[]): C => commands[0] as C
     const add = listed([command('item.add', common)])
     expectTypeOf<CodesOf<typeof add>>().toEqualTypeOf<'closed'>()
@@ -243,13 +243,13 @@ describe('constraints of a command', () => {
 })
 
 describe('a database', () => {
-  it('keeps its name in its type', () => {
+  it('has its name in its type', () => {
     expectTypeOf(stock).toExtend<DatabaseHandle<'stock'>>()
     // @ts-expect-error there is no such option
     sqlite('a', { path: 'x' })
   })
 
-  it('gives rows of the type that is asked for', () => {
+  it('returns rows of the requested type', () => {
     const read = (database: ReadDatabase) => database.selectIn<{ sku: string; left: number }>('stock', 'sku', ['a'])
     expectTypeOf(read).returns.resolves.toEqualTypeOf<{ sku: string; left: number }[]>()
     // @ts-expect-error a list is no value
@@ -259,7 +259,7 @@ describe('a database', () => {
 })
 
 describe('an app', () => {
-  it('takes commands and queries of any types, and only options that exist', () => {
+  it('accepts commands of any types, but no unknown option and no query in place of a command', () => {
     expectTypeOf(defineApp({ name: 'shop', commands: [buy, pay], batchCommandsMax: 5 })).toExtend<App>()
     // @ts-expect-error there is no such option
     defineApp({ name: 'shop', commands: [], batchComandsMax: 5 })

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { bufferedResponse, blockEventLoop } from '../../test/support/process-pause.ts'
 import { withUserCodeTimeout } from './user-code-timeout.ts'
 
-it('what came while the process stood still has come in time', async () => {
+it('does not time out if the result arrived while the process was paused', async () => {
   const arriving = await bufferedResponse()
   const result = withUserCodeTimeout('question', 50, () => arriving.read())
   arriving.send()

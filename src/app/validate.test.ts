@@ -9,7 +9,7 @@ test.each([
   ['fenced', 'handler-failed'],
   ['command-unknown', 'handler-failed'],
   ['overloaded', 'overloaded'],
-] as const)("a schema that hears '%s' of another app fails with '%s'", async (thrownCode, expectedCode) => {
+] as const)("a schema that throws the error '%s' of another app fails the validation with '%s'", async (thrownCode, expectedCode) => {
   const schema = z.string().refine(async () => {
     throw new HeadraceError(thrownCode)
   })

@@ -47,7 +47,7 @@ function gate<T>(): {
   }
 }
 
-it('clear() lets all keys fall, with those of its namespaces, and keeps loads that began before it out', async () => {
+it('`clear()` invalidates all keys, including those of namespaces, and does not cache loads that started earlier', async () => {
   const cache = cacheOf()
   const users = cache.namespace('users')
   const { load, begun, end } = gate<string>()
@@ -65,13 +65,13 @@ it('clear() lets all keys fall, with those of its namespaces, and keeps loads th
   expect([cache.getSync('a'), users.getSync('a')]).toEqual([2, undefined])
 })
 
-it('no value from before a write outlives its acknowledgement', () => assertNoStaleReads([createCache()], true))
+it('no value from before a write is served after the write is acknowledged', () => assertNoStaleReads([createCache()], true))
 
-it('no stale value is served once a write that made it old is acknowledged', () =>
+it('no stale value is served after the write that invalidated it is acknowledged, even with `staleMs`', () =>
   assertNoStaleReads([createCache({ ttlMs: 1, staleMs: 60_000 })], true))
 
 describe('get', () => {
-  it('loads once and then answers from memory', async () => {
+  it('loads a key once, and then serves it from memory', async () => {
     const cache = cacheOf()
     const load = vi.fn(() => ({ left: 3 }))
     expect(await cache.get('a', load)).toEqual({ left: 3 })
@@ -81,7 +81,7 @@ describe('get', () => {
     expect(cache.stats()).toMatchObject({ hits: 2, misses: 1, loads: 1, entries: 1 })
   })
 
-  it('loads once for all who ask at the same time', async () => {
+  it('loads a key once for all concurrent callers', async () => {
     const cache = cacheOf()
     const { load, calls, begun, end } = gate<number>()
     const gets = Array.from({ length: 1_000 }, () => cache.get('a', load))
@@ -92,7 +92,7 @@ describe('get', () => {
     expect(cache.stats()).toMatchObject({ joined: 999, waiting: 0, loading: 0 })
   })
 
-  it('loads anew when the time to live is over', async () => {
+  it('reloads a key after its time to live has expired', async () => {
     const cache = cacheOf({ ttlMs: 100, earlyRefresh: 0 })
     let value = 0
     const load = (): number => ++value
@@ -104,7 +104,7 @@ describe('get', () => {
     expect(await cache.get('a', load)).toBe(2)
   })
 
-  it('gives the error of the load to all who wait, and tries again for the next', async () => {
+  it("rejects all waiting callers with the load's error, and loads again for the next caller", async () => {
     const cache = cacheOf()
     const { load, begun, fail, end } = gate<number>()
     const gets = [cache.get('a', load), cache.get('a', load)]
@@ -118,7 +118,7 @@ describe('get', () => {
     expect(await next).toBe(1)
   })
 
-  it('gives a load that throws before it returns a promise to the caller as a rejection', async () => {
+  it('returns a rejected promise if the load throws synchronously', async () => {
     const cache = cacheOf()
     await expect(
       cache.get('a', () => {
@@ -128,7 +128,7 @@ describe('get', () => {
     expect(cache.stats()).toMatchObject({ loading: 0, waiting: 0, loadErrors: 1 })
   })
 
-  it('hands out frozen values, since all callers share them', async () => {
+  it('returns frozen values, because all callers share them', async () => {
     const cache = cacheOf()
     const value = await cache.get('a', () => ({ inner: { list: [1] } }))
     expect(() => value.inner.list.push(2)).toThrow(TypeError)
@@ -137,7 +137,7 @@ describe('get', () => {
     expect(Object.isFrozen(await loose.get('a', () => ({ inner: 1 })))).toBe(false)
   })
 
-  describe('what cannot be frozen', () => {
+  describe('a value that cannot be frozen', () => {
     const made = () => ({
       rows: [{ at: new Date(5) }],
       map: new Map([['k', { bytes: Buffer.from('ab') }]]),
@@ -157,7 +157,7 @@ describe('get', () => {
       value?.view.setInt8(0, 1)
     }
 
-    it('is changed for nobody else, by whoever gives or reads it', async () => {
+    it('is copied, so that changes by its writer or by a reader do not affect other callers', async () => {
       const cache = cacheOf()
       for (const value of await Promise.all([cache.get('joined', made), cache.get('joined', made)])) spoil(value)
       spoil(await cache.get('loaded', made))
@@ -173,7 +173,7 @@ describe('get', () => {
       expect([Object.isFrozen(one?.rows), one?.fixed === other?.fixed]).toEqual([true, true])
     })
 
-    it('is copied when it is stale, and when L1 does not keep it', async () => {
+    it('is also copied if it is stale, or if L1 does not store it', async () => {
       const cache = cacheOf()
       await cache.set('a', made(), { ttlMs: 1 })
       clock += 10
@@ -185,7 +185,7 @@ describe('get', () => {
       expect(other).toEqual({ list: [1] })
     })
 
-    it('keeps its shape: cycles, depth, odd names, other realms and classes', async () => {
+    it('keeps its structure when copied: cycles, deep nesting, unusual property names, other realms and classes', async () => {
       class Ranks extends Map {}
       const [cache, at, ranks] = [cacheOf(), new Date(5), new Ranks()]
       const value = Object.assign(JSON.parse('{"__proto__":[]}'), {
@@ -207,13 +207,13 @@ describe('get', () => {
       expect([Object.getPrototypeOf(copy), Object.getPrototypeOf(copy.bare)]).toEqual([Object.prototype, null])
     })
 
-    it('is shared where nothing is frozen', async () => {
+    it('is shared without copying in a namespace with `freeze: false`', async () => {
       const loose = cacheOf().namespace('loose', { freeze: false })
       expect(await loose.get('a', made)).toBe(loose.getSync('a'))
     })
   })
 
-  it('keeps namespaces apart', async () => {
+  it('isolates namespaces from each other', async () => {
     const cache = cacheOf()
     const other = cache.namespace('other')
     expect(await cache.get('a', () => 1)).toBe(1)
@@ -225,8 +225,8 @@ describe('get', () => {
   })
 })
 
-describe('versions and floors', () => {
-  it('never stores what was loaded before an invalidation came', async () => {
+describe('versions and version floors', () => {
+  it('never caches the result of a load that started before an invalidation', async () => {
     const cache = cacheOf()
     for (let round = 0; round < repeatCount({ some: 20, all: 200 }); round++) {
       const key = `key-${round}`
@@ -241,7 +241,7 @@ describe('versions and floors', () => {
     }
   })
 
-  it('never stores what was loaded before a command raised the floor', async () => {
+  it('never caches the result of a load that started before a command raised the version floor', async () => {
     const cache = cacheOf()
     for (let round = 0; round < repeatCount({ some: 20, all: 200 }); round++) {
       const key = `key-${round}`
@@ -257,7 +257,7 @@ describe('versions and floors', () => {
     }
   })
 
-  it('gives nobody who asks after the raise a value that was loaded before it', async () => {
+  it('never returns the result of an earlier load to a caller that arrives after the floor was raised', async () => {
     const cache = cacheOf()
     const { load, begun, end, calls } = gate<string>()
     const before = cache.get('a', load)
@@ -273,7 +273,7 @@ describe('versions and floors', () => {
     expect(calls()).toBe(2)
   })
 
-  it('stores what was loaded before the raise when its version shows that it is new enough', async () => {
+  it('caches the result of a load that started before the floor was raised, if its version is high enough', async () => {
     const cache = cacheOf()
     const { load, begun, end } = gate<ReturnType<typeof cached<string>>>()
     const getting = cache.get<string>('a', load as unknown as Load<string>)
@@ -284,7 +284,7 @@ describe('versions and floors', () => {
     expect(cache.getSync('a')).toBe('read at 5')
   })
 
-  it('never cuts off an entry that is newer than the floor', async () => {
+  it('does not invalidate an entry whose version is at or above the floor', async () => {
     const cache = cacheOf()
     await cache.get('a', () => cached('nine', { version: 9 }))
     await cache.invalidate('a', 8)
@@ -295,7 +295,7 @@ describe('versions and floors', () => {
     expect(cache.getSync('a')).toBeUndefined()
   })
 
-  it('repeats a load that reads from a replica behind the floor', async () => {
+  it('repeats a load that reads a version below the floor from a lagging replica', async () => {
     const cache = cacheOf({ now: () => performance.now() })
     await cache.invalidate('a', 3)
     let replica = 1
@@ -305,14 +305,14 @@ describe('versions and floors', () => {
     expect(cache.stats().repeats).toBe(2)
   })
 
-  it('gives up on a replica that stays behind, with a code that says so', async () => {
+  it('fails with `cache-below-floor` if the replica does not catch up', async () => {
     const cache = cacheOf({ now: () => performance.now(), loadTimeoutMs: 60 })
     await cache.invalidate('a', 3)
     await expect(cache.get('a', () => cached('old', { version: 2 }))).rejects.toMatchObject({ code: 'cache-below-floor', retryable: true })
     expect(cache.getSync('a')).toBeUndefined()
   })
 
-  it('keeps a floor that came twice, or late', async () => {
+  it('keeps the highest floor if invalidations are duplicated or arrive out of order', async () => {
     const cache = cacheOf()
     await cache.invalidate('a', 7)
     await cache.invalidate('a', 6)
@@ -321,7 +321,7 @@ describe('versions and floors', () => {
     expect(cache.stats().raises).toBe(1)
   })
 
-  it('gives a reader of its own writes no older value', async () => {
+  it('never returns a value older than `minVersion`, so that a caller can read its own writes', async () => {
     const cache = cacheOf()
     await cache.get('a', () => cached('four', { version: 4 }))
     expect(await cache.get('a', () => 'unasked', { minVersion: 4 })).toBe('four')
@@ -330,7 +330,7 @@ describe('versions and floors', () => {
     expect(cache.floor('a')).toBe(0)
   })
 
-  it('does not let a reader of its own writes join a load that began before it asked', async () => {
+  it('does not let a caller with `minVersion` join a load that started earlier', async () => {
     const cache = cacheOf()
     const { load, begun, end } = gate<string>()
     const before = cache.get('a', load)
@@ -342,7 +342,7 @@ describe('versions and floors', () => {
     expect([await before, await mine]).toEqual(['before', 'mine'])
   })
 
-  it('answers those who have joined a reader of its own writes, while that one still waits for its version', async () => {
+  it('serves callers that joined a load with `minVersion`, while the first caller still waits for its version', async () => {
     const cache = cacheOf()
     let version = 3
     const load = () => cached(`read ${version}`, { version })
@@ -352,7 +352,7 @@ describe('versions and floors', () => {
     expect(await mine).toBe('read 9')
   })
 
-  it('lets "there is nothing" replace a value with a version whose time is over', async () => {
+  it('lets a null result replace an expired value that has a version', async () => {
     const cache = cacheOf({ ttlMs: 100 })
     await cache.get('a', () => cached('row', { version: 7 }))
     clock += 100
@@ -360,7 +360,7 @@ describe('versions and floors', () => {
     expect(cache.getSync('a')).toBeNull()
   })
 
-  it('lets no claim of a reader raise the floor for others', async () => {
+  it("does not let one caller's `minVersion` raise the floor for other callers", async () => {
     const cache = cacheOf()
     await cache.get('a', () => 'plain', { minVersion: 2 ** 53 - 1 })
     expect(cache.floor('a')).toBe(0)
@@ -368,7 +368,7 @@ describe('versions and floors', () => {
     expect(cache.getSync('a')).toBeUndefined()
   })
 
-  it('loads a key that is written all the time at most twice at once', async () => {
+  it('runs at most two concurrent loads for a key that is invalidated continuously', async () => {
     const cache = cacheOf()
     const { load, begun, end, calls } = gate<string>()
     const gets = [cache.get('a', load)]
@@ -388,7 +388,7 @@ describe('versions and floors', () => {
     expect(cache.getSync('a')).toBe('third')
   })
 
-  it('gives a stale value below the floor only to a query that says so', async () => {
+  it('serves a stale value below the floor only if `staleAfterRaiseMs` allows it', async () => {
     const cache = cacheOf({ staleMs: 10_000, staleIfErrorMs: 10_000 })
     const counts = cache.namespace('counts', { staleAfterRaiseMs: 50 })
     for (const namespace of [cache, counts]) {
@@ -411,7 +411,7 @@ describe('versions and floors', () => {
 })
 
 describe('set', () => {
-  it('raises the floor with its version, and refuses an older one', async () => {
+  it('raises the version floor to its version, and ignores a value with an older version', async () => {
     const cache = cacheOf()
     await cache.set('a', 'five', { version: 5 })
     await cache.set('a', 'four', { version: 4 })
@@ -419,7 +419,7 @@ describe('set', () => {
     expect(cache.floor('a')).toBe(5)
   })
 
-  it('is not undone by a load that began before it', async () => {
+  it('is not overwritten by a load that started earlier', async () => {
     const cache = cacheOf()
     const { load, begun, end } = gate<string>()
     const getting = cache.get('a', load)
@@ -433,7 +433,7 @@ describe('set', () => {
 })
 
 describe('tags', () => {
-  it('fall together with all that carry them', async () => {
+  it('invalidate all entries that carry them', async () => {
     const cache = cacheOf()
     for (const [key, tags] of [
       ['a', ['red']],
@@ -445,7 +445,7 @@ describe('tags', () => {
     expect(['a', 'b', 'c'].map((key) => cache.getSync(key))).toEqual([undefined, undefined, 'c'])
   })
 
-  it('have floors like keys', async () => {
+  it('have version floors, as keys do', async () => {
     const cache = cacheOf()
     await cache.get('a', () => cached('six', { version: 6 }), { tags: ['red'] })
     await cache.invalidateTag('red', 6)
@@ -455,7 +455,7 @@ describe('tags', () => {
     expect(await cache.get('a', ({ floor }) => cached(`floor ${floor}`, { version: floor }), { tags: ['red'] })).toBe('floor 7')
   })
 
-  it('keep a floor that came before any value, also over clear()', async () => {
+  it('keep a version floor that was raised before any value was cached, even after `clear()`', async () => {
     const cache = cacheOf()
     const floor = () => cache.get('a', (context) => context.floor, { tags: ['t'] })
     await cache.invalidateTag('t', 5)
@@ -466,7 +466,7 @@ describe('tags', () => {
     expect(cache.getSync('b')).toBe('set')
   })
 
-  it('keep a load that began before they fell out of the cache, and new callers out of that load', async () => {
+  it('prevent a load that started before their invalidation from being cached, or joined by new callers', async () => {
     const cache = cacheOf()
     const { load, begun, end } = gate<string>()
     const before = cache.get('a', load, { tags: ['red'] })
@@ -480,7 +480,7 @@ describe('tags', () => {
     expect(cache.getSync('a')).toBe('new')
   })
 
-  it('may be chosen by the load, and so may the time to live', async () => {
+  it('can be set by the load, as can the time to live', async () => {
     const cache = cacheOf({ ttlMs: 1_000, earlyRefresh: 0 })
     await cache.get('a', () => cached('old', { tags: ['red'], ttlMs: 5_000 }))
     clock += 4_999
@@ -494,7 +494,7 @@ describe('tags', () => {
     expect(cache.getSync('b')).toBeUndefined()
   })
 
-  it('that the load chooses keep out what it read before they fell, and only that', async () => {
+  it('that a load sets prevent caching only if they were invalidated during that load', async () => {
     const cache = cacheOf()
     const { load, begun, end } = gate<ReturnType<typeof cached<string>>>()
     const before = cache.get('a', load)
@@ -508,7 +508,7 @@ describe('tags', () => {
     expect([cache.getSync('a'), cache.getSync('b')]).toEqual([undefined, 'blue'])
   })
 
-  it('that the load chooses keep its value from those who joined it after they fell: they call a load of their own', async () => {
+  it('that a load sets make callers that joined after their invalidation call their own load function', async () => {
     const cache = cacheOf({ loadsMax: 1 })
     const { load, begun, end, calls } = gate<ReturnType<typeof cached<string>>>()
     const before = cache.get('a', load)
@@ -526,7 +526,7 @@ describe('tags', () => {
     expect(cache.stats()).toMatchObject({ loading: 0, waiting: 0 })
   })
 
-  it('that the load chooses have floors: what it read below one is read again', async () => {
+  it('that a load sets have version floors, and a result below such a floor is loaded again', async () => {
     const cache = cacheOf()
     await cache.get('first', () => 1, { tags: ['red'] })
     await cache.invalidateTag('red', 7)
@@ -538,7 +538,7 @@ describe('tags', () => {
     expect(cache.getSync('b')).toBe('unsaid')
   })
 
-  it('are bounded: past tagsMax L1 starts empty', async () => {
+  it('are limited in number: L1 is flushed when `tagsMax` is exceeded', async () => {
     const cache = cacheOf({ tagsMax: 16 })
     for (let i = 0; i < 17; i++) await cache.get(`k${i}`, () => i, { tags: [`t${i}`] })
     expect(cache.stats()).toMatchObject({ flushes: 1, entries: 0 })
@@ -550,7 +550,7 @@ describe('tags', () => {
 })
 
 describe('stale values', () => {
-  it('are served at once while the value is loaded anew', async () => {
+  it('are served immediately while the key is reloaded', async () => {
     const cache = cacheOf({ ttlMs: 100, staleMs: 50, earlyRefresh: 0 })
     await cache.get('a', () => 'old')
     clock += 149
@@ -564,7 +564,7 @@ describe('stale values', () => {
     expect(await cache.get('a', () => 'newest')).toBe('newest')
   })
 
-  it('wait for the soft timeout first, when there is one', async () => {
+  it('are served only after the soft timeout, if `softTimeoutMs` is set', async () => {
     const cache = cacheOf({ ttlMs: 100, staleMs: 50, softTimeoutMs: 20, earlyRefresh: 0 })
     await cache.get('a', () => 'old')
     clock += 110
@@ -577,7 +577,7 @@ describe('stale values', () => {
     await expect.poll(() => cache.getSync('a')).toBe('late')
   })
 
-  it('stand in for a load that fails, and spare the database for a while', async () => {
+  it('are served if the load fails, and the load is not retried for `errorPauseMs`', async () => {
     const cache = cacheOf({ ttlMs: 100, staleIfErrorMs: 5_000, errorPauseMs: 1_000, earlyRefresh: 0 })
     await cache.get('a', () => 'old')
     clock += 200
@@ -593,7 +593,7 @@ describe('stale values', () => {
     await expect(cache.get('a', broken)).rejects.toThrow('down')
   })
 
-  it('stand in for nobody who asks after an invalidation of a tag that their load has chosen', async () => {
+  it('are not served to a caller that arrives after the invalidation of a tag that their load had set', async () => {
     const cache = cacheOf({ ttlMs: 100, staleMs: 5_000, softTimeoutMs: 5, hardTimeoutMs: 50, earlyRefresh: 0 })
     const { load, begun, end } = gate<ReturnType<typeof cached<string>>>()
     const first = cache.get('a', load)
@@ -610,7 +610,7 @@ describe('stale values', () => {
     await expect(after).rejects.toMatchObject({ code: 'cache-load-timeout' })
   })
 
-  it('stand in for a load that is later than the hard timeout', async () => {
+  it('are served if the load exceeds the hard timeout', async () => {
     const cache = cacheOf({ ttlMs: 100, staleIfErrorMs: 5_000, hardTimeoutMs: 20, earlyRefresh: 0 })
     await cache.get('a', () => 'old')
     clock += 200
@@ -622,7 +622,7 @@ describe('stale values', () => {
   })
 })
 
-describe('a get that waits for two other loads', () => {
+describe('a `get` that waits behind two in-flight loads of its key', () => {
   /** Starts two loads of the key with different `minVersion` values, so that later callers in these tests cannot join either load. */
   async function twoLoads(cache: Cache, key: string) {
     const slow = gate<string>()
@@ -631,19 +631,22 @@ describe('a get that waits for two other loads', () => {
     return slow
   }
 
-  it.each([undefined, 1])('hands its stale value to nobody who asks after an invalidation with version %s', async (version) => {
-    const cache = cacheOf({ ttlMs: 100, staleMs: 10_000 })
-    await cache.get('k', () => 'old')
-    clock += 200
-    const slow = await twoLoads(cache, 'k')
-    const third = cache.get('k', () => 'new', { minVersion: 3 })
-    await cache.invalidate('k', version)
-    const after = cache.get('k', () => 'new')
-    slow.end('first', 1)
-    expect([await after, await third]).toEqual(['new', 'new'])
-  })
+  it.each([undefined, 1])(
+    'does not pass its stale value to a caller that arrives after an invalidation with version %s',
+    async (version) => {
+      const cache = cacheOf({ ttlMs: 100, staleMs: 10_000 })
+      await cache.get('k', () => 'old')
+      clock += 200
+      const slow = await twoLoads(cache, 'k')
+      const third = cache.get('k', () => 'new', { minVersion: 3 })
+      await cache.invalidate('k', version)
+      const after = cache.get('k', () => 'new')
+      slow.end('first', 1)
+      expect([await after, await third]).toEqual(['new', 'new'])
+    },
+  )
 
-  it('does not hold up the other keys of its getMany', async () => {
+  it('does not delay the other keys of the same `getMany` call', async () => {
     const cache = cacheOf()
     const slow = await twoLoads(cache, 'a')
     await cache.invalidate('a')
@@ -655,7 +658,7 @@ describe('a get that waits for two other loads', () => {
   })
 })
 
-it('keeps a fresh value that was loaded when one with a lower version is set', async () => {
+it('keeps a fresh loaded value if `set` is called with a lower version', async () => {
   const cache = cacheOf()
   await cache.get('a', () => cached('seven', { version: 7 }))
   await cache.set('a', 'five', { version: 5 })
@@ -665,7 +668,7 @@ it('keeps a fresh value that was loaded when one with a lower version is set', a
 })
 
 describe('timeouts', () => {
-  it('let no caller wait longer than the hard timeout; the load goes on and fills', async () => {
+  it("limit a caller's wait to the hard timeout, while the load continues and fills the cache", async () => {
     const cache = cacheOf({ hardTimeoutMs: 20 })
     const { load, end } = gate<string>()
     await expect(cache.get('a', load)).rejects.toMatchObject({ code: 'cache-load-timeout', retryable: true })
@@ -673,7 +676,7 @@ describe('timeouts', () => {
     await expect.poll(() => cache.getSync('a')).toBe('late')
   })
 
-  it('end a load that never returns, and free its key', async () => {
+  it('abort a load that never returns, and allow a new load of its key', async () => {
     const cache = cacheOf({ now: () => performance.now(), loadTimeoutMs: 20 })
     const seen = deferred<unknown>()
     const never = cache.get('a', ({ signal }) => {
@@ -686,7 +689,7 @@ describe('timeouts', () => {
     expect(await cache.get('a', () => 'again')).toBe('again')
   })
 
-  it('let a caller go when its signal aborts, and the others have the value', async () => {
+  it('reject a caller whose signal is aborted, while the other callers still receive the value', async () => {
     const cache = cacheOf()
     const { load, end, begun } = gate<string>()
     const controller = new AbortController()
@@ -700,8 +703,8 @@ describe('timeouts', () => {
   })
 })
 
-describe('bounds', () => {
-  it('refuse a load past loadsMax and a wait past waitersMax, at once', async () => {
+describe('limits', () => {
+  it('immediately refuse a load beyond `loadsMax` and a waiter beyond `waitersMax`', async () => {
     const cache = cacheOf({ loadsMax: 2, waitersMax: 3 })
     const { load, end, begun } = gate<string>()
     const taken = [cache.get('a', load), cache.get('b', load)]
@@ -719,7 +722,7 @@ describe('bounds', () => {
     expect(await cache.get('c', () => 'c')).toBe('c')
   })
 
-  it('keep L1 within its bytes, as far as they can be known', async () => {
+  it('keep the estimated size of L1 within `bytesMax`', async () => {
     const bytesMax = 512 * 1024
     const cache = cacheOf({ bytesMax })
     for (let i = 0; i < 2_000; i++) await cache.get(`key-${i}`, () => ({ text: 'x'.repeat(1_000), i }))
@@ -729,14 +732,14 @@ describe('bounds', () => {
     expect(evictions).toBe(2_000 - entries)
   })
 
-  it('serve a value that is too large for L1, and do not keep it', async () => {
+  it('return a value that is too large for L1 without caching it', async () => {
     const cache = cacheOf({ bytesMax: 64 * 1024 })
     expect(await cache.get('a', () => 'x'.repeat(20_000))).toHaveLength(20_000)
     expect(cache.getSync('a')).toBeUndefined()
     expect(cache.stats()).toMatchObject({ tooLarge: 1, entries: 0, bytes: 0 })
   })
 
-  it('close at once, with all who wait told so', async () => {
+  it('close the cache immediately, and reject all waiting callers', async () => {
     const cache = cacheOf()
     const { load, begun } = gate<string>()
     const waiting = cache.get('a', load)
@@ -748,8 +751,8 @@ describe('bounds', () => {
   })
 })
 
-describe('nothing there', () => {
-  it('is remembered for a shorter time, and falls like a value', async () => {
+describe('a null or undefined result', () => {
+  it('is cached for a shorter time, and is invalidated like any other value', async () => {
     const cache = cacheOf({ ttlMs: 10_000, negativeTtlMs: 100, earlyRefresh: 0 })
     const load = vi.fn(() => null)
     expect(await cache.get('a', load)).toBeNull()
@@ -763,7 +766,7 @@ describe('nothing there', () => {
     expect(load).toHaveBeenCalledTimes(3)
   })
 
-  it('is not remembered with negativeTtlMs 0, and does not leave the old value behind', async () => {
+  it('is not cached if `negativeTtlMs` is 0, but still removes the old value', async () => {
     const cache = cacheOf({ ttlMs: 100, negativeTtlMs: 0, staleIfErrorMs: 10_000, earlyRefresh: 0 })
     await cache.get('a', () => 'was there')
     clock += 100
@@ -773,7 +776,7 @@ describe('nothing there', () => {
 })
 
 describe('early refresh', () => {
-  it('loads anew in the background before the end, the likelier the nearer', async () => {
+  it('reloads a key in the background before it expires, with a probability that grows towards the expiry', async () => {
     let dice = 0
     const cache = cacheOf({ ttlMs: 1_000, random: () => dice })
     // Creates a load function that takes 10 ms on the fake clock.
@@ -793,7 +796,7 @@ describe('early refresh', () => {
     expect(cache.stats().misses).toBe(1)
   })
 
-  it('does not take the place of a get that waits for two other loads', async () => {
+  it('does not displace a `get` that waits behind two in-flight loads of its key', async () => {
     const cache = cacheOf({ ttlMs: 1_000, random: () => 0.9 })
     await cache.get('a', () => {
       clock += 10
@@ -814,7 +817,7 @@ describe('early refresh', () => {
 })
 
 describe('getMany', () => {
-  it('loads what is missing with one call, and joins loads under way', async () => {
+  it('loads the missing keys in one call, and joins loads that are in flight', async () => {
     const cache = cacheOf()
     await cache.get('a', () => 'A')
     const { load, begun, end } = gate<string>()
@@ -840,7 +843,7 @@ describe('getMany', () => {
     expect(cache.getSync('d')).toBe('D')
   })
 
-  it('loads with one call what others were loading when one of its tags fell', async () => {
+  it('reloads in one call the keys whose in-flight loads were invalidated by a tag', async () => {
     const cache = cacheOf()
     const { load, begun, end } = gate<ReturnType<typeof cached<string>>>()
     const keys = ['a', 'b', 'c']
@@ -856,7 +859,7 @@ describe('getMany', () => {
     expect(loadMany.mock.calls).toEqual([[keys, expect.anything()]])
   })
 
-  it('passes the floors, and does not store what is below', async () => {
+  it('passes the version floors to the load, and does not cache a value below its floor', async () => {
     const cache = cacheOf()
     await cache.invalidate('a', 4)
     const begun = deferred<ReadonlyMap<string, number>>()
@@ -884,7 +887,7 @@ describe('getMany', () => {
     expect(cache.getSync('b')).toBeUndefined()
   })
 
-  it('is one of loadsMax, until its load has run out of time', async () => {
+  it('counts as one load towards `loadsMax` until its load times out', async () => {
     const cache = cacheOf({ loadsMax: 1 })
     const hung = cache.getMany(['a', 'b'], () => new Promise<never>(() => {}), { loadTimeoutMs: 20 }).catch((error) => error.code)
     const load = () => new Map([['c', 1]])
@@ -893,7 +896,7 @@ describe('getMany', () => {
     expect(await cache.getMany(['c'], load)).toEqual(load())
   })
 
-  it('takes more keys than loads are allowed at once, as one load', async () => {
+  it('loads more keys than `loadsMax` as a single load', async () => {
     const cache = cacheOf({ loadsMax: 1 })
     const keys = Array.from({ length: 500 }, (_, i) => `key-${i}`)
     expect((await cache.getMany(keys, (missing) => new Map(missing.map((key) => [key, 1])))).size).toBe(500)
@@ -909,7 +912,7 @@ describe('warm', () => {
     }
   }
 
-  it('has stopped all of its loads and its source when it rejects', async () => {
+  it('has stopped all its loads and closed its key source by the time it rejects', async () => {
     const [load, ended] = [vi.fn(() => 1), vi.fn()]
     const onProgress = vi.fn().mockImplementationOnce(() => {
       throw new Error('no terminal')
@@ -928,7 +931,7 @@ describe('warm', () => {
     expect(done + failed).toBeLessThan(20)
   })
 
-  it('stops at its signal while the source hangs', async () => {
+  it('stops when its signal is aborted, even if the key source hangs', async () => {
     const stop = new AbortController()
     async function* hanging() {
       yield await new Promise<string>(() => {})
@@ -943,7 +946,7 @@ describe('warm', () => {
     await warming
   })
 
-  it('loads a list before it is asked for, a few at a time, and says how far it is', async () => {
+  it('preloads a list of keys with limited concurrency, and reports its progress', async () => {
     const cache = cacheOf({ now: () => performance.now() })
     let atOnce = 0
     let most = 0
@@ -965,7 +968,7 @@ describe('warm', () => {
     expect(cache.getSync('key-49')).toBe('key-49')
   })
 
-  it('takes its keys from a query as they come, and stops when told', async () => {
+  it('reads keys from an async iterator on demand, and stops when its signal is aborted', async () => {
     const cache = cacheOf({ now: () => performance.now() })
     const controller = new AbortController()
     let drawn = 0
@@ -983,7 +986,7 @@ describe('warm', () => {
 })
 
 describe('hot keys', () => {
-  it('are found among many, with their share', async () => {
+  it('are detected among many keys, and reported with their share of all reads', async () => {
     const cache = cacheOf({ hotKeysMax: 16, random: createRandom(testSeed).next })
     for (let i = 0; i < 1_000; i++) await cache.get(`cold-${i}`, () => 1)
     for (let i = 0; i < 20_000; i++) await cache.get(i % 4 === 0 ? 'hot' : `cold-${i % 1_000}`, () => 1)
@@ -1013,7 +1016,7 @@ describe('bad input', () => {
     expect(cache.stats().loads).toBe(0)
   })
 
-  it.each(['with space', 'line\nbreak', 'nul\0', '日本語', '😀', '__proto__', '{braces}'])('takes the key %j', async (key) => {
+  it.each(['with space', 'line\nbreak', 'nul\0', '日本語', '😀', '__proto__', '{braces}'])('accepts the key %j', async (key) => {
     const cache = cacheOf()
     expect(await cache.get(key, () => key)).toBe(key)
     expect(cache.getSync(key)).toBe(key)
@@ -1027,14 +1030,14 @@ describe('bad input', () => {
     },
   )
 
-  it('refuses an option that it does not know, with the nearest one', async () => {
+  it('refuses an unknown option, and suggests the closest valid name', async () => {
     expect(() => createCache({ ttl: 1 } as object)).toThrow(/did you mean 'ttlMs'/)
     await expect(cacheOf().get('a', load, { staleMS: 1 } as object)).rejects.toThrow(/did you mean 'staleMs'/)
     expect(() => cacheOf().namespace('n', { tag: [] } as object)).toThrow(/did you mean 'tags'/)
     expect(() => cacheOf().namespace('no spaces')).toThrow(expect.objectContaining({ code: 'option-invalid' }))
   })
 
-  it('refuses a version that is no whole number', async () => {
+  it('refuses a version that is not a non-negative safe integer', async () => {
     const cache = cacheOf()
     for (const version of [-1, 0.5, Number.NaN, 2 ** 53]) {
       await expect(cache.invalidate('a', version)).rejects.toMatchObject({ code: 'option-invalid' })
@@ -1043,7 +1046,7 @@ describe('bad input', () => {
     }
   })
 
-  it('refuses a value that is no data', async () => {
+  it('refuses a value that contains a function or a symbol, but accepts a circular value', async () => {
     const cache = cacheOf()
     await expect(cache.get('a', () => () => 1)).rejects.toMatchObject({ code: 'cache-value-invalid' })
     await expect(cache.get('a', () => ({ deep: [Symbol('s')] }))).rejects.toMatchObject({ code: 'cache-value-invalid' })

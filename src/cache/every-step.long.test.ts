@@ -98,7 +98,7 @@ for (const [name, engine] of Object.entries(engines)) {
     afterAll(() => server?.stop())
 
     for (const { what, call, strike: fault } of sampled(cases, engine.server === undefined ? 3 : 1))
-      it(`${what}, with '${fault}' at every step`, { timeout: 900_000 }, async () => {
+      it(`${what}, with the fault '${fault}' injected at every step`, { timeout: 900_000 }, async () => {
         await injectAtEveryStep(fault, scene(engine, server, call, fault))
       })
   })

@@ -110,7 +110,7 @@ class Process {
   }
 }
 
-describe.skipIf(missing !== null)(`a cache in processes of their own${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`a cache that is shared by separate processes${missing === null ? '' : ` (${missing})`}`, () => {
   let server: Server
   let admin: Redis
   const processes: Process[] = []
@@ -132,7 +132,7 @@ describe.skipIf(missing !== null)(`a cache in processes of their own${missing ==
     () => Process,
   ]
 
-  it('loads once when four processes ask 1,000 times each for a cold key', async () => {
+  it('loads once when four processes each request a cold key 1,000 times', async () => {
     for (let round = 0; round < 5; round++) {
       const key = `cold-${round}`
       await admin.set(`truth:${key}`, 7)
@@ -142,7 +142,7 @@ describe.skipIf(missing !== null)(`a cache in processes of their own${missing ==
     }
   })
 
-  it('is right after a write while another process loads: 200 of 200, with and without versions', async () => {
+  it("returns the new value after a write during another process's load, in 200 rounds with and without versions", async () => {
     for (let round = 0; round < 200; round++) {
       const key = `written-${round}`
       const plain = round % 2 === 0
@@ -156,7 +156,7 @@ describe.skipIf(missing !== null)(`a cache in processes of their own${missing ==
     }
   })
 
-  it('does not wait for a process that was paused, and serves nothing old when that goes on', async () => {
+  it('does not block a write on a paused process, and serves no outdated value when that process resumes', async () => {
     const key = 'paused'
     await third().call('get', { key })
     expect(await third().call('nearby', { key })).toBe(0)
@@ -170,7 +170,7 @@ describe.skipIf(missing !== null)(`a cache in processes of their own${missing ==
     expect(await third().call('get', { key })).toEqual([version])
   })
 
-  it('takes over from a process that was killed while it loaded, within a lease', async () => {
+  it('takes over the load of a killed process within one lease duration', async () => {
     const key = 'killed'
     await admin.set(`truth:${key}`, 5)
     fourth()

@@ -9,10 +9,10 @@ import { RendezvousHash } from './l2/rendezvous-hash.ts'
 
 const missing = serverMissing('redis')
 
-describe('the ring', () => {
+describe('rendezvous hashing', () => {
   const stores = (count: number): string[] => Array.from({ length: count }, (_, place) => `redis-${place}:6379`)
 
-  it('gives every process the same store for a key, in whatever order the stores are listed', () => {
+  it('maps a key to the same store regardless of the order in which the stores are listed', () => {
     fc.assert(
       fc.property(fc.string(), fc.integer({ min: 1, max: 8 }), (key, count) => {
         const names = stores(count)
@@ -21,7 +21,7 @@ describe('the ring', () => {
     )
   })
 
-  it('moves only the keys of the store that goes', () => {
+  it('moves only the keys of a removed store', () => {
     fc.assert(
       fc.property(fc.string(), fc.integer({ min: 2, max: 8 }), fc.nat(), (key, count, which) => {
         const names = stores(count)
@@ -36,7 +36,7 @@ describe('the ring', () => {
     )
   })
 
-  it('spreads keys evenly: no store has a tenth more than its share', () => {
+  it('spreads keys evenly: no store exceeds its share by 10 percent', () => {
     for (const count of [2, 3, 5, 8]) {
       const ring = new RendezvousHash(stores(count), String)
       const counts = new Map<string, number>()
@@ -50,8 +50,8 @@ describe('the ring', () => {
   })
 })
 
-describe('the breaker', () => {
-  it('opens after failures in a row, lets one call through after its pause, and closes when that succeeds', () => {
+describe('the circuit breaker', () => {
+  it('opens after consecutive failures, allows one call after its pause, and closes if that call succeeds', () => {
     let now = 0
     const breaker = new CircuitBreaker(3, 100, () => now)
     for (let i = 0; i < 2; i++) {
@@ -75,7 +75,7 @@ describe('the breaker', () => {
   })
 })
 
-describe.skipIf(missing !== null)(`a cache over several servers${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`a cache that is sharded over several servers${missing === null ? '' : ` (${missing})`}`, () => {
   const servers: Server[] = []
   beforeAll(async () => {
     servers.push(...(await Promise.all([startRedis(), startRedis(), startRedis()])))
@@ -100,7 +100,7 @@ describe.skipIf(missing !== null)(`a cache over several servers${missing === nul
       ...options,
     })
 
-  it('goes on with the servers that live when one dies, and takes it back', async () => {
+  it('continues with the remaining servers when one server fails, and uses that server again after it recovers', async () => {
     const dead = servers[1] as Server
     const [cache, other] = [over(dead), over(null)]
     for (const key of keys) await cache.get(key, () => `${key} one`)
@@ -131,7 +131,7 @@ describe.skipIf(missing !== null)(`a cache over several servers${missing === nul
     await Promise.all([cache.close(), other.close()])
   })
 
-  it('serves nothing old past pendingChangesMax, and clears only the server that has missed something', async () => {
+  it('serves no outdated value after `pendingChangesMax` is exceeded, and clears only the server that missed changes', async () => {
     const [living, dead] = servers as [Server, Server]
     const proxy = await TcpProxy.to(dead.port)
     const open = (): Cache =>
@@ -173,7 +173,7 @@ describe.skipIf(missing !== null)(`a cache over several servers${missing === nul
     await cache.close()
   })
 
-  it('refuses one server named twice', () => {
+  it('refuses a server that is listed twice', () => {
     const [server] = servers as [Server]
     expect(() => createCache({ store: [redisCache({ url: server.url }), redisCache({ url: server.url })] })).toThrow(
       expect.objectContaining({ code: 'option-invalid' }),

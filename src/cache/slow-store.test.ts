@@ -50,7 +50,7 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     await expect.poll(() => load.mock.calls.length, soon).toBe(1)
   }
 
-  it('takes back its wish to be woken when it does not wait: after an early refresh, and after an answer that came too late', async () => {
+  it("cancels its wait for another node's load after an early refresh, and after a late response from the store", async () => {
     const { node } = nodes()
     let [waits, open] = [0, 0]
     let late = Promise.resolve()
@@ -84,7 +84,7 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     await expect.poll(() => open, soon).toBe(0)
   })
 
-  it('does not ask the store at every hit while another process refreshes the key', async () => {
+  it('does not query the store on every hit while another process refreshes the key', async () => {
     const { node } = nodes()
     let clock = 1
     const other = node(undefined, { leaseMs: 30_000, now: () => clock, earlyRefresh: 0 })
@@ -99,7 +99,7 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     expect(eager.stats().early).toBe(0)
   })
 
-  it('gives back the leases of its loads when it closes', async () => {
+  it('releases the leases of its loads when it closes', async () => {
     const { node, store } = nodes()
     const cache = node(undefined, { leaseMs: 30_000 })
     await loading(cache, 'k')
@@ -109,7 +109,7 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     expect((await other.lease({ key: 'main:k', floor: 0, minVersion: 0, leaseMs: 100, refresh: false })).state).toBe('leased')
   })
 
-  it('ends a call that waits for the store when it closes', async () => {
+  it('rejects a call that is waiting for the store when the cache closes', async () => {
     const cache = nodes().node(() => ({ change: never }))
     const listener = vi.fn()
     cache.invalidate('k').catch(listener)
@@ -118,7 +118,7 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     await expect.poll(() => listener.mock.calls[0]?.[0].code, soon).toBe('cache-unavailable')
   })
 
-  it('starts no third load of a key because a set has ended', async () => {
+  it('does not start a third concurrent load of a key when a `set` finishes', async () => {
     const cache = nodes().node(() => ({ lease: () => Promise.reject(new Error('away')) }))
     const load = vi.fn(never)
     for (const count of [1, 2, 2, 2]) {
@@ -130,7 +130,7 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     expect(load).toHaveBeenCalledTimes(2)
   })
 
-  it('reads nothing of the era before clear() because the question for the era was slow', async () => {
+  it("reads no value from before `clear()`, even if an earlier query for the namespace's generation responds late", async () => {
     const { node, bus } = nodes()
     const writer = node(undefined, { bus: bus() })
     await writer.ready()
@@ -159,7 +159,7 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     await before
   })
 
-  it('delivers what an outage has left, though it is too much for one call', async () => {
+  it('delivers the invalidations that are pending after an outage, even if they are too many for one call', async () => {
     let isOut = true
     const delivered = new Set<string>()
     const cache = nodes().node(() => ({
@@ -174,7 +174,7 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     await expect.poll(() => delivered.size, soon).toBe(1_000)
   })
 
-  it('tries an invalidation again while others keep failing', async () => {
+  it('retries an invalidation while newer invalidations keep failing', async () => {
     const seen: string[] = []
     const cache = nodes().node(
       () => ({
@@ -190,7 +190,7 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     await expect.poll(attemptsAfterAnother, { ...soon, interval: 20 }).toBeGreaterThan(1)
   })
 
-  it('is ready once its bus is, though the first try to join has failed', async () => {
+  it('becomes ready when its bus is ready, even if the first attempt to join the bus failed', async () => {
     const proxy = await TcpProxy.to(server.port)
     onTestFinished(() => proxy.close())
     proxy.cut()

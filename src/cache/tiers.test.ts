@@ -14,7 +14,7 @@ import { type Cache, type CacheOptions, createCache, type Serializer, cached } f
 const missing = serverMissing('redis')
 const trustMs = 800
 
-describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`a cache that is shared by several nodes${missing === null ? '' : ` (${missing})`}`, () => {
   let server: Server
   let admin: Redis
   let prefix = 0
@@ -79,7 +79,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
     })
 
   describe('values', () => {
-    it('are loaded by one node and read by the others', async () => {
+    it('are loaded by one node and read by the other nodes', async () => {
       const [one, other] = [await node(), await node()]
       await one.get('a', () => cached({ left: 3 }, { version: 7 }))
       await expect.poll(() => admin.exists(`c${prefix}:{main:a}`)).toBe(1)
@@ -88,7 +88,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(other.getSync('a')).toEqual({ left: 3 })
     })
 
-    it('are loaded once for all nodes that ask at the same time', async () => {
+    it('are loaded once for all nodes that request them concurrently', async () => {
       const nodes = await Promise.all(Array.from({ length: 4 }, () => node({ leaseMs: 20_000 })))
       let loads = 0
       const load = async (): Promise<number> => {
@@ -101,7 +101,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(loads).toBe(1)
     })
 
-    it('are loaded once although the load takes longer than a lease', async () => {
+    it('are loaded once even if the load takes longer than its lease', async () => {
       const [one, other] = [await node({ leaseMs: 3_000 }), await node({ leaseMs: 3_000 })]
       let loads = 0
       const load = async (): Promise<number> => {
@@ -115,7 +115,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(loads).toBe(1)
     })
 
-    it('look the same whoever loaded them: what the serializer changes is changed for all', async () => {
+    it("are identical on all nodes, because the serializer's conversions also apply on the node that loads", async () => {
       const [one, other] = [await node(), await node()]
       const at = new URL('http://shop/')
       const loaded = await one.get<unknown>('a', () => ({ at, skip: undefined }))
@@ -124,7 +124,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       await expect.poll(() => other.get<unknown>('a', () => null)).toEqual(loaded)
     })
 
-    it('with tags are shared again once the store, which was out, tells their marks', async () => {
+    it('with tags are shared again once the store recovers and returns the invalidation marks of the tags', async () => {
       let out = true
       const one = await node({
         store: watched('mark', (tag: string) => (out && tag.endsWith('shop') ? Promise.reject(new Error('out')) : null)),
@@ -136,13 +136,13 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(await one.get('b', () => 'loaded', { tags: ['shop'] })).toBe('shared')
     })
 
-    it('are hits of a node that bypasses L1 while it is in touch, whatever clock it was given', async () => {
+    it("are served from L1 with `whenBusLost: 'bypass'` while the bus is connected, even with a custom clock", async () => {
       const cache = await node({ whenBusLost: 'bypass', now: () => performance.now() + 1e9 })
       await cache.get('a', () => 1)
       expect(cache.getSync('a')).toBe(1)
     })
 
-    it('stand in from L1 for a load that fails while the store is out, also without a bus', async () => {
+    it('are served stale from L1 if the load fails while the store is unavailable, even without a bus', async () => {
       let now = 1
       const its = store()
       const cache = await node({ store: its, bus: undefined as never, now: () => now, staleIfErrorMs: 60_000 })
@@ -152,7 +152,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(await cache.get('a', () => Promise.reject(new Error('away')))).toBe('kept')
     })
 
-    it('that do not exist are known to all nodes', async () => {
+    it('that are null or undefined are shared with all nodes', async () => {
       const [one, other] = [await node({ negativeTtlMs: 10_000 }), await node({ negativeTtlMs: 10_000 })]
       for (const [key, nothing] of [
         ['null', null],
@@ -164,7 +164,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       }
     })
 
-    it('are compressed over a size, and read back', async () => {
+    it('are compressed above a size threshold, and are read back correctly', async () => {
       const [one, other] = [await node({ compressOverBytes: 1_000 }), await node()]
       const text = 'headrace '.repeat(5_000)
       await one.get('a', () => ({ text }))
@@ -173,7 +173,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(await other.get('a', () => null)).toEqual({ text })
     })
 
-    it('that cannot be written are refused with a code, and the next caller loads', async () => {
+    it('that cannot be serialized are refused with an error code, and the next caller loads again', async () => {
       const one = await node()
       const circle: { self?: unknown } = {}
       circle.self = circle
@@ -182,7 +182,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(await one.get('a', () => 1)).toBe(1)
     })
 
-    it('are served stale from the store while one node loads them anew', async () => {
+    it('are served stale from the store while one node reloads them', async () => {
       const options = { ttlMs: 50, staleMs: 60_000, earlyRefresh: 0 }
       const one = await node(options)
       await one.get('a', () => 'old')
@@ -204,7 +204,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
   })
 
   describe('invalidations', () => {
-    it('keep what another node loaded before them out of every tier, with and without versions', async () => {
+    it("prevent another node's earlier load from being cached in any tier, with and without versions", async () => {
       const [reader, writer, third] = [await node(), await node(), await node()]
       for (let round = 0; round < repeatCount({ some: 20, all: 200 }); round++) {
         const key = `key-${round}`
@@ -226,7 +226,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       }
     })
 
-    it('are in force on every node when they resolve', async () => {
+    it('have taken effect on every node when they resolve', async () => {
       const [writer, ...readers] = [await node(), await node(), await node()]
       for (let version = 1; version <= repeatCount({ some: 20, all: 100 }); version++) {
         for (const reader of readers) await reader.get('a', () => cached(version - 1, { version: version - 1 }))
@@ -236,7 +236,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       }
     })
 
-    it('reach the store before the other nodes, so that none finds the old value there, nor one that joins meanwhile', async () => {
+    it('reach the store before the other nodes, so that no existing or joining node reads the old value back', async () => {
       for (const version of [undefined, 7]) {
         const key = `at ${version}`
         const reader = await node()
@@ -257,7 +257,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       }
     })
 
-    it('clear() empties all nodes and the store, and no load that began before it fills them', async () => {
+    it('by `clear()` empty all nodes and the store, and prevent earlier loads from refilling them', async () => {
       const [one, other] = [await node(), await node()]
       const go = deferred<string>()
       const begun = deferred<void>()
@@ -279,7 +279,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(await late.get('a', () => 'newer')).toBe('new')
     })
 
-    it('clear() reaches a node without a bus within l1TtlMsWithoutBus', async () => {
+    it('by `clear()` reach a node without a bus within `l1TtlMsWithoutBus`', async () => {
       const alone = (): CacheOptions => ({ store: store(), l1TtlMsWithoutBus: 50, storeTimeoutMs: 20_000 })
       const [one, other] = [createCache(alone()), createCache(alone())]
       open.push(one, other)
@@ -290,7 +290,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       await expect.poll(() => other.get('a', () => 'unasked')).toBe('new')
     })
 
-    it('of a tag that the load has chosen reach its value everywhere, also when they come while it loads', async () => {
+    it('of a tag that the load sets remove the value on every node, even if they arrive during the load', async () => {
       for (const options of [{}, { bus: undefined, l1: false }]) {
         const [one, other] = [await node(options as CacheOptions), await node(options as CacheOptions)]
         const post = (text: string) => () => cached(text, { tags: ['author:7'] })
@@ -314,7 +314,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       }
     })
 
-    it('say that the cache is unavailable when the bus is dead, and are in force here', async () => {
+    it('reject with `cache-unavailable` if the bus is down, but still take effect on the local node', async () => {
       const dead = await startRedis()
       const cache = createCache({ bus: redisCacheBus({ url: dead.url, trustMs, timeoutMs: 20_000 }) })
       open.push(cache)
@@ -325,7 +325,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(cache.getSync('a')).toBeUndefined()
     })
 
-    it('of a tag reach the keys that carry it on all nodes and in the store', async () => {
+    it('of a tag remove all keys with that tag, on all nodes and in the store', async () => {
       const [one, other] = [await node(), await node()]
       await one.get('a', () => 'A', { tags: ['red'] })
       await one.get('b', () => 'B', { tags: ['blue'] })
@@ -340,7 +340,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(await other.get('a', ({ floor }) => cached(`floor ${floor}`, { version: floor }), { tags: ['red'] })).toBe('floor 9')
     })
 
-    it('hold without a bus as soon as L1 lets go', async () => {
+    it('take effect on a node without a bus as soon as its L1 entry expires', async () => {
       const options = { l1TtlMsWithoutBus: 30 }
       const [one, other] = [
         createCache({ store: store(), storeTimeoutMs: 20_000, ...options }),
@@ -357,7 +357,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(await one.get('a', ({ floor }) => `at ${floor}`, { tags: ['red'] })).toBe('at 5')
     })
 
-    it('without a bus still keep a load that began before them from being given to later callers', async () => {
+    it('prevent later callers from receiving the result of an earlier load, even without a bus', async () => {
       const [reader, writer] = [
         createCache({ store: store(), storeTimeoutMs: 20_000 }),
         createCache({ store: store(), storeTimeoutMs: 20_000 }),
@@ -385,7 +385,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       }
     })
 
-    it('of a tag with a version are in force here at once, also when this node has never seen the tag', async () => {
+    it('of a tag with a version take effect locally at once, even if the node has never seen the tag', async () => {
       const mayChange = deferred<void>()
       const [one, other] = [await node({ store: watched('change', () => mayChange.promise) }), await node()]
       await other.set('price', 'old', { tags: ['shop'] })
@@ -396,7 +396,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       for (const cache of [one, other]) expect(await cache.get('price', () => 'new')).toBe('new')
     })
 
-    it('by set of what is not kept leave no old value behind for a get that comes meanwhile', async () => {
+    it('by a `set` of a value that is not cached leave no old value behind for a concurrent `get`', async () => {
       const [one, other] = [await node({ negativeTtlMs: 0 }), await node({ negativeTtlMs: 0 })]
       for (let n = 0; n < 20; n++) {
         await other.set(`session${n}`, 'signed in')
@@ -405,14 +405,14 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       }
     })
 
-    it('by set are in force in the order of the calls, also when the first has more to look up', async () => {
+    it('by `set` take effect in call order, even if the first call has to look up tags', async () => {
       const [one, other] = [await node(), await node()]
       await one.set('price', 0)
       await Promise.all([one.set('price', 1, { tags: ['shop'] }), one.set('price', 2)])
       expect(await other.get('price', () => 'loaded')).toBe(2)
     })
 
-    it('by set store no more than two of many values at once, and the last one stays', async () => {
+    it('by `set` write only two of many concurrent values to the store, and the last value wins', async () => {
       const fills = vi.fn()
       const one = await node({ store: watched('fill', fills) })
       const other = await node()
@@ -427,7 +427,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(await other.get('price', () => 'loaded')).toBe('loaded')
     })
 
-    it('come after each set that was called before, also when that has more to look up', async () => {
+    it('take effect after an earlier `set`, even if that `set` is delayed by a tag lookup', async () => {
       const other = await node()
       const one = await node({ store: slowFor('shop', other) })
       await one.set('price', 0)
@@ -435,7 +435,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(await one.get('price', () => 'loaded')).toBe('loaded')
     })
 
-    it('behind a set that is being stored are in force here at once, and everywhere when they resolve', async () => {
+    it('that follow an in-flight `set` take effect locally at once, and on every node when they resolve', async () => {
       for (const version of [undefined, 7]) {
         const [requested, mayStore] = [deferred<void>(), deferred<void>()]
         const fill = async (): Promise<void> => {
@@ -454,7 +454,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       }
     })
 
-    it('with a version outlast a set without one that was called before and has more to look up', async () => {
+    it('with a version win over an earlier `set` without a version that is delayed by a tag lookup', async () => {
       const other = await node()
       const one = await node({ store: slowFor('shop', other) })
       await Promise.all([one.set('price', 'old', { tags: ['shop'] }), one.invalidate('price', 7)])
@@ -463,7 +463,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(await other.get('stock', () => 'loaded')).toBe('new')
     })
 
-    it('of a tag, and clear(), outlast a set that waits for another one', async () => {
+    it('of a tag or by `clear()` win over an earlier `set` that is queued behind another `set`', async () => {
       const other = await node()
       const changes = [
         (cache: Cache) => cache.invalidateTag('shop'),
@@ -487,7 +487,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       }
     })
 
-    it('by set without a version come after a set with one that was called before', async () => {
+    it('without a version take effect after an earlier `set` with a version', async () => {
       const other = await node()
       const one = await node({ store: slowFor('shop', other) })
       await Promise.all([one.set('price', 'old', { tags: ['shop'], version: 7 }), one.set('price', 'new')])
@@ -496,7 +496,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(await other.get('stock', () => 'new')).toBe('new')
     })
 
-    it('by set with a version reach the other nodes also when the store has a newer value, or this node knows of one', async () => {
+    it('by `set` with a version reach the other nodes, even if the store or the local node knows a newer version', async () => {
       const [one, other, third] = [await node(), await node(), await node()]
       const at = (version: number) => () => cached(version, { version })
       await other.get('a', at(4))
@@ -511,7 +511,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       await raised
     })
 
-    it('reach a get without L1 that comes while another one looks at the tags of the old value', async () => {
+    it('reach a `get` without L1 that starts while another `get` is checking the tags of the old value', async () => {
       const [requested, mayReply] = [deferred<void>(), deferred<void>()]
       let slow = false
       const marks = async (tag: string): Promise<void> => {
@@ -533,7 +533,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect([await first, await second]).toEqual([1, 2])
     })
 
-    it('of a tag reach a get without L1 that comes while a load from before them is under way, or its tags are looked at', async () => {
+    it("of a tag reach a `get` without L1 that starts during an earlier load, or during that load's tag check", async () => {
       const slow = store()
       const mark = slow.mark.bind(slow)
       for (const [declares, pausesInMark] of [
@@ -574,7 +574,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       }
     })
 
-    it('by set without a version hold when an outdated one takes its place in line', async () => {
+    it('by `set` without a version still apply if a `set` with an outdated version replaces them in the queue', async () => {
       const [one, other] = [await node({ bus: undefined as never }), await node({ bus: undefined as never, l1: false })]
       await other.set('a', 'first', { version: 9 })
       await Promise.all([one.set('a', 'second'), one.set('a', 'third'), one.set('a', 'outdated', { version: 2 })])
@@ -585,7 +585,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       [2, 'staleMs'],
       [undefined, 'staleMs'],
       [undefined, 'staleIfErrorMs'],
-    ])('with version %s leave no value for %s on a node without a bus', async (version, option) => {
+    ])('with version %s leave no stale value for %s on a node without a bus', async (version, option) => {
       let now = 1
       const options = { bus: undefined as never, now: () => now, [option]: 3_600_000 }
       const [one, other] = [await node(options), await node(options)]
@@ -595,7 +595,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       for (let n = 0; n < 2; n++) await expect(other.get('a', () => Promise.reject(new Error('away')))).rejects.toThrow('away')
     })
 
-    it('that a node without a bus cannot ask for at loadsMax leave it its stale value', async () => {
+    it('cannot be checked by a node without a bus that is at `loadsMax`, so that node serves its stale value', async () => {
       let now = 1
       const cache = await node({ bus: undefined as never, now: () => now, loadsMax: 1, staleIfErrorMs: 60_000 })
       await cache.get('a', () => 'old')
@@ -608,14 +608,14 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(await results).toMatchObject([{ value: 'old' }, { reason: { code: 'cache-busy' } }])
     })
 
-    it('that are more than pendingChangesMax get through to a store that answers', async () => {
+    it('beyond `pendingChangesMax` still reach a store that is available', async () => {
       const cache = await node({ pendingChangesMax: 2 })
       await cache.set('k2', 'old')
       await cache.change(['k0', 'k1', 'k2'].map((name) => ({ kind: 'key', name, version: null })))
       expect(await cache.get('k2', () => 'new')).toBe('new')
     })
 
-    it('of a tag hold here after a retry, though a get was reading the mark when they came', async () => {
+    it("of a tag take effect locally after a retry, even if a `get` was reading the tag's invalidation mark", async () => {
       let [row, refuses] = ['old', false]
       let onMark: (() => void) | null = null
       const real = watched('change', () => (refuses ? Promise.reject(new Error('lost')) : null))
@@ -637,7 +637,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(await get(one)).toBe('new')
     })
 
-    it('of other tags, while a mark is read, cost no load', async () => {
+    it("of other tags cause no reload if they arrive while a tag's invalidation mark is being read", async () => {
       let busy: Cache | undefined
       const meddling = watched('mark', (tag: string) => tag.endsWith('ann') && busy?.invalidateTag('bob'))
       const cache = storeOnly({ store: meddling })
@@ -646,7 +646,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(await cache.get('a', () => 'second', { tags: ['ann'] })).toBe('first')
     })
 
-    it.each([undefined, 5])('reach a get without L1 that joins a load whose result is not kept: version %s', async (version) => {
+    it.each([undefined, 5])('reach a `get` without L1 that joins a load whose result is not cached: version %s', async (version) => {
       const [reader, writer] = [storeOnly({ negativeTtlMs: 0 }), storeOnly()]
       const [began, read] = [deferred<void>(), deferred<null>()]
       let load = (): Promise<string | null> => {
@@ -663,7 +663,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       await first
     })
 
-    it.each(['invalidateTag', 'clear'] as const)('by %s let a value with a lower version take the place of the old one', async (how) => {
+    it.each(['invalidateTag', 'clear'] as const)('by %s allow a value with a lower version to replace the old value', async (how) => {
       const cache = storeOnly()
       const get = (version: number): Promise<number> => cache.get('a', () => cached(version, { version }), { tags: ['ann'] })
       await get(41)
@@ -671,7 +671,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect([await get(30), await get(31)]).toEqual([30, 30])
     })
 
-    it('by set bring the value to all', async () => {
+    it('by `set` make the new value available to all nodes', async () => {
       const [one, other] = [await node(), await node()]
       await other.get('a', () => cached('old', { version: 1 }))
       await one.set('a', 'five', { version: 5 })
@@ -686,7 +686,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
   })
 
   describe('namespaces', () => {
-    it('are refused to an app with another serializer, which goes on without the store', async () => {
+    it('are refused to an app with a different serializer, and that app continues without the store', async () => {
       const msgpack: Serializer = {
         id: 'other-1',
         write: (value) => Buffer.from(`!${JSON.stringify(value)}`),
@@ -704,8 +704,8 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
     })
   })
 
-  describe('when Redis is stopped', () => {
-    it('L1 hits go on, a miss waits for the timeout and then for nothing, and all is back by itself', async () => {
+  describe('when Redis is paused', () => {
+    it('L1 hits continue, misses time out and then skip the store, and the cache recovers automatically', async () => {
       const cache = await node({ bus: bus(true), storeTimeoutMs: 100, breakerFailures: 3 })
       await cache.get('hot', () => 'value')
       server.pause()
@@ -732,7 +732,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       await expect.poll(missed).toBe(0)
     })
 
-    it('an invalidation says so in time, is in force here, and reaches the others when it can', async () => {
+    it('an invalidation fails within its timeout, takes effect locally, and reaches the other nodes after recovery', async () => {
       const longTimeoutNode = await node()
       for (const key of ['a', 'b']) await longTimeoutNode.set(key, 'old')
       const [writer, reader] = [await node({ bus: bus(true), storeTimeoutMs: 100 }), await node({ bus: bus(true), storeTimeoutMs: 100 })]
@@ -749,7 +749,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
         for (const key of ['a', 'b']) await expect.poll(() => cache.get(key, () => 'new')).toBe('new')
     })
 
-    it('a node that bypasses L1 while out of touch serves nothing old, and one that serves says what it has', async () => {
+    it("a node with `whenBusLost: 'bypass'` serves no outdated value, while a default node keeps serving from L1", async () => {
       const strict = await node({ whenBusLost: 'bypass', bus: bus(true), storeTimeoutMs: 100 })
       const lax = await node({ bus: bus(true), storeTimeoutMs: 100 })
       for (const cache of [strict, lax]) {
@@ -768,7 +768,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
     })
   })
 
-  describe('a node that bypasses L1, and has lost the bus', () => {
+  describe("a node with `whenBusLost: 'bypass'` that has lost the bus", () => {
     async function cutOff(options: CacheOptions): Promise<Cache> {
       const proxy = await TcpProxy.to(server.port)
       onTestFinished(() => proxy.close())
@@ -779,7 +779,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       return cache
     }
 
-    it('lets nobody join a load that has begun', async () => {
+    it('does not let a caller join a load that is already in flight', async () => {
       const [writer, reader] = [await node(), await cutOff({})]
       const [begun, go] = [deferred<void>(), deferred<string>()]
       const slow = (): Promise<string> => {
@@ -794,7 +794,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect([await before, await after]).toEqual(['old', 'new'])
     })
 
-    it('sees a clear() at once', async () => {
+    it('sees the effect of `clear()` immediately', async () => {
       const [writer, reader] = [await node(), await cutOff({ l1TtlMsWithoutBus: 60_000 })]
       await reader.get('a', () => 'old')
       await writer.clear()
@@ -803,7 +803,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
   })
 
   describe('when Redis loses its data', () => {
-    it('emptied: nothing that was loaded before is stored after, and L1 starts empty', async () => {
+    it('after a flush, loads that started earlier are not cached, and L1 is emptied', async () => {
       const [one, other] = [await node(), await node()]
       await one.get('a', () => 'kept in L1')
       const read = deferred<void>()
@@ -823,7 +823,7 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
       expect(one.getSync('a')).toBeUndefined()
     })
 
-    it('killed and started empty: all nodes find together again, floors are kept by the nodes', async () => {
+    it('after a restart without data, all nodes reconnect and still enforce their version floors', async () => {
       const [one, other] = [await node(), await node()]
       await one.invalidate('a', 7)
       await server.restart({ hard: true })
@@ -841,8 +841,8 @@ describe.skipIf(missing !== null)(`a cache of several nodes${missing === null ? 
     })
   })
 
-  describe('under everything at once', () => {
-    it('two writers and 32 readers with a replica that lags up to 100 ms: no read older than an acknowledged write', async () => {
+  describe('under concurrent reads and writes', () => {
+    it('no read is older than an acknowledged write, with 2 writers, 32 readers and a replica lag of up to 100 ms', async () => {
       const random = createRandom(testSeed)
       const context = `HEADRACE_SEED=${random.seed} npx vitest run src/cache/tiers.test.ts`
       const keys = ['a', 'b', 'c', 'd']

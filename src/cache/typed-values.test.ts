@@ -45,7 +45,7 @@ for (const [kind, start, storeOn] of [
       return cache
     }
 
-    it('keep their types, alone and nested, for the node that loads and for the others', async () => {
+    it('keep their types, alone and nested, on the node that loads them and on other nodes', async () => {
       const [one, other] = [node({ l1: true, compressOverBytes: 400 }), node()]
       for (const [index, value] of [...samples(), samples(), { ...samples() }].entries()) {
         expect(await one.get(`k${index}`, () => value)).toStrictEqual(value)
@@ -53,7 +53,7 @@ for (const [kind, start, storeOn] of [
       }
     })
 
-    it('come back as they were set, whatever they are made of', async () => {
+    it('are read back unchanged, for arbitrary generated values', async () => {
       const cache = node()
       const values = fc.anything({ withBigInt: true, withDate: true, withMap: true, withSet: true, withTypedArray: true })
       await fc.assert(
@@ -64,12 +64,12 @@ for (const [kind, start, storeOn] of [
       )
     })
 
-    it('may be of another realm', async () => {
+    it('can come from another JavaScript realm', async () => {
       const loaded = await node().get('realm', () => runInNewContext('new Map([[new Date(1), Int8Array.of(1)]])'))
       expect(loaded).toStrictEqual(new Map([[new Date(1), Int8Array.of(1)]]))
     })
 
-    it('are written as JSON has them when they are of another class, and refused when they contain themselves', async () => {
+    it('of other classes are serialized as JSON would serialize them, and circular values are refused', async () => {
       const row = { toJSON: () => ({ at: new Date(0), url: new URL('http://a/'), save() {}, count: Object(1) }) }
       expect(await node().get('row', () => row)).toStrictEqual({ at: new Date(0), url: 'http://a/', count: 1 })
       const loop = new Set<unknown>()
@@ -77,7 +77,7 @@ for (const [kind, start, storeOn] of [
         await expect(node().set('bad', value)).rejects.toMatchObject({ code: 'cache-value-invalid' })
     })
 
-    it.each([true, false])('are changed by no reader for another (l1: %s)', async (l1) => {
+    it.each([true, false])('are not affected by changes that another reader makes (l1: %s)', async (l1) => {
       const make = () => ({ roles: new Map([['admin', false]]), at: new Date(0), bytes: Buffer.from('hi') })
       const read = async (cache: Cache): Promise<void> => {
         const value = await cache.get(`changed ${l1}`, make)
@@ -89,7 +89,7 @@ for (const [kind, start, storeOn] of [
       for (const cache of [node({ l1 }), node({ l1 })]) for (const _ of [1, 2]) await Promise.all([read(cache), read(cache)])
     })
 
-    it('are shared with a node that knows only JSON, which loads for itself what JSON lacks', async () => {
+    it('are shared with a node that supports only JSON, which treats a value with other types as a miss', async () => {
       const [newer, older] = [node(), node({ serializer: json })]
       await newer.set('plain', { list: ['Date', 5] })
       expect(await older.get('plain', mustNotLoad)).toEqual({ list: ['Date', 5] })

@@ -9,8 +9,8 @@ function staged() {
   return { cache, warned }
 }
 
-describe('an invalidation with a star', () => {
-  it.each(['invalidate', 'invalidateTag'] as const)('is told once that it is no pattern: %s', async (call) => {
+describe('an invalidation that contains an asterisk', () => {
+  it.each(['invalidate', 'invalidateTag'] as const)('warns once per name that the asterisk is not a wildcard: %s', async (call) => {
     const { cache, warned } = staged()
     await cache.set('k1', 1, { tags: ['k1'] })
     for (const name of ['k*', 'k*', 'other']) await cache[call](name)
@@ -19,7 +19,7 @@ describe('an invalidation with a star', () => {
     expect(warned).toHaveBeenCalledTimes(10)
   })
 
-  it('drops the key or tag of that very name, without a warning', async () => {
+  it('invalidates an existing key or tag with exactly that name, without a warning', async () => {
     const { cache, warned } = staged()
     await cache.set('select *', 1)
     await cache.set('page', 1, { tags: ['*/*'] })

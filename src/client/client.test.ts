@@ -23,7 +23,7 @@ async function errorOf(call: Promise<unknown>): Promise<ClientError> {
 }
 
 describe('a command', () => {
-  test('is answered with its outcome: committed, rejected or failed', async () => {
+  test('resolves to its outcome: committed, rejected or failed', async () => {
     const { client } = await open()
     expect(await client.stock.fill({ sku: 'a', left: 3 })).toMatchObject({ status: 'committed', result: null })
     expect(await client.stock.buy({ sku: 'a', quantity: 2 })).toMatchObject({ status: 'committed', result: { left: 1 } })
@@ -31,7 +31,7 @@ describe('a command', () => {
     expect(await client.boom.now({ secret: 's' })).toMatchObject({ status: 'failed', code: 'handler-failed' })
   })
 
-  test('is applied once under one id, and a new one without', async () => {
+  test('is applied only once per id, and gets a new id if none is given', async () => {
     const { client } = await open()
     await client.stock.fill({ sku: 'a', left: 9 })
     const first = await client.stock.buy({ sku: 'a' }, { id: 'order-1' })
@@ -41,12 +41,12 @@ describe('a command', () => {
     expect(await client.query.stock.left({ sku: 'a' })).toBe(6)
   })
 
-  test('is answered under an id in quotation marks, which the node drops', async () => {
+  test('resolves if its id is in quotation marks, which the node removes', async () => {
     const { client } = await open()
     expect(await client.echo.any(1, { id: JSON.stringify('a"b') })).toMatchObject({ id: 'a"b', status: 'committed' })
   })
 
-  test('that the node keeps is followed until its outcome is there', async () => {
+  test('is polled until it has an outcome if the node has persisted it', async () => {
     useSteppedClock(20)
     const { shop, client } = await open({ timeoutMs: 4_000 })
     const unblock = await blockEcho(shop)
@@ -66,7 +66,7 @@ describe('a command', () => {
     expect(polled).toBe(true)
   })
 
-  test('goes on when its caller stops waiting', async () => {
+  test('continues to run when its caller aborts the call', async () => {
     const { shop, client } = await open()
     const stop = new AbortController()
     const call = client.gate.pass({ gate: 'g' }, { id: 'left', signal: stop.signal })
@@ -82,7 +82,7 @@ describe('a command', () => {
 })
 
 describe('a query', () => {
-  test('is answered with what it loads; lists and numbers go into the address', async () => {
+  test('resolves to the loaded result, and sends lists and numbers in the URL', async () => {
     const { client } = await open()
     await client.stock.fill({ sku: 'ä & b', left: 3 })
     expect(await client.query.stock.left({ sku: 'ä & b', least: 1 })).toBe(3)
@@ -91,8 +91,8 @@ describe('a query', () => {
   })
 })
 
-describe('what the app refuses', () => {
-  test('is an error with the code and the problem of the node', async () => {
+describe('a request that the app refuses', () => {
+  test('throws an error with the code and the problem details from the node', async () => {
     const { shop, client } = await open()
     const invalid = await errorOf(client.stock.buy({ sku: '', quantity: 1 }))
     expect(invalid).toMatchObject({ code: 'input-invalid', status: 400, problem: { issues: [{ path: 'sku' }] } })
@@ -106,8 +106,8 @@ describe('what the app refuses', () => {
   })
 })
 
-describe('header fields', () => {
-  test('come from the client, from a function, and from the call', async () => {
+describe('request headers', () => {
+  test('are merged from the headers function of the client and the options of the call', async () => {
     const sent: string[] = []
     const seen: Fetch = (url, init) => {
       sent.push(`${init.headers['authorization']} ${init.headers['x-page']}`)
@@ -120,7 +120,7 @@ describe('header fields', () => {
     expect(sent).toEqual(['Bearer 1 a', 'Bearer 2 b'])
   })
 
-  test('take the place of those of the client, however they are spelt', async () => {
+  test('of a call override the headers of the client, regardless of letter case', async () => {
     let sent = new Headers()
     const seen: Fetch = async (_url, { headers }) => {
       sent = new Headers(headers)
@@ -143,7 +143,7 @@ describe('header fields', () => {
     ['a Headers', new Headers(pairs)],
     ['pairs', pairs],
     ['a function', async () => new Headers(pairs)],
-  ])('of %s are sent once, with commands and queries', async (_what, headers) => {
+  ])('that are given as %s are sent once, with both commands and queries', async (_what, headers) => {
     const sent: object[] = []
     const seen: Fetch = async (_url, init) => {
       sent.push(Object.fromEntries(new Headers(init.headers)))
@@ -161,7 +161,7 @@ describe('header fields', () => {
   })
 })
 
-describe('wrong options', () => {
+describe('invalid options', () => {
   const codeOf = (make: () => unknown): unknown => {
     try {
       make()
@@ -172,11 +172,11 @@ describe('wrong options', () => {
   }
 
   test.each(['', 'localhost:8080', '/shop', 'ftp://a', 'http://', 'http://user:password@a', 'http://a?b=c'])(
-    'such as the url %j are refused at once',
+    'such as the URL %j are refused when the client is created',
     (url) => expect(codeOf(() => createClient({ urls: url }))).toBe('option-invalid'),
   )
 
-  test('are named', async () => {
+  test('are reported with a specific error code', async () => {
     expect(codeOf(() => createClient({ urls: 'http://a', headers: { authorization: '\ufefftoken' } }))).toBe('option-invalid')
     expect(codeOf(() => createClient({ urls: [] }))).toBe('option-invalid')
     expect(codeOf(() => createClient({ urls: 'http://a', timeoutMs: 0 }))).toBe('option-invalid')
@@ -188,7 +188,7 @@ describe('wrong options', () => {
   })
 })
 
-test('a client passes for no promise, and can be shown and copied', async () => {
+test('a client is not mistaken for a promise, and can be passed to JSON.stringify', async () => {
   const client = createClient({ urls: `http://${refusingAddress}` })
   expect(await client.order).toBeTypeOf('function')
   expect(JSON.stringify({ client })).toBe('{}')

@@ -68,6 +68,6 @@ const cases = (['command', 'query'] as const).flatMap((kind) =>
   (['abort', 'cut', 'silence'] as const).map((fault) => [kind, fault] as const),
 )
 
-test.each(sampled(cases, 3))('a %s bears %s at every step', async (kind, fault) => {
+test.each(sampled(cases, 3))('a %s survives the fault %s at every step', async (kind, fault) => {
   expect(await injectAtEveryStep(fault, sceneOf(await startShop(), kind, fault === 'silence'))).toBeGreaterThan(0)
 })

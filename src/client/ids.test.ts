@@ -5,7 +5,7 @@ import { checkedId, createIdGenerator } from './ids.ts'
 
 const isRising = (ids: readonly string[]): boolean => ids.every((id, at) => at === 0 || (ids[at - 1] as string) < id)
 
-test.each(['with', 'without'])('ids sort in the order of their making, wherever the clock jumps, %s crypto', (having) => {
+test.each(['with', 'without'])('ids sort in creation order even if the clock jumps, %s the global crypto object', (having) => {
   afterTest(() => vi.unstubAllGlobals())
   if (having === 'without') vi.stubGlobal('crypto', undefined)
   const times = fc.array(fc.oneof(fc.integer({ min: -2, max: 40 }), fc.integer({ min: 0, max: 2 ** 44 })))
@@ -19,12 +19,12 @@ test.each(['with', 'without'])('ids sort in the order of their making, wherever 
   )
 })
 
-test('ids go on rising while the clock stands, however many are made', () => {
+test('ids keep increasing while the clock does not advance, however many are created', () => {
   const next = createIdGenerator(() => 1_000)
   expect(isRising(Array.from({ length: 70_000 }, next))).toBe(true)
 })
 
-test('ids of different programs sort by their time, which an id tells', async () => {
+test('ids start with their creation time, so ids from different generators sort by time', async () => {
   // Import a separate instance of the module. Ids never decrease, and another test file in this process may have created ids
   // under a fake clock.
   const { newId } = (await import(`./ids.ts${'?own'}`)) as typeof import('./ids.ts')
@@ -35,7 +35,7 @@ test('ids of different programs sort by their time, which an id tells', async ()
   expect(madeAt).toBeLessThanOrEqual(Date.now())
 })
 
-test('each id has 120 random bits of its own, also within a millisecond', () => {
+test('each id has 120 fresh random bits, even within one millisecond', () => {
   const next = createIdGenerator(() => 1_000)
   const tails = Array.from({ length: 2_000 }, () => next().slice(12))
   expect(new Set(tails).size).toBe(tails.length)

@@ -76,7 +76,7 @@ async function errorOf(call: Promise<unknown>): Promise<ClientError> {
   throw error
 }
 
-describe('a command is sent again, under the same id', () => {
+describe('a command is resent with the same id', () => {
   test.each<[string, Handler]>([
     ['a broken connection', (request) => request.socket.destroy()],
     [
@@ -100,7 +100,7 @@ describe('a command is sent again, under the same id', () => {
     expect(ids).toEqual([ids[0], ids[0], ids[0]])
   })
 
-  test('once the seconds of Retry-After are over', async () => {
+  test('after the delay that Retry-After specifies', async () => {
     useSteppedClock(10)
     const times: number[] = []
     const url = await serve((request, response, number) => {
@@ -112,7 +112,7 @@ describe('a command is sent again, under the same id', () => {
     expect((times[1] as number) - (times[0] as number)).toBeGreaterThan(990)
   })
 
-  test('when a server that was away is back', async () => {
+  test('when an unavailable server has restarted', async () => {
     const closed = createServer()
     const url = await listen(closed)
     await new Promise((resolve) => closed.close(resolve))
@@ -123,15 +123,15 @@ describe('a command is sent again, under the same id', () => {
   })
 })
 
-describe('a call that cannot be helped says whether something was written', () => {
-  test('nothing was, when every node refused', async () => {
+describe('the error of a failed call says whether anything was written', () => {
+  test('nothing was written if every node refused the command', async () => {
     const url = await serve(refuse(503, { code: 'queue-full', detail: 'The queue is full.', retryAfter: 60 }))
     const error = await errorOf(send(url))
     expect(error).toMatchObject({ code: 'queue-full', status: 503 })
     expect(error.message).toContain('The queue is full.')
   })
 
-  test('nothing was, when there was nobody', async () => {
+  test('nothing was written if no node was reachable', async () => {
     useSteppedClock()
     expect(await errorOf(send(unused, { timeoutMs: 200 }))).toMatchObject({ code: 'node-unreachable', status: 0 })
   })
@@ -140,14 +140,14 @@ describe('a call that cannot be helped says whether something was written', () =
     ['hangs', () => undefined],
     ['breaks the connection', (request) => request.socket.destroy()],
     ['has an error that it does not explain', refuse(500, { code: 'internal' })],
-  ])('nobody knows, when the node %s', async (_what, handler) => {
+  ])('the outcome is unknown if the node %s', async (_what, handler) => {
     useSteppedClock(4)
     const error = await errorOf(send(await serve(handler), { timeoutMs: 400 }))
     expect(error.code).toBe('outcome-unknown')
     expect(error.id).toMatch(/^[\da-v]{36}$/)
   })
 
-  test('nobody knows, when it was lost once and refused later', async () => {
+  test('the outcome is unknown if one attempt got no response and a later attempt was refused', async () => {
     const url = await serve((request, response, number) => {
       if (number === 0) request.socket.destroy()
       else refuse(401, { code: 'caller-unknown' })(request, response, number)
@@ -156,7 +156,7 @@ describe('a call that cannot be helped says whether something was written', () =
   })
 })
 
-test('an answer that came while the process stood still is heard', async () => {
+test('uses a response that arrived while the process was paused, instead of timing out', async () => {
   useSteppedClock()
   let requestCount = 0
   const url = await serve(({ headers }, response) => {
@@ -168,7 +168,7 @@ test('an answer that came while the process stood still is heard', async () => {
   expect(requestCount).toBe(1)
 })
 
-test('a slow request that tries a node after a failure holds no other call up', async () => {
+test('a slow request that probes a node after a failure does not block other calls', async () => {
   const probeResponse = deferred<ServerResponse>()
   const url = await serve((request, response, number) => {
     if (number === 0) request.socket.destroy()
@@ -183,7 +183,7 @@ test('a slow request that tries a node after a failure holds no other call up', 
   expect(await report).toBe(2)
 })
 
-test('input and options are sent as they were at the call', async () => {
+test('sends the input and options as they were at the time of the call, even if they are changed later', async () => {
   const sent: unknown[] = []
   const fetch: Fetch = async (url, { headers, body }) => {
     const id = headers['idempotency-key']
@@ -202,11 +202,11 @@ test('input and options are sent as they were at the call', async () => {
   ])
 })
 
-describe('a query that takes more than half of its time', () => {
+describe('a query that takes more than half of its timeout', () => {
   test.each<[string, Handler]>([
     ['hangs', () => undefined],
     ['is refused', refuse(429, { code: 'overloaded' }, { 'retry-after': '60' })],
-  ])('is heard while its second try %s', async (_what, second) => {
+  ])('resolves with the response to its first attempt if its second attempt %s', async (_what, second) => {
     useSteppedClock()
     let first: ServerResponse | undefined
     const url = await serve((request, response, number) => {
@@ -222,7 +222,7 @@ describe('a query that takes more than half of its time', () => {
     expect(await sendQuery(requests, { name: 'it', headers: {}, timeoutMs: 3_000 }, { exact: '', asText: null })).toBe(42)
   })
 
-  test('leaves no request behind when a later try is answered', async () => {
+  test('aborts its first request when a later attempt gets a response', async () => {
     const signals: (AbortSignal | null)[] = []
     const fetch: Fetch = (_url, { signal }) => (signals.push(signal) === 1 ? new Promise(() => {}) : Promise.resolve(new Response('42')))
     const requests = new RetryLoop({ urls: [unused], fetch, retryShare: 1 })
@@ -232,7 +232,7 @@ describe('a query that takes more than half of its time', () => {
   })
 })
 
-test('a call that was never sent does not take over the doubt of another one', async () => {
+test('a call that was never sent does not inherit outcome-unknown from another call', async () => {
   const fetch: Fetch = async () => new Response('{"code":"outcome-unknown"}', { status: 503 })
   // The clock does not advance, so the client's backoff from the node lasts for both calls.
   const requests = new RetryLoop({ urls: [unused], fetch, retryShare: 1, clock: { now: () => 0, random: () => 0 } })
@@ -242,13 +242,13 @@ test('a call that was never sent does not take over the doubt of another one', a
   expect(await errorOf(sendCommand(requests, call, 'b', '1'))).toMatchObject({ code: 'node-unreachable', problem: undefined })
 })
 
-describe('code of the user that never answers', () => {
+describe('a user-supplied function that never resolves', () => {
   const never = (): Promise<never> => new Promise(() => {})
 
   test.each([
     ['headers', 'request-timeout'],
     ['fetch', 'outcome-unknown'],
-  ])('as %s is bound by the time and by the signal', async (option, code) => {
+  ])('in the %s option is cut off by the timeout and by the abort signal', async (option, code) => {
     useSteppedClock()
     expect(await errorOf(send(unused, { [option]: never, timeoutMs: 20 }))).toMatchObject({ code })
     const call = createClient({ urls: unused, [option]: never, timeoutMs: 600_000 }).do.it({}, { id: 'a', signal: AbortSignal.timeout(5) })
@@ -263,13 +263,13 @@ describe('with a RetryAgent as the global dispatcher', () => {
     setGlobalDispatcher(new RetryAgent(new Agent(), { minTimeout: 1, maxRetries: 1, ...options }))
   }
 
-  test('a node that refuses is not called unreachable', async () => {
+  test('a node that refuses a command is not reported as unreachable', async () => {
     retrying()
     const url = await serve(refuse(429, { code: 'overloaded' }, { 'retry-after': '60' }))
     expect(await errorOf(send(url))).toMatchObject({ code: 'refused', status: 429 })
   })
 
-  test('the outcome of a command that failed is heard', async () => {
+  test('the client returns the outcome of a failed command', async () => {
     retrying()
     const outcome = JSON.stringify({ id: 'a', status: 'failed' })
     const url = await serve(({ method }, response) =>
@@ -278,7 +278,7 @@ describe('with a RetryAgent as the global dispatcher', () => {
     expect(await createClient({ urls: url, timeoutMs: 10_000 }).do.it({}, { id: 'a' })).toMatchObject({ status: 'failed' })
   })
 
-  test('a command whose node died after it was sent is in doubt', async () => {
+  test('the outcome is unknown if the node dies after the command was sent', async () => {
     useSteppedClock()
     retrying({ methods: ['POST'] })
     const server = createServer(() => server.close().closeAllConnections())
@@ -286,7 +286,7 @@ describe('with a RetryAgent as the global dispatcher', () => {
     expect(code).toBe('outcome-unknown')
   })
 
-  test('a command that was lost once and refused later is in doubt', async () => {
+  test('the outcome is unknown if one attempt got no response and a later attempt was refused', async () => {
     retrying({ methods: ['POST'] })
     const url = await serve((request, response, number) =>
       number === 0 ? request.socket.destroy() : refuse(401, { code: 'caller-unknown' })(request, response, number),
@@ -295,13 +295,13 @@ describe('with a RetryAgent as the global dispatcher', () => {
   })
 })
 
-describe('a wrong address is named soon', () => {
+describe('a call to a wrong address fails early, with the address or the cause in its error,', () => {
   const page = '<!doctype html><title>Our shop</title>'
 
   test.each<[string, Handler, string]>([
     ['answers everything with a page', (_request, response) => response.end(page), 'answer-unreadable'],
     ['does not know the route', (_request, response) => response.writeHead(404).end(page), 'refused'],
-  ])('when a server %s', async (_what, handler, code) => {
+  ])('when the server %s', async (_what, handler, code) => {
     const url = await serve(handler)
     const error = await errorOf(createClient({ urls: url }).query.stock.left({}))
     expect(error.code).toBe(code)
@@ -309,7 +309,7 @@ describe('a wrong address is named soon', () => {
     expect(error.message).toContain('Our shop')
   })
 
-  test('when there is no such host', async () => {
+  test('when the host does not exist', async () => {
     const lookup: LookupFunction = (host, _options, callback) =>
       callback(Object.assign(new Error(`getaddrinfo ENOTFOUND ${host}`), { code: 'ENOTFOUND' }), '')
     const error = await errorOf(send('http://no-such-host.invalid', { fetch: through({ lookup }), timeoutMs: 60_000 }))
@@ -326,8 +326,8 @@ describe('a wrong address is named soon', () => {
   })
 })
 
-describe('an answer without an end', () => {
-  test('is given up when the time is over', async () => {
+describe('an endless response', () => {
+  test('is abandoned when the call times out', async () => {
     useSteppedClock(5)
     const url = await serveRaw((socket) => {
       socket.write('HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n')
@@ -339,7 +339,7 @@ describe('an answer without an end', () => {
     expect((await errorOf(send(url, { timeoutMs: 500 }))).code).toBe('outcome-unknown')
   })
 
-  test('is given up when it is too long', async () => {
+  test('is abandoned when it exceeds the size limit', async () => {
     // The chunks are strings instead of bytes, because decoding bytes would take most of the test's time.
     const block = 'x'.repeat(16 * 1024 ** 2)
     let blocks = 0

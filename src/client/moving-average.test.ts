@@ -8,7 +8,7 @@ const seen = fc.array(fc.record({ value: fc.double({ min: 0, max: 1e6, noNaN: tr
   maxLength: 50,
 })
 
-test('each value weighs what its time stood for, and all of them fade alike', () => {
+test('weights each value by the interval that it covers, and decays all values at the same rate', () => {
   fc.assert(
     fc.property(seen, fc.integer({ min: 0, max: 5_000 }), (observations, quietMs) => {
       const average = new MovingAverage(windowMs)
@@ -30,6 +30,6 @@ test('each value weighs what its time stood for, and all of them fade alike', ()
   )
 })
 
-test('nothing is known of what was never seen', () => {
+test('returns null before the first observation', () => {
   expect(new MovingAverage(windowMs).value(5)).toBeNull()
 })

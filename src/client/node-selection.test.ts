@@ -31,8 +31,8 @@ async function simulate(latencies: readonly number[], requestsAtOnce: number, un
   return served
 }
 
-describe('requests go', () => {
-  test('where they are answered sooner, and sometimes elsewhere to see whether that changed', async () => {
+describe('requests are sent', () => {
+  test('mostly to the faster node, and sometimes to the slower node to measure its latency again', async () => {
     await fc.assert(
       fc.asyncProperty(fc.integer({ min: 4, max: 50 }), fc.integer({ min: 4, max: 32 }), fc.nat(), async (times, atOnce, seed) => {
         const [fast = 0, slow = 0] = await simulate([10, 10 * times], atOnce, 30_000, seed)
@@ -43,7 +43,7 @@ describe('requests go', () => {
     )
   })
 
-  test('to all of several that are alike', async () => {
+  test('evenly to nodes that have the same latency', async () => {
     const served = await simulate([10, 10, 10, 10], 16, 20_000, 1)
     const mean = served.reduce((sum, count) => sum + count) / served.length
     for (const count of served) expect(Math.abs(count - mean) / mean).toBeLessThan(0.2)
@@ -51,7 +51,7 @@ describe('requests go', () => {
 })
 
 describe('a node that fails', () => {
-  test('gets nothing until it has rested, then one request at a time until it answers', async () => {
+  test('gets no requests during its cooldown, and then one probe request at a time until it responds', async () => {
     const clock = { time: 0, now: () => clock.time, random: () => 0 }
     const nodes = new NodeSelector(['a', 'b'], clock)
     const take = async (): Promise<Node> => (await nodes.acquire(1e9, undefined)) as Node
@@ -70,7 +70,7 @@ describe('a node that fails', () => {
     expect([await take(), await take()]).toEqual([first, first])
   })
 
-  test('rests longer each time, and of many that fail together one counts', async () => {
+  test('gets a longer cooldown after each failure, and concurrent failures count only once', async () => {
     const clock = { time: 0, now: () => clock.time, random: () => 0 }
     const nodes = new NodeSelector(['a', 'b'], clock)
     const all = await Promise.all(Array.from({ length: 40 }, () => nodes.acquire(1e9, undefined)))
@@ -89,7 +89,7 @@ describe('a node that fails', () => {
     expect(rests.at(-1)).toBe(1_000)
   })
 
-  test('is not tried by a request whose time ran out while it waited', async () => {
+  test('is not given to a request whose deadline passed while it waited for the cooldown', async () => {
     const clock = { time: 0, now: () => clock.time, random: () => 0 }
     const nodes = new NodeSelector(['a'], clock)
     nodes.recordFailure((await nodes.acquire(1e9, undefined)) as Node, broken)
@@ -98,7 +98,7 @@ describe('a node that fails', () => {
     expect(await waiting).toBeNull()
   })
 
-  test('makes those wait who have no other, and gives up at once where no time can help', async () => {
+  test('makes requests wait if it is the only node, but fails them immediately if its error is permanent', async () => {
     const clock = { now: () => performance.now(), random: () => 0 }
     const nodes = new NodeSelector(['a'], clock)
     const node = (await nodes.acquire(1e9, undefined)) as Node

@@ -45,7 +45,7 @@ const post = (url: string, headers: Record<string, string> = {}, fetch = platfor
 /** True if the request was sent by `fetch`. Only `fetch` sends the `sec-fetch-mode` header. */
 const wasFetched = ({ headers }: ReceivedRequest): boolean => 'sec-fetch-mode' in headers
 
-test('a plain request passes fetch by, with the address and the fields that fetch would send', async () => {
+test('a plain request bypasses fetch, with the same URL and headers that fetch would send', async () => {
   const { url, received } = await serve()
   const headers = { Authorization: 'Bearer a  b', 'User-Agent': 'shop' }
   expect(await post(`${url}/lädchen/./a b`, headers)).toMatchObject({ status: 200, text: '{}' })
@@ -64,13 +64,13 @@ test.each([
   [{ 'X-Twice': 'a', 'x-twice': 'b' }],
   [{ Host: 'other' }],
   [{ 'accept-encoding': 'br' }],
-])('%j is left to fetch', async (headers) => {
+])('a request with the headers %j is sent by fetch', async (headers) => {
   const { url, received } = await serve()
   expect(await post(url, headers)).toMatchObject({ status: 200 })
   expect(received.map(wasFetched)).toEqual([true])
 })
 
-test('a redirect is followed, and its server is asked by fetch from then on', async () => {
+test('a redirect is followed, and later requests to the redirecting server are sent by fetch', async () => {
   const target = await serve()
   const { url, received } = await serve((_request, response) => response.writeHead(308, { location: `${target.url}/there` }).end())
   const short = platformFetch()
@@ -79,7 +79,7 @@ test('a redirect is followed, and its server is asked by fetch from then on', as
   expect(target.received).toHaveLength(2)
 })
 
-test('a reply is read whole: after early hints, in pieces that cut a character, with a byte order mark, and with the Blob of a test environment', async () => {
+test('reads a whole response despite early hints, split characters, a byte order mark and a mocked Blob', async () => {
   const text = `"${'ä'.repeat(200_000)}"`
   vi.stubGlobal('Blob', class {})
   afterTest(() => vi.unstubAllGlobals())
@@ -90,7 +90,7 @@ test('a reply is read whole: after early hints, in pieces that cut a character, 
   for (const respond of responders) expect(await post((await serve(respond)).url)).toMatchObject({ status: 200, text })
 })
 
-test('a query asks for compression, and a server that compresses is understood, asked or not', async () => {
+test('a query requests compression, and a compressed response is decoded even if it was not requested', async () => {
   const zipping = await serve((_request, response) => response.writeHead(200, { 'Content-Encoding': 'gzip' }).end(gzipSync('7')))
   const client = createClient({ urls: zipping.url })
   for (const _ of [1, 2]) expect(await client.query.a({})).toBe(7)
@@ -102,13 +102,13 @@ test('a query asks for compression, and a server that compresses is understood, 
   expect(await createClient({ urls: url }).a({}, { id: 'a' })).toEqual({ id: 'a', status: 'committed' })
 })
 
-test('the client loads where there is no TextDecoder', async () => {
+test('the client loads on a platform without TextDecoder', async () => {
   vi.stubGlobal('TextDecoder', undefined)
   afterTest(() => vi.unstubAllGlobals())
   expect(await import(`${new URL('undici-dispatch.ts', import.meta.url).pathname}?anew`)).toHaveProperty('dispatch')
 })
 
-test('of several global dispatchers it takes that of fetch, and gives it the names of fields as they were spelt', async () => {
+test('the fast path uses the same global dispatcher as fetch, and preserves the case of header names', async () => {
   await fetch((await serve()).url)
   const dispatched: [number, unknown][] = []
   for (const version of [1, 2]) {
@@ -127,7 +127,7 @@ test('of several global dispatchers it takes that of fetch, and gives it the nam
   expect(dispatched).toEqual([[expect.any(Number), 'ann'], dispatched[0]])
 })
 
-test('a request that is late is broken off, and an error is that of fetch', async () => {
+test('a request that times out is aborted, and a network error is the same as with fetch', async () => {
   useSteppedClock()
   let closed = false
   const { url } = await serve((request) => request.socket.on('close', () => (closed = true)))
@@ -137,7 +137,7 @@ test('a request that is late is broken off, and an error is that of fetch', asyn
   expect(error).toMatchObject({ name: 'TypeError', message: 'fetch failed', cause: { code: 'ECONNREFUSED' } })
 })
 
-test('what is set up for fetch holds: another one in its place, a global dispatcher, and tracing', async () => {
+test('the fast path respects a replaced fetch, a custom global dispatcher, and tracing subscribers', async () => {
   const { url, received } = await serve()
   const short = platformFetch()
   const source = String(fetch)

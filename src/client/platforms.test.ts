@@ -18,11 +18,11 @@ test.each<[string, () => Partial<FetchReply>]>([
   ['no body', () => ({})],
   ['bytes as its body', () => ({ body: Buffer.from(outcome) })],
   ['a stream of Node.js', () => ({ body: Readable.from([...Buffer.from(outcome)].map((byte) => Buffer.of(byte))) })],
-])('a reply with %s is read', async (_what, parts) => {
+])('reads a response with %s', async (_what, parts) => {
   expect(await clientWithReply(parts()).client.a({}, { id: '1' })).toMatchObject({ result: 'ä' })
 })
 
-test('a reply without a web stream is held to the limit of length', async () => {
+test('the size limit also applies to a response that has no web stream', async () => {
   const streams: Readable[] = []
   const piece = 'x'.repeat(2 ** 24)
   const endless = async (): Promise<FetchReply> => {
@@ -36,7 +36,7 @@ test('a reply without a web stream is held to the limit of length', async () => 
   await expect(announced.client.query.a({})).rejects.toThrow(`more than ${replyBytesMax} bytes`)
 })
 
-test('a reply that cannot be read is asked for three times, and the error says why', async () => {
+test('a request whose response cannot be read is sent three times, and the error gives the cause', async () => {
   const broken = () => clientWithReply({ text: () => Promise.reject(new TypeError('body used already')) })
   const { client, fetch } = broken()
   await expect(client.a({})).rejects.toMatchObject({ code: 'outcome-unknown', message: expect.stringContaining('body used already') })
@@ -44,7 +44,7 @@ test('a reply that cannot be read is asked for three times, and the error says w
   await expect(broken().client.query.a({})).rejects.toMatchObject({ code: 'answer-unreadable' })
 })
 
-test('calls need no crypto, TextDecoder, URL or Headers, and ids differ even when chance repeats itself', async () => {
+test('calls work without crypto, TextDecoder, URL and Headers, and ids differ even if Math.random repeats', async () => {
   const random = vi.spyOn(Math, 'random').mockReturnValue(0.5)
   afterTest(() => random.mockRestore())
   afterTest(() => vi.unstubAllGlobals())
@@ -66,7 +66,7 @@ test('calls need no crypto, TextDecoder, URL or Headers, and ids differ even whe
   expect(url).toBe(`${urls}/queries/a?b=c+d`)
 })
 
-test('calls need no more of a timer than its number, and leave none behind', async () => {
+test('calls work if setTimeout returns a plain number, and leave no timer running', async () => {
   const timers = new Set<number>()
   let last = 0
   afterTest(() => vi.unstubAllGlobals())
@@ -77,7 +77,7 @@ test('calls need no more of a timer than its number, and leave none behind', asy
   expect([outcome.status, last > 0, timers.size]).toEqual(['committed', true, 0])
 })
 
-test('replies that break off with their connection are asked for until one is whole', async () => {
+test('a query is retried until its response is complete if the connection breaks during the body', async () => {
   const cut = Object.assign(new Error('socket hang up'), { code: 'ECONNRESET' })
   let readCount = 0
   const text = async (): Promise<string> => (++readCount > 3 ? '7' : Promise.reject(cut))

@@ -33,7 +33,7 @@ async function open(fetch?: Fetch) {
   return { app, url: server.url, any: queries[0] as ReturnType<typeof echo>, remote: createClient({ urls: server.url, fetch }).query }
 }
 
-test('a query gets what app.query gives it, and equal inputs share their cached answer', async () => {
+test('a query receives the same input as through app.query, and equal inputs share a cached result', async () => {
   const { app, url, any, remote } = await open()
   const fields = [{ a: 2, b: false, c: null, d: undefined }, { a: [] }, { a: ['x'] }, { a: [1, null] }, { a: { b: [new Date(0)] } }]
   for (const input of [...fields, 7, 'a', null, [1]]) expect(await remote.any(input)).toEqual(await app.query(any, input))
@@ -44,7 +44,7 @@ test('a query gets what app.query gives it, and equal inputs share their cached 
   ]).toEqual([1, 1, 1])
 })
 
-test('a schema that is written for text gets text, and any other refusal is that of the input as it was given', async () => {
+test('a schema that expects strings receives strings, and other validation errors describe the original input', async () => {
   const { remote } = await open()
   expect(await remote.text({ page: 2, after: null })).toEqual({ page: 2 })
   expect(await remote.split({ ids: ['a'] })).toEqual({ ids: ['a'] })
@@ -53,14 +53,14 @@ test('a schema that is written for text gets text, and any other refusal is that
   await expect(remote.typed({ ids: [] })).rejects.toMatchObject({ code: 'input-invalid' })
 })
 
-test('a node of a release, to which $json is a field like others, answers what it did', async () => {
+test('a node of an earlier release, which treats $json as an ordinary parameter, responds as before', async () => {
   const { remote } = await open((url, init) => fetch(url.replaceAll('$', '_'), init))
   expect(await remote.strict({ page: 2 })).toEqual({ page: 2 })
   expect(await remote.text({ page: 2, after: null })).toEqual({ page: 2 })
   await expect(remote.typed({ page: 2 })).rejects.toMatchObject({ code: 'input-invalid' })
 })
 
-test('an input that is too long for an address is named as the cause', async () => {
+test('the error for an input that is too long for a URL states the size of the input', async () => {
   const { remote } = await open()
   for (const length of [20_000, 900_000, 2_000_000])
     await expect(remote.any({ a: 'x'.repeat(length) }, { timeoutMs: 10_000 })).rejects.toThrow(`takes ${length + 2} bytes in the URL`)
@@ -75,4 +75,4 @@ test.each([
   [new URLSearchParams(), 'input is a URLSearchParams'],
   [ring, 'circular'],
   [undefined, 'needs an input'],
-])('what JSON cannot hold is refused by name: %#', (input, why) => expect(() => parametersOf(input)).toThrow(why))
+])('an input that JSON cannot represent is refused with the reason: %#', (input, why) => expect(() => parametersOf(input)).toThrow(why))

@@ -38,19 +38,19 @@ test.each<[number, string, Fetch | undefined]>([
   [308, 'the platform', undefined],
   [302, 'React Native', asReactNative],
   [307, 'a user, which does not follow', manual],
-])('%i to another origin is named, with the fetch of %s', async (status, _fetchName, fetch) => {
+])('a %i redirect to another origin is reported with the correct URL, using the fetch of %s', async (status, _fetchName, fetch) => {
   const right = await serve(node)
   const message = expect.stringContaining(`Use ${right} as the url.`)
   await expect(send(await moved(status, right), fetch)).rejects.toMatchObject({ code: 'url-redirected', message })
 })
 
-test('308 within an origin is followed, and a refusal there is that of the app', async () => {
+test("a 308 redirect within the origin is followed, and a refusal at the target keeps the app's error code", async () => {
   const url = `${await serve(node)}/old`
   expect(await send(url)).toMatchObject({ status: 'committed' })
   await expect(send(url, undefined, 'stranger')).rejects.toMatchObject({ code: 'caller-unknown' })
 })
 
-test('a redirect to a login, in a ring, or hidden by a browser ends the call before its time is over', async () => {
+test('a redirect to a login page, a redirect loop and an opaque redirect fail the call before its timeout', async () => {
   const login = await moved(302, `${await serve(node)}/login?next=`)
   await expect(createClient({ urls: login }).query.a({})).rejects.toThrow('/login, which is not a route of an app')
   await expect(send(await moved(307, ''))).rejects.toMatchObject({ code: 'node-unreachable', message: expect.stringContaining('redirect') })

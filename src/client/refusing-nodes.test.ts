@@ -60,7 +60,7 @@ test.each([
   for (const callers of [1, 20]) expect(await shareOfFastNode({ kind, callers, status, body: { status, code } })).toBeLessThan(0.5)
 })
 
-test('a rejected command has been served, so the node that rejects faster is preferred', async () => {
+test('a rejected command counts as served, so the node that rejects faster is preferred', async () => {
   const body = { id: 'id', status: 'rejected', code: 'sold-out' }
   expect(await shareOfFastNode({ kind: 'command', callers: 5, status: 409, body })).toBeGreaterThan(0.8)
 })

@@ -7,7 +7,7 @@ const steps = fc.array(fc.oneof(fc.constant<Step>('call'), fc.constant<Step>('re
   maxLength: 1_000,
 })
 
-test('in any stretch of time no more retries are granted than the reserve, the share of its calls, and what time adds', () => {
+test('the retries in any interval never exceed the reserve plus the deposits of calls plus the refill over time', () => {
   fc.assert(
     fc.property(steps, fc.double({ min: 0, max: 2, noNaN: true }), (sequence, share) => {
       const budget = new RetryBudget(share, 0)
@@ -31,7 +31,7 @@ test('in any stretch of time no more retries are granted than the reserve, the s
   )
 })
 
-test('no retry is refused while less than the reserve was ever taken', () => {
+test('no retry is refused until as many retries as the reserve holds have been granted', () => {
   fc.assert(
     fc.property(steps, (sequence) => {
       const budget = new RetryBudget(0, 0)
@@ -46,7 +46,7 @@ test('no retry is refused while less than the reserve was ever taken', () => {
   )
 })
 
-test('a spent budget refuses, and time and calls fill it again', () => {
+test('an exhausted budget refuses retries, and is refilled by new calls and over time', () => {
   const budget = new RetryBudget(0.5, 0)
   for (let taken = 0; taken < reserveMax; taken++) expect(budget.tryWithdraw(0)).toBe(true)
   expect(budget.tryWithdraw(0)).toBe(false)
@@ -58,7 +58,7 @@ test('a spent budget refuses, and time and calls fill it again', () => {
   expect(budget.tryWithdraw(1_000 / refillPerSecond)).toBe(false)
 })
 
-test('an endless share refuses none', () => {
+test('a budget with an infinite share never refuses a retry', () => {
   const budget = new RetryBudget(Number.POSITIVE_INFINITY, 0)
   for (let taken = 0; taken < 2 * reserveMax; taken++) expect(budget.tryWithdraw(0)).toBe(true)
 })

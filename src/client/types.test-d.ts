@@ -24,7 +24,7 @@ const app = defineApp({
 const client = createClient<typeof app>({ urls: 'http://127.0.0.1:8080' })
 
 describe('a client of an app', () => {
-  it('has each command under its name, with its input, its result and its codes', () => {
+  it('has a method for each command, typed with its input, result and rejection codes', () => {
     const result = client.order.buy({ sku: 'a' })
     expectTypeOf(result).resolves.toEqualTypeOf<Outcome<{ readonly id: string; readonly at: string; readonly sku: string }, 'too-many'>>()
     void result.then((outcome) => {
@@ -41,12 +41,12 @@ describe('a client of an app', () => {
     void client.order.buy({ sku: 'a' }, { ids: 'x' })
   })
 
-  it('has a name within another one, and names with dashes', () => {
+  it('supports a command name that is a prefix of another name, and names with dashes', () => {
     expectTypeOf(client.order({})).resolves.toEqualTypeOf<Outcome<null, never>>()
     expectTypeOf(client.order['buy-later']({ sku: 'a' })).resolves.toEqualTypeOf<Outcome<null, never>>()
   })
 
-  it('has the queries apart, also one that is named like a command', () => {
+  it('has the queries under client.query, even a query with the same name as a command', () => {
     expectTypeOf(client.query.order.buy({ id: '1' })).resolves.toEqualTypeOf<{ readonly id: string; readonly tags: readonly string[] }>()
     // @ts-expect-error the id is missing
     void client.query.order.buy({})
@@ -54,7 +54,7 @@ describe('a client of an app', () => {
     void client.query.order.buy({ id: '1' }, { id: 'x' })
   })
 
-  it('without the type of its app takes any call', () => {
+  it('accepts any call if the type of the app is unknown', () => {
     // biome-ignore lint/suspicious/noExplicitAny: it is what is tested
     expectTypeOf(createClient({ urls: 'http://a' })).toEqualTypeOf<any>()
     const commands: readonly AnyCommand[] = []
@@ -63,7 +63,7 @@ describe('a client of an app', () => {
     expectTypeOf<Client<typeof unknown>>().toEqualTypeOf<any>()
   })
 
-  it('takes the fetch of the platform', () => {
+  it('accepts the global fetch as its fetch option', () => {
     expectTypeOf(fetch).toExtend<Fetch>()
   })
 })

@@ -44,7 +44,7 @@ function setUpClient(serve: (each: Attempt) => void = () => {}, urls = ['http://
 const advance = (ms: number): Promise<unknown> => vi.advanceTimersByTimeAsync(ms)
 const onlyB = ({ node, respond }: Attempt): void => (node === 'b' ? respond() : undefined)
 
-test('a lone call whose node is silent is answered by another one, and leaves nothing behind', async () => {
+test('a single call to an unresponsive node is served by another node, and leaves no request or timer behind', async () => {
   const { attempts, ends, send } = setUpClient(onlyB)
   send()
   await advance(900)
@@ -55,7 +55,7 @@ test('a lone call whose node is silent is answered by another one, and leaves no
   expect(vi.getTimerCount()).toBe(0)
 })
 
-test('all calls leave a silent node while another one serves, and new ones go there one at a time', async () => {
+test('all calls move from an unresponsive node to a serving node, and new calls probe it one at a time', async () => {
   const { attempts, ends, send } = setUpClient(onlyB)
   send(100)
   await advance(1_400)
@@ -67,7 +67,7 @@ test('all calls leave a silent node while another one serves, and new ones go th
   expect(ends).toHaveLength(200)
 })
 
-test('while all nodes are silent, a fifth of the tries go on to the other; no more do when they come back together', async () => {
+test('while no node responds, only a fifth of the calls go to a second node, and no more when both recover', async () => {
   const { attempts, ends, send } = setUpClient()
   send(100)
   await advance(3_500)
@@ -80,14 +80,14 @@ test('while all nodes are silent, a fifth of the tries go on to the other; no mo
   expect(ends).toHaveLength(100)
 })
 
-test('a node that answers queries and no commands is silent', async () => {
+test('a node that serves queries but no commands counts as unresponsive for commands', async () => {
   const { client, ends, send } = setUpClient((each) => (each.isQuery ? each.respond() : onlyB(each)))
   send(10)
   for (let n = 0; n < 14; n++) await Promise.all([client.query.it({}), client.query.it({}), advance(100)])
   expect(ends).toHaveLength(10)
 })
 
-test('the first try counts when it was only slow, whatever another node has refused', async () => {
+test('the response to a slow first attempt is used, even if another node has refused the command', async () => {
   const { attempts, ends, send } = setUpClient(({ node, respond }) => (node === 'b' ? respond(404, 'command-unknown') : undefined))
   send()
   await advance(5_000)
@@ -97,7 +97,7 @@ test('the first try counts when it was only slow, whatever another node has refu
   expect(ends).toEqual(['committed'])
 })
 
-test('a refusal of the first try does not say that nothing was written while the second is on its way', async () => {
+test('a refusal of the first attempt does not fail the call while the second attempt is in flight', async () => {
   const { attempts, ends, send } = setUpClient()
   send()
   await advance(1_200)
@@ -112,7 +112,7 @@ test('a refusal of the first try does not say that nothing was written while the
 test.each([
   ['refuses it as well', 'input-invalid'],
   ['stays silent', 'outcome-unknown'],
-])('a call that the second node refuses, when the first %s', async (_, code) => {
+])('a call that the second node refuses fails with the right code if the first node %s', async (_, code) => {
   const { attempts, ends, send } = setUpClient()
   send()
   await advance(1_200)
@@ -121,7 +121,7 @@ test.each([
   expect(ends).toEqual([code])
 })
 
-test('a call goes back to a silent node that has failed it, when the other one says nothing', async () => {
+test('a call is retried on the first node after a late 503 from it, if the second node does not respond', async () => {
   const { attempts, ends, send } = setUpClient()
   send()
   await advance(2_200)
@@ -132,7 +132,7 @@ test('a call goes back to a silent node that has failed it, when the other one s
   expect(ends).toEqual(['committed'])
 })
 
-test('a call waits for a node that rests rather than for the silent one again', async () => {
+test("a call waits for a node's cooldown to end instead of being resent to the unresponsive node", async () => {
   const { attempts, ends, send } = setUpClient((each) => (attempts.length === 2 ? each.respond(503, 'not-ready') : onlyB(each)))
   send()
   await advance(1_300)
@@ -142,7 +142,7 @@ test('a call waits for a node that rests rather than for the silent one again', 
 test.each([
   ['c', ['a', 'b', 'c'], ['committed']],
   ['d', ['a', 'b', 'c'], []],
-])('a call passes two silent nodes, and no more: %s serves', async (serving, expectedNodes, ended) => {
+])('a call moves past at most two unresponsive nodes: only node %s responds', async (serving, expectedNodes, ended) => {
   const urls = ['a', 'b', 'c', 'd'].map((name) => `http://${name}`)
   const { attempts, ends, send } = setUpClient(({ node, respond }) => (node === serving ? respond() : undefined), urls)
   send()
@@ -150,7 +150,7 @@ test.each([
   expect([attempts.map(({ node }) => node), ends]).toEqual([expectedNodes, ended])
 })
 
-test('a slow query is answered though another node does not know it', async () => {
+test('a slow query succeeds even if another node responds with query-unknown', async () => {
   const { client, attempts } = setUpClient(({ node, respond }) => (node === 'b' ? respond(404, 'query-unknown') : undefined))
   const result = client.query.it({})
   await advance(1_500)
@@ -158,7 +158,7 @@ test('a slow query is answered though another node does not know it', async () =
   await expect(result).resolves.toBeDefined()
 })
 
-test('a client of one address sends nothing twice before its time', async () => {
+test('a client with a single URL does not resend a request before the attempt times out', async () => {
   const { attempts, send } = setUpClient(undefined, ['http://a'])
   send()
   await advance(14_000)

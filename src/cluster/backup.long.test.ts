@@ -47,7 +47,7 @@ async function nodeOn(url: string): Promise<(from: number, to: number) => Promis
 }
 
 describe.skipIf(missing !== null)(`a backup of PostgreSQL${skipSuffix(missing)}`, () => {
-  test('in one dump under load counts each command once when all are sent again', async () => {
+  test('taken as one dump under load applies each command exactly once when all commands are resent', async () => {
     const url = await createDatabase()
     const send = await nodeOn(url)
     let [sent, goesOn] = [5, true]
@@ -65,7 +65,7 @@ describe.skipIf(missing !== null)(`a backup of PostgreSQL${skipSuffix(missing)}`
     expect(await counted(copy)).toBe(sent)
   })
 
-  test('in two dumps loses commands, or applies them twice', async () => {
+  test('taken as two dumps at different times loses commands, or applies them twice', async () => {
     const url = await createDatabase()
     const send = await nodeOn(url)
     // Leave out the rows of the `step` table. Its primary key would prevent a command from being applied twice.
@@ -85,7 +85,7 @@ describe.skipIf(missing !== null)(`a backup of PostgreSQL${skipSuffix(missing)}`
     expect(await Promise.all([afterAllAgain(early.app, late.headrace), afterAllAgain(late.app, early.headrace)])).toEqual([5, 15])
   })
 
-  test('and of the data directory, made while the app is stopped, fit together', async () => {
+  test('is consistent with a copy of the data directory if both are taken while the app is stopped', async () => {
     const schema = 'create table if not exists counter (id text primary key not null, n bigint not null)'
     const sendAll = async (url: string, dataDir: string, count: number): Promise<void> => {
       const databases = { server: postgres('counters', { url, schema }), file: sqlite('book', { schema }) }

@@ -5,10 +5,10 @@ import { CacheFreshness } from './cache-freshness.ts'
 /** Returns a time one minute in the future, so that an ownership confirmation does not expire even on a slow machine. */
 const soon = () => ({ at: performance.now() + 60_000, date: Date.now() + 60_000 })
 
-describe('the cached answers of an owner', () => {
+describe('the cached query results of an owner', () => {
   afterEach(() => void vi.useRealTimers())
 
-  it('are not trusted when the machine has slept, though its monotonic clock stood still', async () => {
+  it('are checked against home after the machine has slept, although the monotonic clock did not advance', async () => {
     vi.useFakeTimers({ toFake: ['Date'] })
     const seen = { server: 'one', term: 'one', batch: 1 }
     let staleCalls = 0
@@ -27,7 +27,7 @@ describe('the cached answers of an owner', () => {
     expect(staleCalls).toBe(2)
   })
 
-  it('are not trusted by a sign of life that was given before the machine slept, and answered after it', () => {
+  it('are not trusted because of a heartbeat that was sent before the machine slept and answered afterwards', () => {
     vi.useFakeTimers({ toFake: ['Date'] })
     const seen = { server: 'one', term: 'one', batch: 1 }
     const freshness = new CacheFreshness({ invalidatedSince: async () => ({ seen, keys: null }) })
@@ -37,7 +37,7 @@ describe('the cached answers of an owner', () => {
     expect(freshness.isOwnershipCertain).toBe(false)
   })
 
-  it('are dropped once when another server has taken the place of the one that home was on, though home is as it was', async () => {
+  it('are cleared once after home has moved to another database server, even if its last batch is the same', async () => {
     const seen = { server: 'one', term: 'one', batch: 1 }
     let now = seen
     const freshness = new CacheFreshness({

@@ -6,7 +6,7 @@ import { countingApp, createDatabase, startApp } from './test-support/harness.ts
 const missing = serverMissing('postgres')
 
 test.skipIf(missing !== null)(
-  `a standby judges its own memory, and passes on what limit the owner is near${skipSuffix(missing)}`,
+  `a standby checks its own memory capacity, and reports the limits that the owner is close to${skipSuffix(missing)}`,
   async () => {
     const url = await createDatabase()
     const owner = await startApp(countingApp(url, { outcomesMax: 1_000 }))

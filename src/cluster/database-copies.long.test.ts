@@ -44,7 +44,7 @@ describe.skipIf(missing !== null)(`a copy of home${skipSuffix(missing)}`, () => 
     await restoring
   }
 
-  it('gets an owner of its own, which neither reaches nor lists a node of the original or of another copy', async () => {
+  it('gets its own owner, which does not contact or list as live any node of the original or of another copy', async () => {
     const production = await original('shop')
     await expect
       .poll(() => rows('shop', 'select about from headrace.headrace_node'))
@@ -63,7 +63,7 @@ describe.skipIf(missing !== null)(`a copy of home${skipSuffix(missing)}`, () => 
     expect(await nodes(production.app)).toMatchObject([{ name: 'web', owner: true, epoch: 1 }])
   })
 
-  it('that goes on receiving the signs of life of the original does not reach it', async () => {
+  it("does not contact the original's node, even if logical replication keeps copying that node's heartbeats", async () => {
     await original('source')
     await dump('source', 'follower', '--schema-only')
     await rows('source', 'create publication everything for all tables')
@@ -84,7 +84,7 @@ describe.skipIf(missing !== null)(`a copy of home${skipSuffix(missing)}`, () => 
     expect(await rows('follower', subscribed().text.replace(' headrace.', ' beside.'))).toEqual([])
   })
 
-  it('is not suspected where the subscriptions may not be read', async () => {
+  it('is not suspected, and the node starts normally, if the role may not read the subscription catalogs', async () => {
     for (const text of ['create role plain login', 'create database closed owner plain']) await rows('postgres', text)
     const url = Object.assign(new URL(at('closed')), { username: 'plain' }).href
     await migrateDatabase(url)

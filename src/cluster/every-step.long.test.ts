@@ -52,7 +52,7 @@ async function sceneOf(role: 'owns home' | 'stands by'): Promise<Scenario> {
 
 describe.skipIf(missing !== null)(`a node${skipSuffix(missing)}`, () => {
   const cases = (['owns home', 'stands by'] as const).flatMap((role) => (['close', 'cut'] as const).map((fault) => [role, fault] as const))
-  test.each(sampled(cases, 1))('that %s bears %s at every step', { timeout: 1_800_000 }, async (role, fault) => {
+  test.each(sampled(cases, 1))('that %s survives the fault %s at every step', { timeout: 1_800_000 }, async (role, fault) => {
     await injectAtEveryStep(fault, await sceneOf(role))
   })
 })

@@ -1,14 +1,14 @@
 import { describe, expect, it } from 'vitest'
 import { FailureDetector } from './failure-detector.ts'
 
-describe('the silence of a node', () => {
+describe('the heartbeat age of a node', () => {
   let now = 0
   const observeAt = (detector: FailureDetector, at: number, beat: number, fit = true): void => {
     now = at
     detector.observe({ nodes: [{ name: 'a', beat, about: { fit } }] as never })
   }
 
-  it('is the time since its last sign, and begins anew when home did not answer', () => {
+  it('is the time since its heartbeat last changed, and is reset after a failed poll of home', () => {
     const detector = new FailureDetector(() => now)
     expect(detector.silentMs('a')).toBe(Number.POSITIVE_INFINITY)
     observeAt(detector, 0, 1)
@@ -22,7 +22,7 @@ describe('the silence of a node', () => {
     expect(detector.silentMs('a')).toBe(100)
   })
 
-  it('is not the time in which nobody could hear one: this process stood still, or home did, as the other node may have', () => {
+  it('excludes most of a long gap between polls, during which this process or home was paused', () => {
     const detector = new FailureDetector(() => now)
     observeAt(detector, 0, 1)
     observeAt(detector, 200, 1)
@@ -31,7 +31,7 @@ describe('the silence of a node', () => {
     for (let at = 60_200; at <= 63_000; at += 200) observeAt(detector, at, 1)
     expect(detector.silentMs('a')).toBeGreaterThan(3_000)
   })
-  it('says nothing of whether it can serve home, which it tells', () => {
+  it('is separate from the time for which the node has reported that it cannot serve home', () => {
     const detector = new FailureDetector(() => now)
     for (const at of [0, 200, 400]) observeAt(detector, at, at, at === 0)
     now = 500

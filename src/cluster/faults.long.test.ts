@@ -49,7 +49,7 @@ interface HomeRow {
 const homeIn = async (client: Client): Promise<HomeRow> =>
   (await client.query<HomeRow>('select node, epoch::int, closed from headrace.headrace_home')).rows[0] as HomeRow
 
-it.skipIf(missing !== null)('a start with a queue waits while home has no connection free', async () => {
+it.skipIf(missing !== null)('an app with a queue waits at startup while home has no free connection', async () => {
   const url = await createDatabase()
   const client = await connectClient(url)
   const few = await as('few', url, client)
@@ -60,14 +60,14 @@ it.skipIf(missing !== null)('a start with a queue waits while home has no connec
   expect(await starting).toBe('nothing')
 })
 
-it('a start waits no longer for a database that is away when the app is to stop', { timeout: 10_000 }, async () => {
+it('stop() ends the startup wait for an unavailable database', { timeout: 10_000 }, async () => {
   const { app } = countingApp(`postgres://nobody@${refusingAddress}/none`, { databaseWaitMs: 60_000 })
   const start = codeOf(app.start())
   await app.stop()
   expect(await start).toBe('engine-unavailable')
 })
 
-it('nor for one that takes connections, and says nothing', { timeout: 8_000 }, async () => {
+it('stop() ends the startup wait for a database that accepts connections but never responds', { timeout: 8_000 }, async () => {
   const silent = createServer().listen(0, '127.0.0.1')
   onFinished(() => void silent.close())
   await once(silent, 'listening')
@@ -79,7 +79,7 @@ it('nor for one that takes connections, and says nothing', { timeout: 8_000 }, a
 })
 
 it.skipIf(missing !== null)(
-  `a start waits for no silent queue when the app is to stop${skipSuffix(missing)}`,
+  `stop() ends the startup wait for a queue that does not respond${skipSuffix(missing)}`,
   { timeout: 30_000 },
   async () => {
     const direct = new URL(await newDatabase('postgres'))
@@ -96,7 +96,7 @@ it.skipIf(missing !== null)(
   },
 )
 
-describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, { timeout: 30_000 }, () => {
+describe.skipIf(missing !== null)(`a node in a cluster${skipSuffix(missing)}`, { timeout: 30_000 }, () => {
   trackConcurrentTests()
 
   /**
@@ -119,7 +119,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     return { url, client, owner, proxy, aboutOf }
   }
 
-  it('leaves an owner that stands still, as soon as there is another one', async () => {
+  it('switches from an unresponsive owner as soon as there is a new owner', async () => {
     const { url, proxy } = await behindProxy()
     const { app, add } = await startApp(countingApp(url, { nodeName: 'b' }))
     await app.submit(add, { id: 'one' })
@@ -131,7 +131,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     await poll(() => app.submit(add, { id: 'one' }, { id: 'x' })).toMatchObject({ status: 'committed', result: { n: 2 } })
   })
 
-  it('connects again when the way to an owner that lives has forgotten its connection', async () => {
+  it('reconnects to a live owner if the network silently drops the packets of its connection', async () => {
     const { url, client, proxy } = await behindProxy()
     const { app, add } = await startApp(countingApp(url, { nodeName: 'b' }))
     await app.submit(add, { id: 'one' })
@@ -144,7 +144,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     expect((await heartbeatCount()) - before).toBeLessThan(18)
   })
 
-  it.concurrent('tells its callers, and is not ready, while it is cut off from an owner that lives', async () => {
+  it.concurrent('fails its calls and is not ready while it cannot reach a live owner', async () => {
     const { url, owner, proxy, aboutOf } = await behindProxy()
     const { app, add } = await startApp(countingApp(url, { nodeName: 'b' }))
     await app.submit(add, { id: 'one' })
@@ -161,7 +161,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     await poll(() => owner.app.link.outcome({ command: 'counter.add', tenant: 'default', id: 'y' })).toEqual({ state: 'unknown' })
   })
 
-  it.concurrent('waits on no connection to home that has fallen silent, once a new one is answered', { timeout: 45_000 }, async () => {
+  it.concurrent('abandons its unresponsive connections to home once a new connection gets a response', { timeout: 45_000 }, async () => {
     const url = new URL(await createDatabase())
     const address = await TcpProxy.to(Number(url.port))
     onFinished(() => address.close())
@@ -173,7 +173,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     expect(await app.query(count, { id: 'one' })).toBe(2)
   })
 
-  it.concurrent('is not ready while it is cut off from the owner, though nobody sends it anything', async () => {
+  it.concurrent('is not ready while it cannot reach the owner, even if it receives no commands', async () => {
     const { url, proxy } = await behindProxy()
     const { app, add } = await startApp(countingApp(url, { nodeName: 'b' }))
     await app.submit(add, { id: 'one' })
@@ -181,7 +181,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     await poll(async () => (await app.status()).reason).toContain("cannot reach the node 'a'")
   })
 
-  it.concurrent('denies no id whose command another one still sends', async () => {
+  it.concurrent('does not report an id as unknown while another node may still be sending its command', async () => {
     const { url, owner, proxy, aboutOf } = await behindProxy()
     const { app, add } = await startApp(countingApp(url, { nodeName: 'b' }))
     await app.submit(add, { id: 'one' })
@@ -200,42 +200,45 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     await poll(() => owner.app.link.outcome({ ...address, id: 'y' })).toEqual({ state: 'unknown' })
   })
 
-  it.concurrent.each(['a', 'b'])("says at '%s' when it is not known whether a dead letter was redriven", async (nodeName) => {
-    const url = await createDatabase()
-    const client = await connectClient(url)
-    const home = await TcpProxy.to(Number(new URL(url).port))
-    onFinished(() => home.close())
-    const proxiedUrl = new URL(url)
-    proxiedUrl.port = String(home.port)
-    const paying = (nodeName: string, at: string) => {
-      const pay = command('pay', {
-        input: z.object({}),
-        key: () => 'k',
-        databases: { counters: postgres('counters', { url: at }) },
-        retries: 0,
-        run: () => Promise.reject(new Error('not yet')),
-      })
-      return { app: defineApp({ name: 'paying', commands: [pay], nodeName }), pay }
-    }
-    const { app, pay } = await startApp(paying('a', proxiedUrl.href))
-    const next = await startApp(paying('b', url))
-    const { position } = await app.submit(pay, {})
-    await client.query('begin; lock table headrace.headrace_dead_letter in share row exclusive mode')
-    const redriven = codeOf((nodeName === 'a' ? app : next.app).deadLetters.redrive(position))
-    await poll(
-      async () =>
-        (await client.query(`select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`)).rowCount,
-    ).toBe(1)
-    // The owner's redrive commits, but the owner never receives the database's response.
-    home.hold('down')
-    await client.query('commit')
-    await poll(() => homeIn(client), { timeout: 10_000 }).toMatchObject({ node: 'b' })
-    home.heal()
-    home.drop()
-    expect(await redriven).toBe('not-ready')
-  })
+  it.concurrent.each(['a', 'b'])(
+    "fails a redrive sent to node '%s' with not-ready if the result of the redrive is unknown",
+    async (nodeName) => {
+      const url = await createDatabase()
+      const client = await connectClient(url)
+      const home = await TcpProxy.to(Number(new URL(url).port))
+      onFinished(() => home.close())
+      const proxiedUrl = new URL(url)
+      proxiedUrl.port = String(home.port)
+      const paying = (nodeName: string, at: string) => {
+        const pay = command('pay', {
+          input: z.object({}),
+          key: () => 'k',
+          databases: { counters: postgres('counters', { url: at }) },
+          retries: 0,
+          run: () => Promise.reject(new Error('not yet')),
+        })
+        return { app: defineApp({ name: 'paying', commands: [pay], nodeName }), pay }
+      }
+      const { app, pay } = await startApp(paying('a', proxiedUrl.href))
+      const next = await startApp(paying('b', url))
+      const { position } = await app.submit(pay, {})
+      await client.query('begin; lock table headrace.headrace_dead_letter in share row exclusive mode')
+      const redriven = codeOf((nodeName === 'a' ? app : next.app).deadLetters.redrive(position))
+      await poll(
+        async () =>
+          (await client.query(`select from pg_stat_activity where datname = current_database() and wait_event_type = 'Lock'`)).rowCount,
+      ).toBe(1)
+      // The owner's redrive commits, but the owner never receives the database's response.
+      home.hold('down')
+      await client.query('commit')
+      await poll(() => homeIn(client), { timeout: 10_000 }).toMatchObject({ node: 'b' })
+      home.heal()
+      home.drop()
+      expect(await redriven).toBe('not-ready')
+    },
+  )
 
-  it('tells its callers what became of commands that it left in home', async () => {
+  it('returns the outcome of a command that it persisted in home before it handed over ownership', async () => {
     resets.may = false
     onFinished(() => {
       resets.may = true
@@ -252,7 +255,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     expect(await result).toMatchObject({ status: 'committed' })
   })
 
-  it('refuses one that comes before it knows the key', async () => {
+  it('refuses a peer that connects before the node has read the TLS key from home', async () => {
     const url = await createDatabase()
     const client = await connectClient(url)
     const port = await freePort()
@@ -273,7 +276,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     expect(refused).toMatch(/ALERT_HANDSHAKE_FAILURE$/)
   })
 
-  it('asks for home once it can serve it, and not before', async () => {
+  it('requests ownership only once it is able to serve home', async () => {
     const url = await createDatabase()
     const client = await connectClient(url)
     const queue = new URL(await newDatabase('postgres'))
@@ -295,7 +298,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     expect(await homeIn(client)).toEqual({ node: 'b', epoch: 2, closed: false })
   })
 
-  it('lets who asks for an id that it does not know wait while home is away for a moment', async () => {
+  it('lets the lookup of an unknown id wait while home is briefly unavailable', async () => {
     const url = new URL(await createDatabase())
     const proxy = await TcpProxy.to(Number(url.port))
     onFinished(() => proxy.close())
@@ -310,7 +313,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     expect(await lookup).toBe('nothing')
   })
 
-  it('applies commands as the next owner while the queue of their events is away', async () => {
+  it('applies commands as the new owner while the queue for their events is unavailable', async () => {
     const url = await createDatabase()
     const client = await connectClient(url)
     const queue = new URL(await newDatabase('postgres'))
@@ -325,7 +328,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed' })
   })
 
-  it('keeps the order of commands that the owner does not know yet, and of others with their key', async () => {
+  it('preserves the order of commands that the owner does not know yet and later commands with the same key', async () => {
     const url = await createDatabase()
     const client = await connectClient(url)
     await startApp(countingApp(url, { nodeName: 'a', ...inFront() }))
@@ -351,7 +354,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     expect(rows.map(({ id }) => Number(id))).toEqual([-1, ...sent.keys()])
   })
 
-  it('refuses a command that only it knows when it cannot serve home for long, and what the owner knows goes on', async () => {
+  it('refuses a command that only it knows if it stays unable to serve home, and still forwards other commands', async () => {
     const url = await createDatabase()
     await startApp(countingApp(url, { nodeName: 'a', ...inFront() }))
     const closed = inFront()
@@ -365,7 +368,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     expect(performance.now() - since).toBeLessThan(3_000)
   })
 
-  it('keeps the order of what a newer owner has not answered when an older one follows it', async () => {
+  it('preserves the order of unanswered commands when an owner with an older app replaces a newer owner', async () => {
     const { url, client, proxy } = await behindProxy(inFront(), true)
     const old = await startApp(countingApp(url, { nodeName: 'b', ...inFront() }))
     const closed = inFront()
@@ -386,7 +389,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     expect(rows.map(({ id }) => Number(id))).toEqual([-1, -2, 0, 1, 2, 3])
   })
 
-  it('keeps the order of what comes while home is with an older owner for a moment', async () => {
+  it('preserves the order of commands that arrive while a node with an older app briefly owns home', async () => {
     const url = await createDatabase()
     const client = await connectClient(url)
     const owned = (node: string): Promise<void> =>
@@ -410,7 +413,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     expect(rows.map(({ id }) => Number(id))).toEqual([...sent.keys()])
   })
 
-  it('goes on with home while it drains, when no other one can serve it', async () => {
+  it('remains the owner while it drains if no other node can serve home', async () => {
     const url = await createDatabase()
     const client = await connectClient(url)
     const { app, add } = await startApp(countingApp(url, { nodeName: 'a', ...inFront() }))
@@ -427,7 +430,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     expect(await homeIn(client)).toEqual({ node, epoch, closed: false })
   })
 
-  it('takes home from one that owns it and cannot serve it, though that one lives', async () => {
+  it('takes over from an owner that is alive but cannot serve home', async () => {
     const url = await createDatabase()
     const client = await connectClient(url)
     await startApp(countingApp(await as('unfit', url, client), { nodeName: 'a' }))
@@ -439,7 +442,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     expect(await homeIn(client)).toMatchObject({ node: 'b' })
   })
 
-  it('gives signs of life while it opens home at its start, and stands by when another one takes it all the same', async () => {
+  it('writes heartbeats while it opens home at startup, and becomes a standby if another node takes over', async () => {
     const url = await createDatabase()
     const [client, slow] = [await connectClient(url), await connectClient(url)]
     await (await startApp(countingApp(url, { nodeName: 'a' }))).app.stop()
@@ -464,7 +467,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     expect(await made.app.submit(made.add, { id: 'one' })).toMatchObject({ status: 'committed', result: { n: 2 } })
   })
 
-  it('takes home no more once it stops, nor what others send', async () => {
+  it('neither takes over home nor accepts connections from other nodes once it is stopping', async () => {
     const url = await createDatabase()
     const client = await connectClient(url)
     const [begun, end] = [deferred<void>(), deferred<void>()]
@@ -510,7 +513,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     expect(await homeIn(client)).toMatchObject({ node: 'gone' })
   })
 
-  it('takes home only when it no longer says that it cannot serve it, since others would take it back', async () => {
+  it('takes over only after it has reported itself eligible, because other nodes would otherwise replace it', async () => {
     const url = await createDatabase()
     const client = await connectClient(url)
     const old = await startApp(countingApp(url, { nodeName: 'a', ...inFront() }))
@@ -530,7 +533,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     expect((await taken()).filter((about) => !about.includes('"fit":true'))).toEqual([])
   })
 
-  it('goes back to the others when it gets no connection to open home', async () => {
+  it('returns to standby if it cannot get a connection to open home', async () => {
     const url = await createDatabase()
     const client = await connectClient(url)
     await startApp(countingApp(url, { nodeName: 'a' }))
@@ -553,7 +556,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     expect(await homeIn(client)).toMatchObject({ node: 'a' })
   })
 
-  it('leaves home alone for a while when another one was faster, though it was its turn', async () => {
+  it('reports itself ineligible for a while if it was the successor but another node took over first', async () => {
     const url = await createDatabase()
     await (await startApp(countingApp(url))).app.stop()
     const [client, other] = [await connectClient(url), await connectClient(url)]
@@ -570,7 +573,7 @@ describe.skipIf(missing !== null)(`a node among others${skipSuffix(missing)}`, {
     await poll(about, { interval: 10 }).toContain('"fit":false')
   })
 
-  it('keeps home when it hears late how home was before', async () => {
+  it('remains the owner if a late heartbeat response shows the state from before its takeover', async () => {
     const url = await createDatabase()
     await (await startApp(countingApp(url))).app.stop()
     const [home, heartbeatClient] = [await connectClient(url), await connectClient(url)]

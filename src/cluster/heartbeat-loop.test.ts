@@ -4,7 +4,7 @@ import { deferred } from '../std/async/deferred.ts'
 import { HeartbeatLoop } from './heartbeat-loop.ts'
 import { PeerChallenge } from './peer-challenge.ts'
 
-it('a look that is asked for while one is under way follows it at once', async () => {
+it('a heartbeat that is triggered while another is in flight is sent immediately afterwards', async () => {
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())
   const clusterState: ClusterState = { ownership: null, batch: 0, server: '', secret: '', nodes: [] }

@@ -10,7 +10,7 @@ const missing = serverMissing('postgres')
 const longer = { timeout: 30_000 }
 
 it.skipIf(missing !== null)(
-  'a standby that takes over names the lost batches, and so does the owner that comes when their numbers were given again',
+  'the node that takes over reports the lost batches, and so does the old owner after their numbers are reused',
   { timeout: 120_000 },
   async () => {
     const primary = await startPostgres()

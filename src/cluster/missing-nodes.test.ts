@@ -26,14 +26,14 @@ function watcher() {
   }
 }
 
-test('a node that fell silent is missed after home has forgotten it, also over a restart of another, until it is back', () => {
+test('an unresponsive node stays missing until it returns, even if home deletes it or another node restarts', () => {
   const pass = watcher()
   pass(2, 'abc')
 
   expect([pass(60, 'ab', 'c'), pass(60, 'ab'), pass(5, 'a'), pass(5, 'ad'), pass(2, 'ac')]).toEqual(['c', 'c', 'c', 'c', ''])
 })
 
-test('a node is not missed when another has taken its place, however soon', () => {
+test('a node is not missing if a new node has replaced it, however soon', () => {
   for (const seconds of [0.5, 10]) {
     const pass = watcher()
     pass(2, 'abc')
@@ -43,7 +43,7 @@ test('a node is not missed when another has taken its place, however soon', () =
   }
 })
 
-test('of two dead nodes, one is still missed when the other is back or replaced', () => {
+test('if one of two dead nodes returns or is replaced, the other node is still missing', () => {
   for (const seconds of [0.5, 2, 10])
     for (const [comes, stays] of ['bc', 'cb', 'dc']) {
       const pass = watcher()
@@ -55,7 +55,7 @@ test('of two dead nodes, one is still missed when the other is back or replaced'
     }
 })
 
-test('a node that dies during the restart of another is still missed after it', () => {
+test('a node that dies while another node restarts is still missing after that restart', () => {
   for (const comes of 'bd') {
     const pass = watcher()
     pass(2, 'abc')
@@ -66,7 +66,7 @@ test('a node that dies during the restart of another is still missed after it', 
   }
 })
 
-test('a node that has left long ago needs no replacement', () => {
+test('a new node replaces a dead node, not a node that left cleanly long ago', () => {
   const pass = watcher()
   pass(2, 'abc')
   pass(200, 'ac')
@@ -75,14 +75,14 @@ test('a node that has left long ago needs no replacement', () => {
   expect(pass(5, 'ad', 'c')).toBe('')
 })
 
-test('a node is not missed that has left, even after a long stop, or that was never seen to live', () => {
+test('a node is not missing if it left cleanly, even after a slow shutdown, or was never seen alive', () => {
   const pass = watcher()
   pass(2, 'abc', 'x')
 
   expect([pass(5, 'ab', 'x'), pass(5, 'a', 'bx'), pass(1, 'a', 'x')]).toEqual(['', 'b', ''])
 })
 
-test('a node is missed for an hour at most', () => {
+test('a node is reported as missing for at most an hour', () => {
   const pass = watcher()
   pass(2, 'ab')
   pass(60, 'a', 'b')

@@ -13,8 +13,8 @@ import { serverMissing } from '../dev-servers/test-support/servers.ts'
 import { connectClient, countingApp, createDatabase, nodes, resets, startApp } from './test-support/harness.ts'
 
 const missing = serverMissing('postgres')
-describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () => {
-  it('take commands alike, and one of them applies all', async () => {
+describe.skipIf(missing !== null)(`nodes that share a home${skipSuffix(missing)}`, () => {
+  it('all accept commands, and a single owner applies them', async () => {
     const url = await createDatabase()
     const all = [await startApp(countingApp(url)), await startApp(countingApp(url)), await startApp(countingApp(url))]
     const results = await Promise.all(
@@ -27,7 +27,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     expect((await nodes(first!.app)).filter(({ owner }) => owner)).toHaveLength(1)
   })
 
-  it('hand home over when they stop, and no caller hears of it', async () => {
+  it('hand over ownership when they stop, without any caller getting an error', async () => {
     const url = await createDatabase()
     const all = [await startApp(countingApp(url)), await startApp(countingApp(url)), await startApp(countingApp(url))]
     let going = true
@@ -52,7 +52,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     expect(await last.query(all[2]!.count, { id: 'one' })).toBe(results.length)
   })
 
-  it('refuse at once what comes while they leave', async () => {
+  it('immediately refuse commands that arrive while they are stopping', async () => {
     const url = await createDatabase()
     await startApp(countingApp(url))
     const leaving = await startApp(countingApp(url, { stopTimeoutMs: 600_000 }))
@@ -61,7 +61,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     await stopped
   })
 
-  it('answer what waits at a node that takes home while it stops', async () => {
+  it('apply their pending commands if they become the owner while they are stopping', async () => {
     const url = await createDatabase()
     await (await startApp(countingApp(url))).app.stop()
     const client = await connectClient(url)
@@ -74,7 +74,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     await stopped
   })
 
-  it('deny an id only as long as they own home', async () => {
+  it('confirm that they still own home before they report an id as unknown', async () => {
     const url = await createDatabase()
     const client = await connectClient(url)
     const { app } = await startApp(countingApp(url, { nodeName: 'a' }))
@@ -84,7 +84,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     expect((await client.query('select node from headrace.headrace_home')).rows).toEqual([{ node: 'a' }])
   })
 
-  it('never answer a query with what a write made old, wherever both were sent', async () => {
+  it('never return a query result that a write has invalidated, whichever nodes received the two requests', async () => {
     const url = await createDatabase()
     const all = [await startApp(countingApp(url)), await startApp(countingApp(url)), await startApp(countingApp(url))]
     for (let n = 1; n <= 150; n++) {
@@ -102,7 +102,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     }
   })
 
-  it('answer nothing old once they own home, though nobody asked them since others wrote', async () => {
+  it("return no stale result after they take over, even if they had no query since another node's write", async () => {
     const url = await createDatabase()
     const [first, second] = [await startApp(countingApp(url)), await startApp(countingApp(url))]
     await first.app.submit(first.add, { id: 'one' })
@@ -115,7 +115,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     expect(await second.app.query(second.count, { id: 'one' })).toBe(2)
   })
 
-  it('answer nothing of what a failover has undone, though its batches get the same numbers again', async () => {
+  it('return no result that a database failover has undone, even if the batch numbers are reused', async () => {
     const url = await createDatabase()
     const all = [await startApp(countingApp(url)), await startApp(countingApp(url))]
     const [{ app, add }] = all as [(typeof all)[0], (typeof all)[0]]
@@ -142,7 +142,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     expect(await queryAll('one')).toEqual([1, 1])
   })
 
-  it('answer nothing of what a failover has undone, though nobody writes after it', async () => {
+  it('return no result that a database failover has undone, even if no write follows the failover', async () => {
     const url = await createDatabase()
     const all = [await startApp(countingApp(url)), await startApp(countingApp(url))]
     const [{ app, add }] = all as [(typeof all)[0], (typeof all)[0]]
@@ -159,7 +159,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     await Promise.all([notice, named])
   })
 
-  it('let the one own home that has commands which the others do not know', async () => {
+  it('hand ownership to the node that has commands which the other nodes do not know', async () => {
     const url = await createDatabase()
     const old = await startApp(countingApp(url))
     const client = await connectClient(url)
@@ -179,7 +179,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     await expect(old.app.submit(next.reset, {})).resolves.toMatchObject({ status: 'committed' })
   })
 
-  it('keep a command that only a newer one knows until there is one again', async () => {
+  it('keep a stored command that only a newer app knows until a node with that app runs again', async () => {
     const url = await createDatabase()
     const options = { retryBaseMs: 1, retryMaxMs: 20 }
     const old = await startApp(countingApp(url, options))
@@ -209,7 +209,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     await expect.poll(() => old.app.deadLetters.list()).toMatchObject([{ id: 'counter.reset/default/late', code: 'command-unknown' }])
   })
 
-  it('deny a command that the newer version of the app has no more once the old node has left', async () => {
+  it('report a command that the newer app has removed as unknown only after the old node has left', async () => {
     const url = await createDatabase()
     const old = await startApp(countingApp(url, { nodeName: 'a' }, true))
     const newer = await startApp(countingApp(url, { nodeName: 'b' }))
@@ -229,7 +229,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     await expect.poll(() => newer.app.link.outcome(address).catch((error: unknown) => error)).toMatchObject({ code: 'command-unknown' })
   })
 
-  it('count together how often commands come, and begin anew at most once with each owner', async () => {
+  it('share their rate limits, whose counts are reset at most once per new owner', async () => {
     const url = await createDatabase()
     const rates = { tenant: { commands: 5, seconds: 86_400 } }
     const all = [await startApp(countingApp(url, { rates })), await startApp(countingApp(url, { rates }))]
@@ -246,7 +246,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     expect(await taken(all.slice(1))).toBe(0)
   })
 
-  it('drain, and take requests again, as operators say', async () => {
+  it("drain and resume on an operator's request", async () => {
     const url = await createDatabase()
     const [a, b] = [await startApp(countingApp(url, { nodeName: 'a' })), await startApp(countingApp(url, { nodeName: 'b' }))]
     await expect
@@ -270,7 +270,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     await expect.poll(async () => (await a.app.status()).reason).toBe(null)
   })
 
-  it.each(['a queue in front', 'events'])('own home again after each was drained and resumed, with %s', async (kind) => {
+  it.each(['a queue in front', 'events'])('can become the owner again after each was drained and resumed, with %s', async (kind) => {
     const url = await createDatabase()
     const file = join(temporaryFolder(), 'queue.sqlite')
     const begun = async (nodeName: string): Promise<ReturnType<typeof countingApp>> => {
@@ -297,7 +297,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     }
   })
 
-  it('keep what they have cached when they hand home over', async () => {
+  it('keep their cached results when ownership is handed over', async () => {
     const url = await createDatabase()
     const [a, b] = [await startApp(countingApp(url, { nodeName: 'a' })), await startApp(countingApp(url, { nodeName: 'b' }))]
     for (let n = 0; n < 50; n++) await a.app.submit(a.add, { id: 'one' })
@@ -313,7 +313,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     for (const { app } of [a, b]) expect((await app.status()).cache).toMatchObject({ hits: 1, misses: 1 })
   })
 
-  it('are behind only with answers that they have cached', async () => {
+  it('report a lag only if they have cached query results', async () => {
     const url = await createDatabase()
     const [owner, queried] = [await startApp(countingApp(url, { nodeName: 'a' })), await startApp(countingApp(url, { nodeName: 'b' }))]
     await startApp(countingApp(url, { nodeName: 'c' }))
@@ -324,7 +324,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     await expect.poll(lags).toEqual({ a: 0, b: 1, c: 0 })
   })
 
-  it('say so when they cannot reach the owner', async () => {
+  it('report in their status that they cannot reach the owner', async () => {
     const url = await createDatabase()
     await startApp(countingApp(url, { nodeName: 'a' }))
     const client = await connectClient(url)
@@ -338,7 +338,7 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     await expect.poll(async () => (await app.status()).reason).toContain("cannot reach the node 'a'")
   })
 
-  it('are told the address of another machine, which leads to them', async () => {
+  it('accept a linkHost that belongs to a forwarding machine, but refuse 0.0.0.0', async () => {
     const url = await createDatabase()
     // No machine has this address, so the node cannot listen on it. The address stands for another machine that forwards
     // connections to the node.
@@ -346,13 +346,13 @@ describe.skipIf(missing !== null)(`nodes on one home${skipSuffix(missing)}`, () 
     expect(() => countingApp(url, { linkHost: '0.0.0.0' })).toThrow('cannot connect to 0.0.0.0')
   })
 
-  it('have each a name of its own', async () => {
+  it('must have distinct names', async () => {
     const url = await createDatabase()
     await startApp(countingApp(url, { nodeName: 'a' }))
     await expect(countingApp(url, { nodeName: 'a' }).app.start()).rejects.toMatchObject({ code: 'node-name-taken' })
   })
 
-  it('refuse the home of another app', async () => {
+  it('refuse to use the home of another app', async () => {
     const url = await createDatabase()
     await startApp(countingApp(url))
     const { add } = countingApp(url)

@@ -18,7 +18,7 @@ function meet(all: readonly PeerChallenge[], copied: readonly NodeRow[] = []): v
   for (const each of all) each.observe({ nodes, secret })
 }
 
-it('two nodes have one key once each has read what the other wrote', () => {
+it("two nodes derive the same key once each has read the other's challenge", () => {
   const [owner, standby] = [new PeerChallenge(), new PeerChallenge()]
   const nodes = [rowOf('a', owner.nodeInfoFields), rowOf('b', standby.nodeInfoFields)]
   expect(standby.observe({ nodes, secret })).toBe(true)
@@ -29,7 +29,7 @@ it('two nodes have one key once each has read what the other wrote', () => {
   expect(owner.keyFor(pass?.identity ?? '')).toEqual(pass?.psk)
 })
 
-it('a key opens no node of another database that listens where the owner did', () => {
+it("a key is not valid for a node of a copied database that listens at the owner's old address", () => {
   const [owner, standby, ownerOfCopy, standbyOfCopy] = [new PeerChallenge(), new PeerChallenge(), new PeerChallenge(), new PeerChallenge()]
   meet([owner, standby])
   meet([ownerOfCopy, standbyOfCopy], [rowOf('a', owner.nodeInfoFields), rowOf('b', standby.nodeInfoFields)])
@@ -48,15 +48,18 @@ it.each([
   { beats: [7, 7, 7], isSubscriber: false, isProven: false },
   { beats: [7, 5_000, 5_000], isSubscriber: false, isProven: false },
   { beats: [7, 8, 9], isSubscriber: true, isProven: false },
-])('a node of 0.2.0 with the signs $beats, in a subscriber: $isSubscriber, is proven: $isProven', ({ beats, isSubscriber, isProven }) => {
-  const proofs = new PeerChallenge()
-  for (const beat of beats) proofs.observe({ nodes: [rowOf('old', {}, beat)], secret, isSubscriber })
-  const psk = Buffer.from(secret, 'base64url')
-  expect(proofs.credentialsFor(rowOf('old', {}))).toEqual(isProven ? { identity: 'headrace', psk } : null)
-  expect(proofs.keyFor('headrace')).toEqual(isProven ? psk : null)
-})
+])(
+  'a 0.2.0 node with the heartbeats $beats (subscriber database: $isSubscriber) is proven: $isProven',
+  ({ beats, isSubscriber, isProven }) => {
+    const proofs = new PeerChallenge()
+    for (const beat of beats) proofs.observe({ nodes: [rowOf('old', {}, beat)], secret, isSubscriber })
+    const psk = Buffer.from(secret, 'base64url')
+    expect(proofs.credentialsFor(rowOf('old', {}))).toEqual(isProven ? { identity: 'headrace', psk } : null)
+    expect(proofs.keyFor('headrace')).toEqual(isProven ? psk : null)
+  },
+)
 
-it('a node of 0.2.0 is proven by the signs that it gives after a subscription has ended', () => {
+it('a 0.2.0 node is proven by the heartbeats that it writes after a replication subscription has ended', () => {
   const proofs = new PeerChallenge()
   const provenAt = [7, 8, 9, 10, 11].filter((beat) => {
     proofs.observe({ nodes: [rowOf('old', {}, beat)], secret, isSubscriber: beat <= 9 })

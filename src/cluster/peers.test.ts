@@ -32,7 +32,7 @@ function trustedCertificate(): { readonly key: Buffer; readonly cert: Buffer } {
 const closed = (socket: Socket): Promise<void> => new Promise((resolve) => socket.on('error', () => {}).once('close', () => resolve()))
 
 it.each(['1', '0'])(
-  'a node speaks to nobody without the key, whatever certificate is shown instead (NODE_TLS_REJECT_UNAUTHORIZED=%s)',
+  'a node exchanges no data with a server that has a certificate but not the key (NODE_TLS_REJECT_UNAUTHORIZED=%s)',
   async (rejects) => {
     // Capture the warning about this variable, but do not assert it. Node.js emits the warning only once per process, possibly in
     // an earlier test.
@@ -55,7 +55,7 @@ it.each(['1', '0'])(
   },
 )
 
-describe('a node that listens for others', () => {
+describe('a node that listens for peers', () => {
   async function listening() {
     const isOpen = vi.fn(() => false)
     const link = { describe: async () => ({}) } as Link
@@ -64,7 +64,7 @@ describe('a node that listens for others', () => {
     return { port: peers.port, isOpen }
   }
 
-  it('takes whoever has the key, and nobody with another key or a certificate', async () => {
+  it('accepts a peer with the right key, and refuses peers with another key or a certificate', async () => {
     const { port, isOpen } = await listening()
     await closed(connectToPeer({ host, port }, { ...pass, psk: Buffer.alloc(32, 2) }))
     await closed(connectToPeer({ host, port }, { ...pass, psk: Buffer.alloc(0) }))
@@ -77,7 +77,7 @@ describe('a node that listens for others', () => {
     expect(isOpen).toHaveBeenCalledOnce()
   })
 
-  it('ends the connection of a stranger who says nothing', { timeout: 30_000 }, async () => {
+  it('closes a connection that sends nothing before the handshake timeout', { timeout: 30_000 }, async () => {
     const { port, isOpen } = await listening()
     // Node.js times the TLS handshake with the socket's own timer, which fake timers do not affect. Shorten that timer instead.
     const { setTimeout } = Socket.prototype

@@ -22,7 +22,7 @@ const holder: CommandHolder = {
   keyOf: () => null,
 }
 
-it('a command that an owner may have applied is not refused as if nobody had', async () => {
+it('a command that an owner may have applied fails with outcome-unknown instead of a plain refusal', async () => {
   const received: string[] = []
   const refusing = (code: 'owner-changed' | 'stopping' | 'command-unknown'): Pick<Link, 'take'> => ({
     take: (_message, caller) => {
@@ -50,7 +50,7 @@ it('a command that an owner may have applied is not refused as if nobody had', a
   await expect.poll(() => received.slice(4)).toEqual(['outcome-unknown'])
 })
 
-it('a node without an owner keeps no more text than its bound, however few the commands are', () => {
+it('a node without an owner limits the total input size of its pending commands, even if they are few', () => {
   const caller = { settled: () => {}, kept: () => {}, refused: () => {} }
   const large = { ...message, input: 'x'.repeat(waitingUnitsMax / 1024) }
   const held = new PendingCommands()
@@ -59,7 +59,7 @@ it('a node without an owner keeps no more text than its bound, however few the c
   expect(held.isFull).toBe(false)
 })
 
-it('a command under which owner after owner fails is given back to its caller, once that one has waited long enough', () => {
+it("a command is refused if several owners in a row have failed with it and its caller's wait has expired", () => {
   const refused = vi.fn()
   const command = (): PendingCommand =>
     new PendingCommand({ ...holder, hold: () => true }, 1, message, { settled: () => {}, kept: () => {}, refused })

@@ -14,7 +14,7 @@ import { createDatabase, startApp } from './test-support/harness.ts'
 import { openApp, type RunningApp } from './open.ts'
 
 const missing = serverMissing('postgres')
-describe.skipIf(missing !== null)(`a node that holds commands${skipSuffix(missing)}`, () => {
+describe.skipIf(missing !== null)(`a node that holds back commands${skipSuffix(missing)}`, () => {
   /**
    * Starts an owner that does not know the command 'early', and a second node that waits for an owner that knows it.
    * For each validated input, `checks` records the input's `n` and the message numbers that the validation tracker was
@@ -64,7 +64,7 @@ describe.skipIf(missing !== null)(`a node that holds commands${skipSuffix(missin
     return { owner: owner.app, node, checks, send }
   }
 
-  it('names each one whose input it checks to whoever watches', async () => {
+  it('reports each command whose input it validates to the validation tracker', async () => {
     const { checks, send } = await holding()
     send('early', 1)
     send('known', 2)
@@ -74,7 +74,7 @@ describe.skipIf(missing !== null)(`a node that holds commands${skipSuffix(missin
     ])
   })
 
-  it('denies none of them, and no other one does', async () => {
+  it('reports those commands as pending instead of unknown, and so does the owner', async () => {
     const { owner, node, send } = await holding()
     const states = (address: CommandAddress) => Promise.all([owner.link, node].map(async (link) => (await link.outcome(address)).state))
     await expect.poll(() => states({ command: 'known', tenant: 'default', id: '0' })).toEqual(['unknown', 'unknown'])

@@ -50,8 +50,8 @@ const outages = sampled(
   1,
 )
 
-describe.skipIf(missing !== null)('owner and standby', () => {
-  it.each(outages)('are not ready while home is %s, and tell their status all the same', async (_, fault) => {
+describe.skipIf(missing !== null)('an owner and a standby', () => {
+  it.each(outages)('are not ready while home is %s, but still report their status', async (_, fault) => {
     const { proxy, url } = await behindProxy(await createDatabase())
     const [a, b] = await two(url)
     // Store a waiting command, so that the counts in a status have to be read from the database server.
@@ -70,7 +70,7 @@ describe.skipIf(missing !== null)('owner and standby', () => {
     await b.app.submit(b.add, { id: 'one' })
   })
 
-  it('are not ready while home refuses the writes of the owner', async () => {
+  it("are not ready while home refuses the owner's writes", async () => {
     const url = await createDatabase()
     const client = await connectClient(url)
     const grant = 'grant all on all tables in schema public, headrace to refused'
@@ -84,7 +84,7 @@ describe.skipIf(missing !== null)('owner and standby', () => {
     await expectReason(/^ready$/, a, b)
   })
 
-  it('stay ready through a hand-over under load, and count no caller twice or never', async () => {
+  it('stay ready during a handover under load, and count each in-flight command exactly once', async () => {
     const [a, b] = await two(await createDatabase())
     const seen = new Set<string>()
     let least = 0
@@ -135,7 +135,7 @@ async function filling(url: string, nodeName: string, withFileDatabase: boolean)
 }
 
 it.skipIf(noDisk !== null)(
-  `no node is ready while the disk of PostgreSQL is full, though small writes fit${skipSuffix(noDisk)}`,
+  `no node is ready while PostgreSQL's disk is full, even though small writes still succeed${skipSuffix(noDisk)}`,
   async () => {
     vi.stubEnv('TMPDIR', smallDisk(400 * 1024 ** 2, onTestFinished))
     const server = await startPostgres({ args: ['-c', 'max_wal_size=64MB', '-c', 'min_wal_size=32MB'] }).finally(() => vi.unstubAllEnvs())
@@ -162,8 +162,8 @@ const diskFullTrigger = `create function no_room() returns trigger language plpg
 
 const problemsOf = async ({ app }: { readonly app: App }) => (await app.link.operations.vitals?.())?.troubles
 
-describe.skipIf(missing !== null)('a node with a database beside home', () => {
-  it('does not write to it while idle, and stays ready without it for the commands that do not use it', async () => {
+describe.skipIf(missing !== null)('a node with a database in addition to home', () => {
+  it('does not write to that database while idle, and stays ready for other commands while it is unavailable', async () => {
     const direct = await newDatabase('postgres')
     const { proxy, url } = await behindProxy(await urlWithServerErrors(direct))
     const far = postgres('far', { url, schema: 'create table if not exists item (id text primary key)' })
@@ -203,7 +203,7 @@ describe.skipIf(missing !== null)('a node with a database beside home', () => {
 })
 
 describe('a single node is not ready', () => {
-  it.skipIf(missing !== null)('while the queue in front answers, but takes no command', async () => {
+  it.skipIf(missing !== null)('while its command queue responds but cannot store commands', async () => {
     const url = await newDatabase('postgres')
     const queued = createNotesApp({ queuePartitions: 1, queueTimeoutMs: 1_000 })
     onTestFinished(() => queued.app.stop())
@@ -220,7 +220,7 @@ describe('a single node is not ready', () => {
     await expectReason(/^ready$/, queued)
   })
 
-  it.skipIf(missing !== null).each(outages)('while a database beside home, or the queue in front, is %s', async (_, fault) => {
+  it.skipIf(missing !== null).each(outages)('while a database other than home, or its command queue, is %s', async (_, fault) => {
     const { proxy, url } = await behindProxy(await newDatabase('postgres'))
     const mixedApp = await filling(url, 'a', true)
     const queued = createNotesApp({ queuePartitions: 1 })
@@ -235,7 +235,7 @@ describe('a single node is not ready', () => {
     await expectReason(/^ready$/, mixedApp, queued)
   })
 
-  it('while another program keeps its home locked', async () => {
+  it('while another program holds a lock on its home', async () => {
     const n = await startApp(createNotesApp({ batchRetriesMax: 0 }))
     const other = new DatabaseSync(join(n.dataDir, 'book.sqlite'))
     onTestFinished(() => other.close())

@@ -33,7 +33,7 @@ function node() {
   return { home, readiness, says: reasonsWithin }
 }
 
-test('a home that is silent for two seconds does not show, and one that is silent for three does', async () => {
+test('a node stays ready if home does not respond for two seconds, but not after three seconds', async () => {
   const { home, says: reasonsWithin } = node()
   for (let phase = 0; phase < 5; phase++) {
     home.answers = true
@@ -44,7 +44,7 @@ test('a home that is silent for two seconds does not show, and one that is silen
   expect((await reasonsWithin(1_000)).at(-1)).toBe('Home does not respond.')
 })
 
-test('one owner that fails does not show', async () => {
+test('a node stays ready after an isolated owner failure', async () => {
   const { readiness, says: reasonsWithin } = node()
   for (let time = 0; time < 5; time++) {
     readiness.recordOwnerFailure(new Error('Lost.'))
@@ -52,14 +52,17 @@ test('one owner that fails does not show', async () => {
   }
 })
 
-test.each([{ lacks: null }, { batch: 2 }, { owner: 'b' }])('what an owner lacks shows without any command, until %o', async (change) => {
-  const { home, readiness, says: reasonsWithin } = node()
-  await reasonsWithin(200)
-  home.lacks = 'No grant.'
-  readiness.recordOwnerFailure(new Error('Denied.'))
-  await reasonsWithin(4_000)
-  expect(await reasonsWithin(10_000)).toEqual(['The owner keeps failing: No grant.'])
-  Object.assign(home, change)
-  expect((await reasonsWithin(1_200)).at(-1)).toBeNull()
-  expect(readiness.localProblem).toBeUndefined()
-})
+test.each([{ lacks: null }, { batch: 2 }, { owner: 'b' }])(
+  'a missing prerequisite of the owner is reported without any command, until home changes to %o',
+  async (change) => {
+    const { home, readiness, says: reasonsWithin } = node()
+    await reasonsWithin(200)
+    home.lacks = 'No grant.'
+    readiness.recordOwnerFailure(new Error('Denied.'))
+    await reasonsWithin(4_000)
+    expect(await reasonsWithin(10_000)).toEqual(['The owner keeps failing: No grant.'])
+    Object.assign(home, change)
+    expect((await reasonsWithin(1_200)).at(-1)).toBeNull()
+    expect(readiness.localProblem).toBeUndefined()
+  },
+)

@@ -38,8 +38,8 @@ function send({ link }: App, name: string, id: string): Promise<string> {
 const runQuery = ({ link }: App, name: string): Promise<string> => link.ask({ ...sender, query: name })
 
 const missing = serverMissing('postgres')
-describe.skipIf(missing !== null)(`an old node${skipSuffix(missing)}`, () => {
-  it('holds a new command until the newer node owns home, as the owner and as a standby', async () => {
+describe.skipIf(missing !== null)(`a node with an older app${skipSuffix(missing)}`, () => {
+  it('holds back a new command until the newer node owns home, both as the owner and as a standby', async () => {
     const url = await createDatabase()
     const old = [await node(url, 'a'), await node(url, 'b')]
     const client = await connectClient(url)
@@ -55,7 +55,7 @@ describe.skipIf(missing !== null)(`an old node${skipSuffix(missing)}`, () => {
     expect(await Promise.all(results)).toEqual(['c', 'c'])
   })
 
-  it('denies no name of a node that it has not heard of yet', async () => {
+  it('does not report a name as unknown if a node that has only just joined has that name', async () => {
     const url = await createDatabase()
     const old = await node(url, 'a')
     const client = await connectClient(url)
@@ -66,7 +66,7 @@ describe.skipIf(missing !== null)(`an old node${skipSuffix(missing)}`, () => {
     expect(await Promise.all([send(old, 'new', '1'), codeOf(runQuery(old, 'fresh'))])).toEqual(['not-ready', 'not-ready'])
   })
 
-  it('denies no command of a newer node that drains, and neither does that node', async () => {
+  it('does not report a command of a newer, draining node as unknown, and neither does that node', async () => {
     const url = await createDatabase()
     const [old, newer] = [await node(url, 'a'), await node(url, 'b', { commands: ['new'] })]
     expect(await send(newer, 'new', '1')).toBe('b')
@@ -84,7 +84,7 @@ describe.skipIf(missing !== null)(`an old node${skipSuffix(missing)}`, () => {
     await expect.poll(() => send(old, 'new', '3'), { timeout: 15_000 }).toBe('b')
   })
 
-  it('passes a bulk request and a query on to a newer owner, and denies what no node has', async () => {
+  it('forwards a bulk request and a query to a newer owner, and refuses names that no node has', async () => {
     const url = await createDatabase()
     const old = await node(url, 'a')
     const server = await serve(old, { port: 0, logLevel: 'silent' })
@@ -98,7 +98,7 @@ describe.skipIf(missing !== null)(`an old node${skipSuffix(missing)}`, () => {
     expect([await send(old, 'none', '1'), await codeOf(runQuery(old, 'none'))]).toEqual(['command-unknown', 'query-unknown'])
   })
 
-  it('denies a name after one look at home', async () => {
+  it('reports a name as unknown after a single poll of home', async () => {
     const url = await createDatabase()
     const old = await node(url, 'a')
     const client = await connectClient(url)
@@ -113,7 +113,7 @@ describe.skipIf(missing !== null)(`an old node${skipSuffix(missing)}`, () => {
     expect(refreshCounts).toContain(1)
   })
 
-  it('shares its looks at home among all unknown names, and lets no more than a thousand wait', async () => {
+  it('shares its polls of home among all unknown names, and lets at most 1,000 requests wait for a poll', async () => {
     const url = await createDatabase()
     const old = await node(url, 'a')
     const client = await connectClient(url)

@@ -12,28 +12,31 @@ import { openApp } from './open.ts'
 
 const missing = serverMissing('postgres')
 
-it.skipIf(missing !== null)(`a node whose queue is silent leaves home to others from its start${skipSuffix(missing)}`, async () => {
-  const url = await createDatabase()
-  const client = await connectClient(url)
-  const direct = await newDatabase('postgres')
-  const proxy = await TcpProxy.to(Number(new URL(direct).port))
-  onTestFinished(() => proxy.close())
-  proxy.hold()
-  const silent = new URL(direct)
-  silent.port = String(proxy.port)
-  const inFront = (queue: string, timeoutMs: number) => ({ queue: postgresQueue({ url: queue, timeoutMs }), queuePartitions: 1 })
-  const { app } = countingApp(url, { nodeName: 'a', ...inFront(silent.href, 2_000) })
-  onTestFinished(() => app.stop())
-  const start = codeOf(app.start())
-  await expect.poll(async () => (await client.query('select name from headrace.headrace_node')).rows).toEqual([{ name: 'a' }])
-  const b = await startApp(countingApp(url, { nodeName: 'b', ...inFront(direct, 30_000) }))
-  expect((await b.app.submit(b.add, { id: 'one' })).status).toBe('committed')
-  expect((await client.query('select node, epoch::int from headrace.headrace_home')).rows).toEqual([{ node: 'b', epoch: 1 }])
-  expect(await start).not.toBe('nothing')
-})
+it.skipIf(missing !== null)(
+  `a starting node whose queue does not respond lets another node become the owner${skipSuffix(missing)}`,
+  async () => {
+    const url = await createDatabase()
+    const client = await connectClient(url)
+    const direct = await newDatabase('postgres')
+    const proxy = await TcpProxy.to(Number(new URL(direct).port))
+    onTestFinished(() => proxy.close())
+    proxy.hold()
+    const silent = new URL(direct)
+    silent.port = String(proxy.port)
+    const inFront = (queue: string, timeoutMs: number) => ({ queue: postgresQueue({ url: queue, timeoutMs }), queuePartitions: 1 })
+    const { app } = countingApp(url, { nodeName: 'a', ...inFront(silent.href, 2_000) })
+    onTestFinished(() => app.stop())
+    const start = codeOf(app.start())
+    await expect.poll(async () => (await client.query('select name from headrace.headrace_node')).rows).toEqual([{ name: 'a' }])
+    const b = await startApp(countingApp(url, { nodeName: 'b', ...inFront(direct, 30_000) }))
+    expect((await b.app.submit(b.add, { id: 'one' })).status).toBe('committed')
+    expect((await client.query('select node, epoch::int from headrace.headrace_home')).rows).toEqual([{ node: 'b', epoch: 1 }])
+    expect(await start).not.toBe('nothing')
+  },
+)
 
 it.skipIf(missing !== null)(
-  `a node stops in time while it counts what waits in home${skipSuffix(missing)}`,
+  `a node stops in time while a slow query counts the pending work in home${skipSuffix(missing)}`,
   { timeout: 60_000 },
   async () => {
     const url = await createDatabase()
@@ -49,32 +52,38 @@ it.skipIf(missing !== null)(
   },
 )
 
-it.skipIf(missing !== null)(`a start whose readers cannot be opened leaves no session${skipSuffix(missing)}`, async () => {
-  const url = await createDatabase()
-  const client = await connectClient(url)
-  const refuse = (): Promise<never> => Promise.reject(new Error('no readers'))
-  const { definition } = countingApp(url).app
-  const parts = {
-    dataDir: '/nowhere',
-    leaveQueue: false,
-    previousOwner: null,
-    watch: null,
-    services: {},
-    nodeIdentity: newNodeIdentity(),
-    version: '0',
-  }
-  await expect(openApp({ ...parts, definition, identify: refuse, openLoader: refuse })).rejects.toThrow('no readers')
-  const others = `select 1 from pg_stat_activity where datname = current_database() and backend_type = 'client backend' and pid <> pg_backend_pid()`
-  await expect.poll(async () => (await client.query(others)).rows).toEqual([])
-})
+it.skipIf(missing !== null)(
+  `a node that cannot open its query loader at startup leaves no database session open${skipSuffix(missing)}`,
+  async () => {
+    const url = await createDatabase()
+    const client = await connectClient(url)
+    const refuse = (): Promise<never> => Promise.reject(new Error('no readers'))
+    const { definition } = countingApp(url).app
+    const parts = {
+      dataDir: '/nowhere',
+      leaveQueue: false,
+      previousOwner: null,
+      watch: null,
+      services: {},
+      nodeIdentity: newNodeIdentity(),
+      version: '0',
+    }
+    await expect(openApp({ ...parts, definition, identify: refuse, openLoader: refuse })).rejects.toThrow('no readers')
+    const others = `select 1 from pg_stat_activity where datname = current_database() and backend_type = 'client backend' and pid <> pg_backend_pid()`
+    await expect.poll(async () => (await client.query(others)).rows).toEqual([])
+  },
+)
 
-it.skipIf(missing !== null)(`an owner drains though its own request for home came late${skipSuffix(missing)}`, async () => {
-  const url = await createDatabase()
-  const a = await startApp(countingApp(url, { nodeName: 'a' }))
-  await startApp(countingApp(url, { nodeName: 'b' }))
-  const client = await connectClient(url)
-  await client.query(`update headrace.headrace_home set successor = 'a'`)
-  await expect.poll(() => nodes(a.app)).toHaveLength(2)
-  await a.app.link.operations.drain('a', true)
-  await expect.poll(async () => (await client.query('select node from headrace.headrace_home')).rows).toEqual([{ node: 'b' }])
-})
+it.skipIf(missing !== null)(
+  `an owner can drain even if its own request for ownership reached home late${skipSuffix(missing)}`,
+  async () => {
+    const url = await createDatabase()
+    const a = await startApp(countingApp(url, { nodeName: 'a' }))
+    await startApp(countingApp(url, { nodeName: 'b' }))
+    const client = await connectClient(url)
+    await client.query(`update headrace.headrace_home set successor = 'a'`)
+    await expect.poll(() => nodes(a.app)).toHaveLength(2)
+    await a.app.link.operations.drain('a', true)
+    await expect.poll(async () => (await client.query('select node from headrace.headrace_home')).rows).toEqual([{ node: 'b' }])
+  },
+)

@@ -16,8 +16,8 @@ class Client {
 }
 const methods = { sends: new Set(['query', 'prepare', 'execute']), releases: new Set(['release', 'close']) }
 
-describe('a client that is lent', () => {
-  it('sends while its function runs, and refuses as a driver does afterwards', async () => {
+describe('a scoped client', () => {
+  it('sends queries while its callback runs, and afterwards fails them the way the driver reports errors', async () => {
     const client = new Client()
     const [escapedClient, statement] = await withScopedClient(client, methods, async (lent) => {
       await lent.query('first')
@@ -37,14 +37,14 @@ describe('a client that is lent', () => {
     expect(client.sent).toEqual(['first', 'second'])
   })
 
-  it('refuses as soon as its transaction is over', async () => {
+  it('refuses queries as soon as its transaction has ended', async () => {
     const client = new Client()
     const run = (lent: Client): Promise<unknown> => lent.query('commit').then(() => lent.query('late'))
     await expect(withScopedClient(client, methods, run, () => client.sent.includes('commit'))).rejects.toEqual(closed)
     expect(client.sent).toEqual(['commit'])
   })
 
-  it('is given back by its lender alone', async () => {
+  it('ignores release() and close(), because only the code that lent the client may release it', async () => {
     const client = new Client()
     const escapedClient = await withScopedClient(client, methods, async (lent) => {
       const prepared = await lent.prepare('insert')
@@ -58,7 +58,7 @@ describe('a client that is lent', () => {
     expect(client.sent).toEqual(['close', 'select'])
   })
 
-  it('is not closed by code that goes on: somebody else has it', async () => {
+  it('cannot be closed after its callback has finished, because other code may be using the connection', async () => {
     const closing: string[] = []
     const client = { end: () => closing.push('end'), destroy: () => closing.push('destroy') }
     const [ours, theirs] = [
@@ -70,7 +70,7 @@ describe('a client that is lent', () => {
     expect(closing).toEqual([])
   })
 
-  it('tells once of refusals that nobody hears, and the process goes on', async () => {
+  it('emits one warning for refused calls that are not awaited, and does not crash the process', async () => {
     const warnings = captureWarnings(/its transaction has ended/)
     const late = (): Promise<Client> => withScopedClient(new Client(), methods, async (lent) => lent)
     const [handled, unhandled] = [await late(), await late()]

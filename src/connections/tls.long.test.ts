@@ -215,7 +215,7 @@ async function refusal(call: Promise<unknown>, code = 'engine-unavailable'): Pro
   return error.message
 }
 
-describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`TLS settings in a URL${missing === null ? '' : ` (${missing})`}`, () => {
   beforeAll(async () => {
     folder = mkdtempSync(join(tmpdir(), 'headrace-tls-'))
     certify('authority')
@@ -234,8 +234,8 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
     rmSync(folder, { recursive: true, force: true })
   })
 
-  describe.each(Object.entries(places))('of %s', (_, [server, isEncrypted]) => {
-    it('encrypts, however the url asks for it', async () => {
+  describe.each(Object.entries(places))('for %s', (_, [server, isEncrypted]) => {
+    it('encrypts the connection with every supported way to request TLS in the URL', async () => {
       const authority = file('authority.crt')
       for (const query of [
         `sslmode=require&${trusted()}`,
@@ -247,18 +247,18 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
         expect(await isEncrypted(`${urls[server]}?${query}`), query).toBe(true)
     })
 
-    it('refuses a certificate that no trusted authority has signed, and says what to do', async () => {
+    it('refuses a certificate that no trusted authority has signed, and names the remedy', async () => {
       for (const query of ['sslmode=require', 'ssl=true', 'sslrootcert=system', `sslrootcert=${file('stranger.crt')}`])
         expect(await refusal(isEncrypted(`${urls[server]}?${query}`))).toMatch(/not trusted.*sslrootcert=FILE/)
     })
 
-    it.each(['expired', 'early'] as const)('calls a certificate that is %s so', async (name) => {
+    it.each(['expired', 'early'] as const)('reports the cause and the remedy for a certificate that is %s', async (name) => {
       const url = `${urls[server]}?sslmode=require&sslrootcert=${redate('authority', name)}`
       const [message, remedy] = times[name].slice(2)
       expect(await refusal(isEncrypted(url))).toMatch(new RegExp(`${message}: .*${remedy}`))
     })
 
-    it('refuses a certificate for another address, unless the url says verify-ca', async () => {
+    it('refuses a certificate for another address, unless the URL has sslmode=verify-ca', async () => {
       const { url } = await elsewhere(urls[server])
       expect(await refusal(isEncrypted(`${url}?sslmode=require&${trusted()}`))).toMatch(/another host.*127\.0\.0\.2.*verify-ca/)
       expect(await isEncrypted(`${url}?sslmode=verify-ca&${trusted()}`)).toBe(true)
@@ -268,7 +268,7 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
   it.each([
     ['expired', 'certificate has expired'],
     ['early', 'certificate is not yet valid'],
-  ] as const)('calls the certificate of a node or a service that is %s so', async (name, message) => {
+  ] as const)('reports the cause if the certificate of a node or an HTTP service is %s', async (name, message) => {
     const server = createHttpsServer({ cert: readFileSync(redate('stranger', name)), key: readFileSync(file('stranger.key')) })
     onTestFinished(() => void server.close())
     await once(server.listen(0, '127.0.0.1'), 'listening')
@@ -284,14 +284,14 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
     )
   })
 
-  it('is not used where the url does not ask for it', async () => {
+  it('does not use TLS if the URL does not request it', async () => {
     for (const query of ['', '?sslmode=disable', '?useSSL=false&connection_limit=5']) {
       expect(await onMysql(urls.mysql + query)).toBe(false)
       expect(await onPostgres(urls.postgres + query)).toBe(false)
     }
   })
 
-  it('is asked for by rediss: and amqps:, in upper case too', async () => {
+  it('uses TLS for the schemes rediss: and amqps:, also in upper case', async () => {
     const [redis, rabbitmq] = [urls.redis.replace('redis:', 'REDISS:'), urls.rabbitmq.replace('amqp:', 'AMQPS:')]
     expect(await refusal(places.Redis[1](redis))).toContain('not trusted')
     expect(await refusal(places.RabbitMQ[1](rabbitmq))).toContain('not trusted')
@@ -299,7 +299,7 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
     expect(await using(own, (queue) => succeeds(queue.declare(topic)))).toBe(true)
   })
 
-  it('is asked for by PGSSLMODE where the url says nothing', async () => {
+  it('follows PGSSLMODE if the URL has no TLS setting', async () => {
     onTestFinished(() => void vi.unstubAllEnvs())
     vi.stubEnv('PGSSLMODE', 'REQUIRE')
     expect(await refusal(onPostgres(urls.postgres))).toContain('not trusted')
@@ -316,11 +316,11 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
     expect(await mechanism).toBe('SCRAM-SHA-256-PLUS')
   })
 
-  it('trusts only the authorities of a profile of mysql2', async () => {
+  it('trusts only the authorities of a mysql2 SSL profile if the URL names that profile', async () => {
     expect(await refusal(onMysql(`${urls.mysql}?ssl=Amazon%20RDS`))).toContain('not trusted')
   })
 
-  it('shows the certificate of the client, also for a migration and to the demo', async () => {
+  it("presents the client certificate, also for migrations and for the demo's queries", async () => {
     const root = await createConnection(urls.mysql)
     await root.query("grant all on test.* to 'certified'@'127.0.0.1' identified by 'secret' require x509")
     await root.end()
@@ -334,7 +334,7 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
     expect(await refusal(using(other, (wallet) => wallet.migrate()))).toContain('another host')
   })
 
-  it('reads a file that was renewed for the next connection, and keeps what it had while the file is gone', async () => {
+  it('rereads a renewed certificate file for the next connection, and uses the old content while the file is missing', async () => {
     const renewed = file('renewed.crt')
     copyFileSync(file('stranger.crt'), renewed)
     await using(await postgres('stock', { url: `${urls.postgres}?sslrootcert=${renewed}` }).connect(), async ({ reader }) => {
@@ -348,38 +348,41 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
   it.each([
     ['mysql', mysql],
     ['postgres', postgres],
-  ] as const)('ends a start at once, and blames no command for a certificate that fails later: %s', async (server, database) => {
-    const authority = file(`${server}-authority.crt`)
-    const { url, firsts, cut } = await elsewhere(urls[server])
-    const store = database('store', { url: `${url}?sslmode=verify-ca&sslrootcert=${authority}` })
-    const ping = command('ping', {
-      input: z.null(),
-      key: () => 'k',
-      databases: { store },
-      retries: 0,
-      run: async ({ databases }) => accept((await databases.store.sql`select 1 as one`).length),
-    })
-    const dataDir = temporaryFolder()
-    const newApp = () => defineApp({ name: 'renewed', commands: [ping], dataDir, databaseWaitMs: 3_600_000 })
-    copyFileSync(file('stranger.crt'), authority)
-    expect(await refusal(newApp().start())).toContain('not trusted')
-    copyFileSync(file('authority.crt'), authority)
-    await using(await store.connect(), (participant) => participant.migrate())
-    const app = newApp()
-    await app.start()
-    onTestFinished(() => app.stop())
-    copyFileSync(file('stranger.crt'), authority)
-    cut()
-    const before = firsts.length
-    const sent = app.submit(ping, null, { id: 'a' }).catch(() => null)
-    await vi.waitUntil(() => firsts.length > before + 3, timeoutMs)
-    copyFileSync(file('authority.crt'), authority)
-    await sent
-    await expect.poll(() => app.submit(ping, null, { id: 'a' }).catch(() => null)).not.toBeNull()
-    expect(await app.submit(ping, null, { id: 'a' })).toMatchObject({ status: 'committed' })
-  })
+  ] as const)(
+    'fails the start immediately for an untrusted certificate, but blames no command if the check fails later: %s',
+    async (server, database) => {
+      const authority = file(`${server}-authority.crt`)
+      const { url, firsts, cut } = await elsewhere(urls[server])
+      const store = database('store', { url: `${url}?sslmode=verify-ca&sslrootcert=${authority}` })
+      const ping = command('ping', {
+        input: z.null(),
+        key: () => 'k',
+        databases: { store },
+        retries: 0,
+        run: async ({ databases }) => accept((await databases.store.sql`select 1 as one`).length),
+      })
+      const dataDir = temporaryFolder()
+      const newApp = () => defineApp({ name: 'renewed', commands: [ping], dataDir, databaseWaitMs: 3_600_000 })
+      copyFileSync(file('stranger.crt'), authority)
+      expect(await refusal(newApp().start())).toContain('not trusted')
+      copyFileSync(file('authority.crt'), authority)
+      await using(await store.connect(), (participant) => participant.migrate())
+      const app = newApp()
+      await app.start()
+      onTestFinished(() => app.stop())
+      copyFileSync(file('stranger.crt'), authority)
+      cut()
+      const before = firsts.length
+      const sent = app.submit(ping, null, { id: 'a' }).catch(() => null)
+      await vi.waitUntil(() => firsts.length > before + 3, timeoutMs)
+      copyFileSync(file('authority.crt'), authority)
+      await sent
+      await expect.poll(() => app.submit(ping, null, { id: 'a' }).catch(() => null)).not.toBeNull()
+      expect(await app.submit(ping, null, { id: 'a' })).toMatchObject({ status: 'committed' })
+    },
+  )
 
-  it('ends the first start of an app whose queue of events has a certificate that fails', async () => {
+  it("fails an app's first start if the certificate of its event queue is not trusted", async () => {
     const ping = command('ping', { input: z.null(), key: () => 'k', run: () => accept() })
     const events = { topics: { pings: {} }, queue: postgresQueue({ url: `${urls.postgres}?sslmode=require` }) }
     const app = defineApp({ name: 'events', commands: [ping], dataDir: temporaryFolder(), events })
@@ -387,13 +390,13 @@ describe.skipIf(missing !== null)(`TLS in a url${missing === null ? '' : ` (${mi
     expect(await refusal(app.start())).toContain('not trusted')
   })
 
-  it('lets a process that is started anew wait for a certificate that fails', async () => {
+  it('retries after a certificate error if the process was restarted', async () => {
     const queries = [trusted(), 'sslmode=require']
     const call = () => onPostgres(`${urls.postgres}?${queries.pop()}`)
     expect(await retryWhileUnavailable(call, Number.POSITIVE_INFINITY, { isRestart: true })).toBe(true)
   })
 
-  it('encrypts the request that cancels a statement of PostgreSQL', async () => {
+  it('encrypts the request that cancels a PostgreSQL statement', async () => {
     const { url, firsts } = await elsewhere(urls.postgres)
     const config = { connectionString: url, ssl: { ca: readFileSync(file('authority.crt')), checkServerIdentity: () => undefined } }
     await using(ConnectionPool.open(config, { name: 'stock', connectTimeoutMs: timeoutMs, statementsMax: 0 }), async (connections) => {

@@ -25,7 +25,7 @@ function refusal(make: () => unknown): HeadraceError {
   throw new Error('It is not refused.')
 }
 
-describe('the parameters of a url', () => {
+describe('the parameters of a URL', () => {
   it.each([
     'sslmode=require',
     'sslmode=require\r\n',
@@ -46,7 +46,7 @@ describe('the parameters of a url', () => {
     'uselibpqcompat=true&sslmode=require&channel_binding=require',
     'uselibpqcompat=true&ssl=true',
     'uselibpqcompat=true&sslrootcert=ca.pem',
-  ])('ask for TLS with the certificate and its name checked: %s', (query) => {
+  ])('enable TLS with verification of the certificate and the host name: %s', (query) => {
     expect(read(query)).toMatchObject({ url: `db://user:${secret}@host/name`, tls: { check: 'name' } })
   })
 
@@ -60,11 +60,11 @@ describe('the parameters of a url', () => {
     ['ssl={"rejectUnauthorized":false}', 'none'],
     ['useSSL=true&verifyServerCertificate=false', 'none'],
     ['ssl_cert_reqs=CERT_NONE', 'none'],
-  ])('check less where they say so: %s', (query, check) => {
+  ])('relax certificate verification if they request it explicitly: %s', (query, check) => {
     expect(read(query).tls).toMatchObject({ check })
   })
 
-  it('forbid TLS, or say nothing of it', () => {
+  it('disable TLS or leave it unspecified', () => {
     for (const query of ['sslmode=disable&sslrootcert=ca.pem', 'ssl-mode=DISABLED', 'ssl=false', 'useSSL=false'])
       expect(read(query).tls).toBe(false)
     for (const query of ['', 'channel_binding=prefer', 'sslrootcert=', 'uselibpqcompat=true']) expect(read(query).tls).toBeUndefined()
@@ -81,12 +81,12 @@ describe('the parameters of a url', () => {
     ['gssencmode=require', /GSSAPI/],
     ['schema=public?sslmode=require', /put & between/],
     [`password=${secret}#1&sslmode=require`, /put & between/],
-  ])('are refused where TLS would be in doubt: %s', (query, message) => {
+  ])('are refused if their TLS settings are invalid, contradictory or unsupported: %s', (query, message) => {
     expect(refusal(() => read(query))).toMatchObject({ code: 'option-invalid', message: expect.stringMatching(message) })
   })
 
   it.each(['/0&ssl=true', '/0;sslmode=require', ',ssl=True', '/0?timeout=5;useSSL=true', '/0?timeout=5?tls=1'])(
-    'are refused where they would not be read: %s',
+    'are refused if they are in a part of the URL where they would be ignored: %s',
     (rest) => {
       expect(refusal(() => parseServerUrl('it', `db://user:${secret}@host${rest}`, { parameters: [] })).message).toContain(
         'where it is not read',
@@ -94,16 +94,16 @@ describe('the parameters of a url', () => {
     },
   )
 
-  it('cannot forbid what the scheme asks for', () => {
+  it('cannot disable TLS if the scheme requires it', () => {
     expect(refusal(() => read('ssl=false', 'rediss')).message).toContain('with its scheme')
   })
 
-  it('are not named where they may be the rest of a password', () => {
+  it('are not named in an error if they might be part of a password', () => {
     for (const url of [`db://user:1?${secret}=x@host/name`, `db://host/name?password=a&${secret}`])
       expect(refusal(() => parseServerUrl('it', url, { parameters: ['password'] })).message).toContain('%26')
   })
 
-  it('reach the client as they were written, without those of other programs', () => {
+  it('are passed to the client unchanged, except for parameters that are meant for other programs', () => {
     const own = 'options=-c%20search_path%3Dshop&application_name=a+b&host=/run/postgresql'
     const others = 'schema=public&connection_limit=1&pgbouncer=true&supa=base-pooler.x&connect_timeout=15'
     expect(postgresSettings('it', `postgres://user@/name?${others}&${own}&sslmode=disable`)()).toEqual({
@@ -122,20 +122,20 @@ describe('the parameters of a url', () => {
     ['Redis', (query) => new RedisConnection({ url: `redis://user:${secret}@host?${query}` })],
     ['RabbitMQ', (query) => resolveOptions({ url: `amqp://user:${secret}@host?${query}` })],
     ['Memcached', (query) => memcachedCache({ url: `memcached://host:11211?${query}` })],
-  ])('are refused by name where nobody knows them: %s', (_, make) => {
+  ])('are refused with the nearest known name if they are unknown: %s', (_, make) => {
     expect(refusal(() => make('sslmod=require'))).toMatchObject({
       code: 'option-unknown',
       message: expect.stringMatching(/'sslmod'.*Did you mean 'sslmode'/),
     })
   })
 
-  it('must say whether the option tls of RabbitMQ is used', () => {
+  it("must explicitly enable or disable TLS if RabbitMQ's tls option is set", () => {
     const tls = { servername: 'broker' }
     expect(refusal(() => resolveOptions({ url: 'amqp://host', tls })).message).toContain('amqps://')
     expect(resolveOptions({ url: 'amqp://host?sslmode=disable', tls }).target.protocol).toBe('amqp')
   })
 
-  it('show no secret in a handle that is printed', () => {
+  it('do not reveal secrets when a database handle is printed', () => {
     const query = `password=${secret}&sslpassword=${secret}&ssl={"passphrase":"${secret}"}`
     for (const handle of [
       postgres('stock', { url: `postgres://host/name?${query}` }),

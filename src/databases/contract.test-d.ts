@@ -4,7 +4,7 @@ import type { Database, InsertOptions, Row, SqlValue } from './contract.ts'
 declare const database: Database
 declare const options: InsertOptions
 
-test('a verb resolves with rows where it is asked for them, and else with a number', async () => {
+test('a database method resolves with rows if returning is set, and with a count otherwise', async () => {
   expectTypeOf(await database.insertMany('sale', [], options)).toEqualTypeOf<number>()
   expectTypeOf(await database.upsertMany('sale', 'code', [], { insertOnly: ['at'] })).toEqualTypeOf<number>()
   expectTypeOf(await database.insertMany('sale', [], { returning: ['id'] })).toEqualTypeOf<Row[]>()
@@ -15,7 +15,7 @@ test('a verb resolves with rows where it is asked for them, and else with a numb
   await database.insertMany<{ id: number }>('sale', [], { returning: ['di'] })
 })
 
-test('sql takes values and lists of them, and nothing else', async () => {
+test('sql accepts only values and lists of values', async () => {
   expectTypeOf(await database.sql<{ id: number }>`${1} ${['a', 2]} ${[]}`).toEqualTypeOf<{ id: number }[]>()
   // @ts-expect-error No value.
   await database.sql`${undefined}`
@@ -23,7 +23,7 @@ test('sql takes values and lists of them, and nothing else', async () => {
   await database.sql`${[{}]}`
 })
 
-test('an implementation that knows neither lists nor returning is a database', () => {
+test('an implementation that supports neither lists nor returning still satisfies the Database type', () => {
   const note = (_: readonly SqlValue[]): Promise<never[]> => Promise.resolve([])
   const counting: Database = {
     ...database,

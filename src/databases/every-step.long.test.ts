@@ -178,7 +178,7 @@ for (const { engine, play: scenario, strike: fault } of [...sampled(quick, 4), .
     600_000,
   )
 
-it('transactions on a file of the user bear close() at every step, and leave the file to others', async () => {
+it("transactions on the user's SQLite file survive close() at every step, and leave the file unlocked", async () => {
   const folder = mkdtempSync(join(tmpdir(), 'headrace-transactions-'))
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
   const options = { file: join(folder, 'shop.sqlite'), schema: 'create table if not exists item (id text primary key)' }

@@ -31,7 +31,7 @@ async function proxyTo({ port = 0 }: TestDatabase): Promise<TcpProxy> {
 
 for (const engine of engines)
   describe.skipIf(engine.skipReason !== null)(titleOf(engine, 'a branch that waits for its turn'), () => {
-    it('is ended by its signal', async () => {
+    it('is aborted by its signal', async () => {
       const participant = await (await engine.createDatabase()).open({ limitMs, branchesMax: 1 })
       const caller = new AbortController()
       const { begun } = await waiter(participant, { signal: caller.signal })
@@ -39,7 +39,7 @@ for (const engine of engines)
       expect(await soon(begun)).toBe('wait-aborted')
     })
 
-    it('is refused when its participant closes, whoever has the turn', async () => {
+    it('is refused when its participant closes, regardless of which branch it is waiting for', async () => {
       const place = await engine.createDatabase()
       const participant = await place.open({ limitMs, branchesMax: 1 })
       if (!engine.hasServer) await begin(await place.open())
@@ -53,7 +53,7 @@ for (const engine of engines)
 
 for (const engine of managedPoolEngines)
   describe.skipIf(engine.skipReason !== null)(titleOf(engine, 'a participant'), () => {
-    it('closes beside a silent server, ends its calls, and leaves no socket open', async () => {
+    it('closes while the server does not respond, fails its pending calls, and leaves no socket open', async () => {
       const place = await engine.createDatabase()
       const proxy = await proxyTo(place)
       const participant = await place.open({ port: proxy.port, limitMs })
@@ -72,7 +72,7 @@ for (const engine of managedPoolEngines)
       expect(sockets.map(({ destroyed }) => destroyed)).toEqual([true, true])
     })
 
-    it('lets transactions pass while its migration waits for a long reader, and migrates afterwards', async () => {
+    it('lets transactions proceed while its migration waits for a long-running reader, and migrates afterwards', async () => {
       const place = await engine.createDatabase()
       const participant = await place.open({ limitMs })
       const reader = await begin(participant)
@@ -86,7 +86,7 @@ for (const engine of managedPoolEngines)
       expect(await participant.reader.sql`select id, note from item`).toEqual([{ id: 'a', note: null }])
     })
 
-    it('ends a migration that waits when it is closed', async () => {
+    it('aborts a waiting migration when it is closed', async () => {
       const place = await engine.createDatabase()
       await (await begin(await place.open())).database.sql`select id from item`
       const participant = await place.open({ extraSchema: 'alter table item add column note text' })
@@ -96,7 +96,7 @@ for (const engine of managedPoolEngines)
       expect(await result).toBe('engine-unavailable')
     })
 
-    it('has the server wait for a branch as long as its caller may leave it alone', async () => {
+    it("raises the server's idle timeout for a branch to idleMsMin", async () => {
       const branch = await begin(await (await engine.createDatabase()).open({ idleMsMin: 7_200_000 }))
       const { sql } = branch.database
       const [row] =

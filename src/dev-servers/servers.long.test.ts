@@ -69,7 +69,7 @@ const start: Record<ServerKind, () => Promise<Server>> = {
 for (const kind of sampled(['redis', 'postgres', 'mariadb', 'memcached', 'rabbitmq'] as const, 2)) {
   const missing = serverMissing(kind)
   describe.skipIf(missing !== null)(`the test server ${kind}${missing === null ? '' : ` (${missing})`}`, () => {
-    it('answers, survives a pause, a kill and a restart, and leaves nothing behind', { timeout: 600_000 }, async () => {
+    it('responds, survives a pause, a kill and a restart, and leaves nothing behind', { timeout: 600_000 }, async () => {
       const server = await start[kind]()
       expect(await ping[kind](server)).not.toBe('')
       server.pause()
@@ -93,7 +93,7 @@ for (const kind of sampled(['redis', 'postgres', 'mariadb', 'memcached', 'rabbit
 
 const withoutRedis = serverMissing('redis')
 describe.skipIf(withoutRedis !== null)(`a test process that dies${withoutRedis === null ? '' : ` (${withoutRedis})`}`, () => {
-  it('takes its servers and folders with it', { timeout: 30_000 }, async () => {
+  it('leaves no running servers and no folders behind', { timeout: 30_000 }, async () => {
     const program = `
       const { createJiti } = await import('jiti')
       const { startRedis } = await createJiti(${JSON.stringify(import.meta.url)}).import('./test-support/servers.ts')

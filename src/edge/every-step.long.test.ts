@@ -89,11 +89,11 @@ const cases = Object.entries(servers).flatMap(([serverName, open]) =>
   Object.entries(calls).map(([name, call]) => ({ serverName, name, open, call })),
 )
 
-test.for(sampled(cases, 2))('$serverName is closed at every step of $name', { timeout: 600_000 }, async ({ open, call }) => {
+test.for(sampled(cases, 2))('$serverName can be closed at every step of $name', { timeout: 600_000 }, async ({ open, call }) => {
   expect(await injectAtEveryStep('close', sceneOf(open, call))).toBeGreaterThan(0)
 })
 
-test('close() ends beside a hook that never does', async () => {
+test('close() finishes even if a Fastify close hook never does', async () => {
   const app = shop({ dataDir: temporaryFolder(), stopTimeoutMs: 200 })
   const over = new AbortController()
   afterTest(() => over.abort())

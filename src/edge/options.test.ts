@@ -13,7 +13,7 @@ function refusal(action: () => unknown): HeadraceError {
 }
 
 describe('the options of the server', () => {
-  test('come from the code, then the environment, then the default', () => {
+  test('come from code first, then from the environment, then from the default', () => {
     expect(resolveServerOptions({}, {})).toMatchObject({ host: '127.0.0.1', port: 8080, idleTimeoutMs: 75_000, logLevel: 'info' })
     expect(
       resolveServerOptions(
@@ -27,7 +27,7 @@ describe('the options of the server', () => {
     })
   })
 
-  test('that nobody knows are refused with the nearest name', () => {
+  test('are refused if they are unknown, and the error suggests the nearest known name', () => {
     const error = refusal(() => resolveServerOptions({ bodyByteMax: 1 } as never, {}))
     expect(error.code).toBe('option-unknown')
     expect(error.message).toContain("did you mean 'bodyBytesMax'?")
@@ -45,15 +45,15 @@ describe('the options of the server', () => {
     [{ headersTimeoutMs: 40_000 }],
     [{ lineBytesMax: 8 * 1024 ** 2 }],
     [{ heartbeatMs: 130_000 }],
-  ])('%o is refused', (options) => {
+  ])('are refused if they are %o', (options) => {
     expect(refusal(() => resolveServerOptions(options as never, {})).code).toBe('option-invalid')
   })
 
-  test('from the environment are refused with the name of the variable', () => {
+  test('are refused with the name of the environment variable if its value is invalid', () => {
     expect(refusal(() => resolveServerOptions({}, { HEADRACE_CONNECTIONS_MAX: 'many' })).message).toContain('HEADRACE_CONNECTIONS_MAX')
   })
 
-  test('have defaults inside of their bounds, a sentence each, and variables of their own', () => {
+  test('each have a default within their bounds, a description, and a distinct environment variable', () => {
     const table = { ...edgeTable, ...serverTable }
     for (const [name, { default: value, min, max, about }] of Object.entries(table)) {
       expect(value, name).toBeGreaterThanOrEqual(min)

@@ -21,7 +21,7 @@ beforeEach(() => {
   return () => vi.unstubAllEnvs()
 })
 
-test('a plugin that is refused ends the processes of its app', async () => {
+test('the plugin stops the processes of its app if its options are refused', async () => {
   const server = createFastify({ pluginTimeout: 0 })
   afterTest(() => server.close())
   server.register(headrace, { app, operations: { port: 0, token: 'short' } })
@@ -29,31 +29,35 @@ test('a plugin that is refused ends the processes of its app', async () => {
   expect(partsOf(process.pid, 'owner')).toEqual([])
 })
 
-test.for(['at its start', 'later'])('a plugin whose app fails %s warns, and is not alive', { timeout: 120_000 }, async (when) => {
-  const folder = temporaryFolder()
-  const file = `${folder}/app.mjs`
-  const end = `if (process.argv[1].includes('reader-main')) process.exit(7)`
-  writeFileSync(file, `export { default } from '${app}'\n${when === 'later' ? '' : end}`)
-  const warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
-  afterTest(() => warned.mockRestore())
-  const server = createFastify({ pluginTimeout: 0 })
-  afterTest(() => server.close())
-  const node = new NodeProcesses({ file, log: server.log })
-  const failure = deferred<HeadraceError>()
-  if (when === 'later') Object.assign(node, { failure: failure.promise })
-  await server.register(headrace, { app: node as never })
-  const status = async (path: string): Promise<number> => (await server.inject(path)).statusCode
-  if (when === 'later') {
-    await node.start()
-    expect(await status('/livez')).toBe(200)
-    failure.resolve(new HeadraceError('fenced'))
-  }
-  const { code, message } = await node.failure
-  await expect.poll(() => status('/livez')).toBe(503)
-  expect(warned).toHaveBeenCalledExactlyOnceWith(expect.stringContaining(message.slice(0, 20)), { code })
-})
+test.for(['at its start', 'later'])(
+  'the plugin emits a warning and fails /livez if its app fails %s',
+  { timeout: 120_000 },
+  async (when) => {
+    const folder = temporaryFolder()
+    const file = `${folder}/app.mjs`
+    const end = `if (process.argv[1].includes('reader-main')) process.exit(7)`
+    writeFileSync(file, `export { default } from '${app}'\n${when === 'later' ? '' : end}`)
+    const warned = vi.spyOn(process, 'emitWarning').mockReturnValue()
+    afterTest(() => warned.mockRestore())
+    const server = createFastify({ pluginTimeout: 0 })
+    afterTest(() => server.close())
+    const node = new NodeProcesses({ file, log: server.log })
+    const failure = deferred<HeadraceError>()
+    if (when === 'later') Object.assign(node, { failure: failure.promise })
+    await server.register(headrace, { app: node as never })
+    const status = async (path: string): Promise<number> => (await server.inject(path)).statusCode
+    if (when === 'later') {
+      await node.start()
+      expect(await status('/livez')).toBe(200)
+      failure.resolve(new HeadraceError('fenced'))
+    }
+    const { code, message } = await node.failure
+    await expect.poll(() => status('/livez')).toBe(503)
+    expect(warned).toHaveBeenCalledExactlyOnceWith(expect.stringContaining(message.slice(0, 20)), { code })
+  },
+)
 
-test('serve ends them when `register` throws', async () => {
+test('serve stops the processes of its app if `register` throws', async () => {
   const register = (): never => {
     throw new Error('no')
   }
@@ -61,7 +65,7 @@ test('serve ends them when `register` throws', async () => {
   await expect.poll(() => partsOf(process.pid, 'owner')).toEqual([])
 })
 
-test('a node whose reader has failed keeps no owner, which would keep home', async () => {
+test('a node whose reader has failed stops its owner, which would otherwise keep home open', async () => {
   const file = `${temporaryFolder()}/app.mjs`
   writeFileSync(file, `export { default } from '${app}'\nif (process.argv[1].includes('reader-main')) process.exit(7)`)
   const node = new NodeProcesses({ file, log: createFastify().log })

@@ -4,11 +4,11 @@ import { describe, expectTypeOf, it } from 'vitest'
 import { headrace, type HeadraceOptions } from './index.ts'
 
 describe('the plugin', () => {
-  it('asks nothing of the type of a server, which may be that of another version of Fastify', () => {
+  it('accepts any object as the server, so that it type-checks with other versions of Fastify', () => {
     expectTypeOf(headrace).toExtend<(server: object, options: HeadraceOptions) => Promise<void>>()
   })
 
-  it('is registered with its own options and no others', () => {
+  it('requires the app option and refuses unknown options', () => {
     void fastify().register(headrace, { app: './app.ts', prefix: '/shop' })
     // @ts-expect-error the app is missing
     void fastify().register(headrace, { prefix: '/shop' })

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { BatchFailures } from './batch-failures.ts'
 
-test('a statement that was too slow stays the failure, though its branch cannot go back to a savepoint for it', async () => {
+test('keeps a statement timeout as the first failure when the rollback to a savepoint fails with the same error', async () => {
   const failures = new BatchFailures()
   const slow = new HeadraceError('engine-timeout')
   await expect(failures.track(Promise.reject(slow))).rejects.toBe(slow)

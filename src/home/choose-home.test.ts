@@ -49,7 +49,7 @@ async function mustKeep(first: Parameters<typeof send>[1], then: Parameters<type
   return dataDir
 }
 
-describe('an app that names no home', () => {
+describe('an app without the home option', () => {
   test.for([
     [['a'], ['b', 'a', 'c'], 'a.sqlite'],
     [['a', 'b'], ['c', 'a', 'b'], 'home.sqlite'],
@@ -58,41 +58,44 @@ describe('an app that names no home', () => {
     [['a', 'home'], ['a', 'home', 'b'], 'home.sqlite'],
     [['a', 'b'], ['a', 'b', 'home'], 'home.sqlite'],
     [['journal'], ['a', 'journal'], 'journal.sqlite'],
-  ] as const)('begins with %j, goes on with %j, and keeps %s', async ([first, then, home]) => {
+  ] as const)('starts with the databases %j, changes them to %j, and keeps %s as home', async ([first, then, home]) => {
     await mustKeep(first, then, home)
   })
 
   test.for([
     ['its home is no database of it any more', ['a'], ['a', 'b'], ['b', 'c'], /belongs to another home/],
     ['home.sqlite is that of another app', ['a', 'b'], ['a', 'b'], ['c', 'd'], /home of another app \(its databases: a, b\)/],
-  ] as const)('is refused when %s', async ([, first, second, then, message]) => {
+  ] as const)('fails to start when %s', async ([, first, second, then, message]) => {
     const dataDir = newFolder()
     for (const files of [first, second]) await send(dataDir, files, 'one')
     await expect(send(dataDir, then, 'one', 'other')).rejects.toThrow(message)
     expect(await send(dataDir, second, 'one')).toBe(1)
   })
 
-  test.for([[['a', 'b']], [['home']], [[]]])('has its only file as home beside the home.sqlite of an app with %j', async ([files = []]) => {
-    const dataDir = newFolder()
-    await send(dataDir, files, 'one')
-    await send(dataDir, ['c'], 'two', 'other')
-    expect(homes(dataDir)).toEqual(['c.sqlite', 'home.sqlite'])
-  })
+  test.for([[['a', 'b']], [['home']], [[]]])(
+    'uses its only file as home when the folder has the home.sqlite of another app with the databases %j',
+    async ([files = []]) => {
+      const dataDir = newFolder()
+      await send(dataDir, files, 'one')
+      await send(dataDir, ['c'], 'two', 'other')
+      expect(homes(dataDir)).toEqual(['c.sqlite', 'home.sqlite'])
+    },
+  )
 
-  test('keeps its home under another name, without databases too', async () => {
+  test('keeps its home after the app is renamed, even if it has no databases', async () => {
     const dataDir = newFolder()
     for (const id of ['one', 'two']) await send(dataDir, [], id)
     expect(await send(dataDir, [], 'two', 'renamed')).toBe(2)
   })
 
-  test('takes no other home while home.sqlite cannot be read', async () => {
+  test('does not choose another home while home.sqlite is unreadable', async () => {
     const dataDir = newFolder()
     writeFileSync(join(dataDir, 'home.sqlite'), 'x'.repeat(4096))
     await expect(send(dataDir, ['a'], 'one')).rejects.toMatchObject({ code: 'data-corrupt' })
     expect(existsSync(join(dataDir, 'a.sqlite'))).toBe(false)
   })
 
-  test('finishes the restore of its home', async () => {
+  test('completes an interrupted restore of its home', async () => {
     const dataDir = newFolder()
     for (const [files, id] of [
       [['a'], 'one'],
@@ -106,7 +109,7 @@ describe('an app that names no home', () => {
   })
 
   const missing = serverMissing('postgres')
-  describe.skipIf(missing !== null)(`on servers${missing === null ? '' : ` (${missing})`}`, () => {
+  describe.skipIf(missing !== null)(`with database servers${missing === null ? '' : ` (${missing})`}`, () => {
     async function server(name: string): Promise<ParticipantHandle> {
       const handle = postgres(name, { url: await newDatabase('postgres'), schema })
       const participant = await handle.connect()
@@ -115,19 +118,19 @@ describe('an app that names no home', () => {
       return handle
     }
 
-    test('keeps home.sqlite when a file is added, also beside a database that is named home', async () => {
+    test('keeps home.sqlite when a SQLite file is added, even if a server database is named home', async () => {
       const servers = [await server('home'), await server('other')]
       await mustKeep(servers, [...servers, 'a'], 'home.sqlite')
     })
 
-    test('takes no home.sqlite of another app for a database of the same name, nor for want of a file', async () => {
+    test("does not use another app's home.sqlite because a database name matches, or because it has no SQLite file", async () => {
       const dataDir = newFolder()
       await send(dataDir, [await server('main'), 'a', 'b'], 'one')
       expect(await send(dataDir, ['main'], 'two', 'second')).toBe(1)
       await expect(send(dataDir, [await server('left'), await server('right')], 'one', 'third')).rejects.toThrow('home of another app')
     })
 
-    test('keeps home.sqlite when one PostgreSQL database is left, also under another name, and when that database is a new one', async () => {
+    test('keeps home.sqlite when only one PostgreSQL database remains, even if the app is renamed or the database is new', async () => {
       const left = await server('left')
       const dataDir = await mustKeep([left, await server('right')], [left], 'home.sqlite')
       expect(await send(dataDir, [left], 'two', 'renamed')).toBe(2)
@@ -136,7 +139,7 @@ describe('an app that names no home', () => {
       expect(warnings).toEqual([expect.stringContaining("Database 'left' has lost")])
     })
 
-    test('keeps a home in PostgreSQL, which can have no other database', async () => {
+    test('keeps a home in PostgreSQL, and refuses to start with a second database', async () => {
       const [dataDir, left] = [newFolder(), await server('left')]
       for (const id of ['one', 'two']) await send(dataDir, [left], id)
       await expect(send(dataDir, [left, await server('right')], 'two')).rejects.toThrow("the app's home is inside it")

@@ -213,7 +213,7 @@ describe.each([
   ['one SQLite file', () => inFiles('left')],
   ['two SQLite files', () => inFiles('left', 'right')],
 ])('home in %s', (_engine, create) => {
-  test.each(sampled(casesOf(Object.keys(scenes), 'close'), 2))('%s bears %s at every step', long, async (name, fault) => {
+  test.each(sampled(casesOf(Object.keys(scenes), 'close'), 2))('%s survives the fault %s at every step', long, async (name, fault) => {
     const place = await create()
     await injectAtEveryStep(
       fault,
@@ -228,7 +228,7 @@ describe.skipIf(missing !== null)(`home in PostgreSQL${skipSuffix(missing)}`, ()
   const names = [...Object.keys(scenes), 'a sign of life']
   // The faults in which the server stops responding take seconds at each step.
   const cases = [...sampled(casesOf(names, 'close', 'cut'), 2), ...sampled(casesOf(names, 'silence', 'silence-and-close'), 0)]
-  test.each(cases)('%s bears %s at every step', long, async (name, fault) => {
+  test.each(cases)('%s survives the fault %s at every step', long, async (name, fault) => {
     const place = await inPostgres()
     await injectAtEveryStep(
       fault,

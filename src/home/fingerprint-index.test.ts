@@ -7,7 +7,7 @@ const of = createFingerprinter('a home')
 const wordsOf = (fingerprint: number): [number, number] => [Math.floor(fingerprint / 2 ** 32), fingerprint | 0]
 const sorted = (places: Iterable<number>): number[] => [...places].sort((a, b) => a - b)
 
-test('a fingerprint never changes, since homes have stored it', () => {
+test('computes the same fingerprints as before, because existing homes store them', () => {
   expect([of(''), of('order.buy/default/1'), createFingerprinter('another')('order.buy/default/1')]).toMatchInlineSnapshot(`
     [
       386765147688,
@@ -17,7 +17,7 @@ test('a fingerprint never changes, since homes have stored it', () => {
   `)
 })
 
-test('finds exactly the places that a fingerprint was added with and that are not forgotten, over rebuilds and growth', () => {
+test('finds exactly the places that were added for a fingerprint and not dropped, across rebuilds and growth', () => {
   // Use only two shards, so that each shard is rebuilt often. Include the lowest and the highest fingerprint.
   const fingerprint = fc
     .tuple(fc.constantFrom(0, 1_023), fc.oneof(fc.nat(2 ** 30 - 1), fc.nat(3), fc.constant(2 ** 30 - 1)))
@@ -52,7 +52,7 @@ test('finds exactly the places that a fingerprint was added with and that are no
   fc.assert(property, { seed: 32, numRuns: repeatCount({ some: 20, all: 60 }) })
 })
 
-test('lists every fingerprint of a place in short steps, those that were added last too', () => {
+test('lists every fingerprint of a place in small steps, including the most recently added ones', () => {
   const index = new FingerprintIndex()
   const all = [0, fingerprintEnd - 1, ...Array.from({ length: 200_000 }, (_, n) => of(String(n)))]
   for (const [n, fingerprint] of all.entries()) index.add(fingerprint, n < 2 ? 8 : 7 + (n % 3))
@@ -63,7 +63,7 @@ test('lists every fingerprint of a place in short steps, those that were added l
   expect(steps).toBeGreaterThan(3)
 })
 
-test('takes at most 6 bytes an id while ids come and go, and gives the memory back when they have gone', () => {
+test('uses at most 6 bytes per id while ids are added and dropped, and frees the memory of dropped ids', () => {
   const [retained, perPlace] = [1_000_000, 4_096]
   const index = new FingerprintIndex()
   let [most, mistakes] = [0, 0]
@@ -85,7 +85,7 @@ test('takes at most 6 bytes an id while ids come and go, and gives the memory ba
   expect(index.bytes).toBeLessThan(1_000_000)
 })
 
-test('takes as little after a load', () => {
+test('uses less than 5.4 bytes per id after a bulk load', () => {
   const count = 1_000_000
   const index = new FingerprintIndex()
   const load = index.load(count, count / 4_096)

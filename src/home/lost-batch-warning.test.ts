@@ -5,7 +5,7 @@ import { expect, test } from 'vitest'
 test.each([
   ['nobody', '', 'HEADRACE_LOST_BATCHES gone'],
   ['a log', "(await import('node:diagnostics_channel')).subscribe('headrace:notice', ({ level }) => console.log(level))", 'error'],
-])('a loss is told once when %s listens', (_, listen, expected) => {
+])('reports lost batches once when %s listens', (_, listen, expected) => {
   const program = `const { reportLostBatches } = await import('${new URL('../../dist/home/lost-batch-warning.js', import.meta.url)}');
     process.on('warning', ({ code, message }) => console.log(code, message));
     ${listen};

@@ -28,7 +28,7 @@ async function blockedByDeadLetter(dataDir = temporaryFolder()): Promise<App> {
   return app
 }
 
-test('names the dead letter that blocks a key with its error, also after a restart, and is well once it is dropped', async () => {
+test('reports the dead letter that blocks a key and its error, also after a restart, until it is dropped', async () => {
   const dataDir = temporaryFolder()
   const expected = [
     {
@@ -48,7 +48,7 @@ test('names the dead letter that blocks a key with its error, also after a resta
   await expect.poll(() => diagnose(examined(app)), patiently).toMatchObject({ ok: true, errors: 0, warnings: 0, unknown: 0 })
 })
 
-test('names the error of a command that is tried again, once for all keys that have it', async () => {
+test('reports the error of commands that are being retried in one finding for all affected keys', async () => {
   const app = await startForTest(createNotesApp({ ...poisoned, retries: 1_000, retryBaseMs: 5_000 }).app)
   for (const key of ['a', 'b', 'c', 'd']) sendCommand(app, 'note.run', { key, value: 13 })
   await expect
@@ -58,7 +58,7 @@ test('names the error of a command that is tried again, once for all keys that h
     ])
 })
 
-test('counts errors that differ only in their ids as one, and offers to redrive no others', async () => {
+test('groups errors that differ only in their ids, and suggests a redrive of only that group', async () => {
   const app = await startForTest(
     createNotesApp({ does: ({ value }) => (value % 1 === 0 ? 'throw' : 'accept'), onDeadLetter: 'block', retries: 0 }).app,
   )
@@ -71,7 +71,7 @@ test('counts errors that differ only in their ids as one, and offers to redrive 
   ])
 })
 
-test('says that events wait for a queue that is away, until it is back', async () => {
+test('reports that events are waiting for an unavailable queue, until the queue recovers', async () => {
   let isUnavailable = true
   const append = async (messages: readonly unknown[]) => {
     if (isUnavailable) throw new HeadraceError('engine-unavailable', 'The broker is away.')
@@ -95,7 +95,7 @@ test('says that events wait for a queue that is away, until it is back', async (
   await expect.poll(() => problems(examined(app)), patiently).toEqual([])
 })
 
-test('names the tenant that sends most when commands are refused', async () => {
+test('reports the tenant that sends the most commands when commands are refused', async () => {
   const app = await startForTest(createNotesApp({ rates: { tenant: { commands: 2, seconds: 3_600 } } }).app)
   const send = (tenant: string) => sendCommand(app, 'note.run', { key: 'a', value: 1 }, { tenant }).outcome
   await Promise.allSettled([send('modest'), ...Array.from({ length: 30 }, () => send('greedy'))])
@@ -104,7 +104,7 @@ test('names the tenant that sends most when commands are refused', async () => {
   )
 })
 
-test('says that another process holds a file, and which transaction a database has not confirmed', async () => {
+test('reports a SQLite file that another process has locked, and a transaction that a database has not confirmed', async () => {
   const dataDir = temporaryFolder()
   const held = await startForTest(createNotesApp({ dataDir }).app)
   const other = new DatabaseSync(join(dataDir, 'book.sqlite'))
@@ -136,7 +136,7 @@ test('says that another process holds a file, and which transaction a database h
   for (const app of [held, doubting]) await expect.poll(() => first(app), patiently).toBe('')
 })
 
-test('does not call an owner of an earlier release well, and tells what that one can', async () => {
+test('reports what an owner of an earlier release can provide, but never reports it as healthy', async () => {
   const app = await blockedByDeadLetter()
   const older = { ...examined(app), troubles: () => Promise.reject(new HeadraceError('link-broken')) }
   expect(await problems(older)).toMatchObject([
@@ -148,14 +148,14 @@ test('does not call an owner of an earlier release well, and tells what that one
   expect(await diagnose(older)).toMatchObject({ ok: false, errors: 0, unknown: 1 })
 })
 
-test('says why an app does not run', async () => {
+test('reports why an app is not running', async () => {
   expect(await diagnose(examined(createNotesApp().app))).toMatchObject({
     ok: false,
     findings: [{ check: 'process', level: 'error', found: expect.stringContaining('start') }, { level: 'unknown' }],
   })
 })
 
-test('tells a home without an owner, a node that is gone, and one that drains', () => {
+test('reports a home without an owner, a node that is gone, and a node that is draining', () => {
   const node = (name: string, state: NodeStatus['state'], owner = false): NodeStatus => {
     return { name, state, owner, url: null, epoch: null, lag: 0, version: '1', silentMs: 7_000 }
   }

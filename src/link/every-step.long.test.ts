@@ -72,7 +72,7 @@ const cases = (...faults: Fault[]) => faults.flatMap((fault) => calls.map((call)
 const slow = sampled(cases('silence'), 0)
 
 test.each([...cases('close', 'abort', 'cut', 'silence-and-close'), ...slow])(
-  '%s of an edge bears %s at every step',
+  '%s of an edge survives the fault %s at every step',
   { timeout: 300_000 },
   async (call, fault) => {
     await injectAtEveryStep(fault, await sceneOf(call === 'the first call'))

@@ -3,7 +3,7 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { type CommandMessage, type Link, operationNames, requestNames } from './contract.ts'
 import { callOperation, createOperations, forward } from './forward.ts'
 
-it('passes each request and operation to the link of that moment, and refuses all of them while there is none', async () => {
+it('forwards each request and operation to the current link, and refuses them all while there is no link', async () => {
   let next: Link | null = null
   const refusal = new HeadraceError('owner-changed')
   const link = {

@@ -17,7 +17,7 @@ function encode(messages: readonly (readonly (number | string)[])[]): Buffer {
 }
 
 describe('frames', () => {
-  test('give back what was written, wherever the stream was cut', () => {
+  test('are decoded to the messages that were written, wherever the stream is cut into chunks', () => {
     fc.assert(
       fc.property(fc.array(fc.array(part), { minLength: 1 }), fc.array(fc.nat({ max: 200 })), (messages, cuts) => {
         const reader = new FrameReader()
@@ -37,12 +37,12 @@ describe('frames', () => {
     )
   })
 
-  test('end before a text would keep too many others in memory', () => {
+  test('end after a large string, because a decoded string keeps its whole frame in memory', () => {
     const frames = [...new FrameReader().read(encode([['x'.repeat(70_000)], ['y']]))]
     expect(frames).toHaveLength(2)
   })
 
-  test('that are garbage are refused, and never read past their end', () => {
+  test('are refused if they are malformed, and are never read past their end', () => {
     const refusal = expect.objectContaining({ code: 'link-broken' }) as unknown
     const read = (bytes: Buffer): void => {
       for (const frame of new FrameReader(1_000).read(bytes)) while (!frame.ended) frame.text()

@@ -35,20 +35,20 @@ async function linked() {
 test.each([
   ['one large answer', [70 * mebibyte]],
   ['many answers of one moment', Array.from({ length: 700 }, (_, n) => 100_000 + n)],
-])('an edge that reads keeps its connection through %s', async (_name, sizes) => {
+])('an edge that keeps reading stays connected while it receives %s', async (_name, sizes) => {
   const { seen, bytesOf } = await linked()
   expect(await Promise.all(sizes.map(bytesOf))).toEqual(sizes)
   expect(await bytesOf(1)).toBe(1)
   expect(seen).toEqual({ asked: sizes.length + 1, lost: 0 })
 })
 
-test('an answer that no frame can hold is refused once', async () => {
+test('a query whose response is too large for a frame is refused, and is not retried', async () => {
   const { seen, bytesOf } = await linked()
   await expect(bytesOf(textBytesMax + 2 * mebibyte)).rejects.toMatchObject({ code: 'message-too-large' })
   expect(seen).toEqual({ asked: 1, lost: 0 })
 })
 
-test('a command or a query that no frame can hold is refused, and not sent', async () => {
+test('a command or query that is too large for a frame is refused without being sent', async () => {
   const { seen, edge, bytesOf } = await linked()
   const message = { tenant: '', caller: '', input: 'x'.repeat(textBytesMax + 2 * mebibyte) }
   const refused = vi.fn()
@@ -60,7 +60,7 @@ test('a command or a query that no frame can hold is refused, and not sent', asy
   expect(seen).toEqual({ asked: 1, lost: 0 })
 })
 
-test('an edge that is far behind is not listened to, and loses its connection when it reads nothing', async () => {
+test('the owner stops reading from an edge with many unread replies, and disconnects it after ten seconds', async () => {
   const { socket, ownersEnd, bytesOf } = await linked()
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
   onTestFinished(() => void vi.useRealTimers())
@@ -73,7 +73,7 @@ test('an edge that is far behind is not listened to, and loses its connection wh
   expect(ownersEnd.destroyed).toBe(true)
 })
 
-test('a link that ends sends what it has answered, also what the socket had not taken yet', async () => {
+test('a closing link server delivers its replies, including the bytes that are still buffered', async () => {
   const { server, socket, ownersEnd, bytesOf } = await linked()
   socket.pause()
   const result = bytesOf(20 * mebibyte)

@@ -148,13 +148,13 @@ async function bySocket(link: Link): Promise<Link> {
 describe.each([
   ['a call', async (link: Link) => link],
   ['a socket', bySocket],
-])('the link by %s', (_name, carry) => {
-  test('tells what the app is', async () => {
+])('the link over %s', (_name, carry) => {
+  test('returns the description of the app', async () => {
     const link = await carry(testOwner().link)
     expect(await link.describe()).toMatchObject({ name: 'test', commands: ['c'] })
   })
 
-  test('brings commands in their order, and each caller its answer', async () => {
+  test('delivers commands in order, and returns each outcome to the right caller', async () => {
     const { link: owner, taken, arrived } = testOwner()
     const link = await carry(owner)
     const ids = Array.from({ length: 100 }, (_, n) => `k${n}`)
@@ -171,7 +171,7 @@ describe.each([
     )
   })
 
-  test('asks for a command to be kept, and tells when it is', async () => {
+  test('forwards a request to persist a command, and notifies the caller when it is persisted', async () => {
     const { link: owner, taken, arrived } = testOwner()
     const link = await carry(owner)
     const caller = listener()
@@ -183,13 +183,13 @@ describe.each([
     expect(await caller.received).toBe('kept')
   })
 
-  test('carries an error whole', async () => {
+  test('transmits an error with all of its fields', async () => {
     const link = await carry(testOwner().link)
     const error = await link.operations.drop(7).catch((thrown: unknown) => thrown)
     expect(error).toMatchObject({ code: 'dead-letter-unknown', message: 'no 7', details: { position: 7 }, retryAfterMs: 5 })
   })
 
-  test('answers questions, and hears of those who wait no more', async () => {
+  test('forwards requests and their responses, and supports aborting a wait for an outcome', async () => {
     const link = await carry(testOwner().link)
     expect(await link.outcome({ command: 'c', tenant: 't', id: 'done' })).toEqual({ state: 'done', status: 'committed', body: '{}' })
     expect(link.identity).toEqual(identity)
@@ -206,7 +206,7 @@ describe.each([
   })
 })
 
-describe('an outcome that an edge has read', () => {
+describe('an outcome that an edge has received', () => {
   /** Sends one command and lets the owner commit it. `inSameTurn` runs in the event loop turn in which the edge reads the outcome. */
   async function withFirstOutcome(caller: Caller, inSameTurn: (link: LinkClient, socket: Socket) => void): Promise<void> {
     const { link: owner, taken, arrived } = testOwner()
@@ -225,7 +225,7 @@ describe('an outcome that an edge has read', () => {
     await read
   }
 
-  test('is told after the commands of that turn have left for the owner', async () => {
+  test('is passed to its caller after the new commands of the same event loop turn are sent to the owner', async () => {
     const written = deferred<number>()
     let bytesSince = (): number => 0
     await withFirstOutcome({ ...listener(), settled: () => written.resolve(bytesSince()) }, (link, socket) => {
@@ -236,7 +236,7 @@ describe('an outcome that an edge has read', () => {
     expect(await written.promise).toBeGreaterThan(0)
   })
 
-  test('whose caller throws is reported as a defect, and the other callers hear all the same', async () => {
+  test('is reported as a defect if its caller throws, and the other callers are still notified', async () => {
     const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
     cleanups.push(() => warn.mockRestore())
     const other = listener()
@@ -251,7 +251,7 @@ describe('an outcome that an edge has read', () => {
     expect(warn).toHaveBeenCalledWith(expect.stringContaining('the caller is broken'), expect.objectContaining({ code: defectCode }))
   })
 
-  test('is told once, and before `close` returns', async () => {
+  test('is passed to its caller exactly once, before `close` returns', async () => {
     const received: string[] = []
     await withFirstOutcome(
       { ...listener(), settled: ({ status }) => received.push(status), refused: ({ code }) => received.push(code) },
@@ -265,8 +265,8 @@ describe('an outcome that an edge has read', () => {
   })
 })
 
-describe('when an owner goes', () => {
-  test('the next one gets what was not answered, in its order, and knows what was in the batch', async () => {
+describe('when an owner exits', () => {
+  test('the next owner receives the unanswered commands in order, with those of the last batch as suspects', async () => {
     const path = temporaryPath()
     const first = testOwner()
     const firstServer = await serve(first.link, path)
@@ -298,7 +298,7 @@ describe('when an owner goes', () => {
     expect(await callers[3]?.received).toEqual({ status: 'committed', body: '"d"' })
   })
 
-  test('and none comes in time, callers hear that the outcome is unknown, and new ones at once that the node is not ready', async () => {
+  test('and is not replaced in time, waiting callers get outcome-unknown and new callers get not-ready', async () => {
     useSteppedClock()
     const path = temporaryPath()
     const owner = testOwner()
@@ -318,7 +318,7 @@ describe('when an owner goes', () => {
     await expect.poll(() => link.outcome({ command: 'c', tenant: 't', id: 'done' }).catch(() => null)).toMatchObject({ state: 'done' })
   })
 
-  test('and the edge, too, callers hear that the outcome is unknown of what an owner may have applied', async () => {
+  test('and the edge closes, callers get outcome-unknown for commands that an owner may have applied', async () => {
     const path = temporaryPath()
     const owner = testOwner()
     const server = await serve(owner.link, path)
@@ -340,7 +340,7 @@ describe('when an owner goes', () => {
     ])
   })
 
-  test('a redrive under way is not asked for twice', async () => {
+  test('an in-flight redrive fails instead of being resent', async () => {
     const path = temporaryPath()
     const requested = deferred<void>()
     const owner = testOwner()
@@ -358,7 +358,7 @@ describe('when an owner goes', () => {
     await expect(redriven).rejects.toMatchObject({ code: 'not-ready' })
   })
 
-  test('what was checked at that moment is checked alone, and never again when it was alone', async () => {
+  test('a command that was being validated is validated alone next time, or refused if it was already alone', async () => {
     const path = temporaryPath()
     const tracked: (readonly number[])[] = []
     const owner = testOwner()
@@ -414,7 +414,7 @@ describe('a link to another machine', () => {
     return { owner, server, proxy, link, caller, left, socket: sockets[0] as Socket, ownersEnd: ends[0] as Socket, second }
   }
 
-  test('is left when nothing comes from there for five seconds, and what waits is sent again', async () => {
+  test('reconnects after five seconds without data from the owner, and resends the pending commands', async () => {
     const { owner, proxy, caller, left, socket, second } = await linked()
     proxy.hold()
     for (let seconds = 0; seconds < 5; seconds++) second()
@@ -428,7 +428,7 @@ describe('a link to another machine', () => {
     expect(await caller.received).toEqual({ status: 'committed', body: '"a"' })
   })
 
-  test('stays while the owner gives a sign of life, also one that stops and takes nothing more', async () => {
+  test('stays connected while the owner sends heartbeats, even if the owner is stopping and accepts nothing', async () => {
     const { server, socket, second } = await linked()
     for (let seconds = 0; seconds < 12; seconds++) {
       if (seconds === 6) server.pause()
@@ -439,7 +439,7 @@ describe('a link to another machine', () => {
     expect(socket.destroyed).toBe(false)
   })
 
-  test('tells whether the owner may not have read what waits', async () => {
+  test('reports whether there are pending calls that the owner may not have read', async () => {
     const { owner, link, proxy, second } = await linked()
     second()
     await expect.poll(() => link.hasUnreadCalls).toBe(false)
@@ -458,7 +458,7 @@ describe('a link to another machine', () => {
     await expect.poll(() => link.hasUnreadCalls).toBe(false)
   })
 
-  test('stays while the owner reads what is long on its way', { timeout: 30_000 }, async () => {
+  test('stays connected while the owner reads a message that arrives slowly', { timeout: 30_000 }, async () => {
     const { owner, link, socket, ownersEnd, second } = await linked()
     ownersEnd.pause()
     const caller = listener()
@@ -478,8 +478,8 @@ describe('a link to another machine', () => {
   })
 })
 
-describe('the bounds of an edge', () => {
-  test('refuse more requests, and more text, than may wait for an answer', async () => {
+describe('the limits of an edge', () => {
+  test('refuse requests when the number or the total size of the pending requests is at its maximum', async () => {
     const path = temporaryPath()
     await serve(testOwner().link, path)
     const [few, small] = [client(path, { waitingMax: 1 }), client(path, { waitingUnitsMax: 10 })]
@@ -493,7 +493,7 @@ describe('the bounds of an edge', () => {
     }
   })
 
-  test('before the first owner, callers are refused at once', async () => {
+  test('refuse callers immediately before the first owner has connected', async () => {
     const caller = listener()
     const link = client(temporaryPath())
     link.take(command('a'), caller)
@@ -503,7 +503,7 @@ describe('the bounds of an edge', () => {
   })
 })
 
-describe('a hostile peer', () => {
+describe('a peer that sends malformed data', () => {
   const garbage = (): Buffer[] => {
     const hello = new FrameWriter()
     hello.begin(toOwner.hello)
@@ -527,7 +527,7 @@ describe('a hostile peer', () => {
 
   const closed = (socket: Socket): Promise<void> => new Promise((resolve) => socket.on('close', () => resolve()))
 
-  test('of the owner loses its connection, and the others go on', async () => {
+  test('to the owner is disconnected, and the other connections keep working', async () => {
     const path = temporaryPath()
     await serve(testOwner().link, path)
     const link = client(path)
@@ -546,7 +546,7 @@ describe('a hostile peer', () => {
     expect(await link.outcome({ command: 'c', tenant: 't', id: 'done' })).toMatchObject({ state: 'done' })
   })
 
-  test('of an edge is left, and the edge finds the owner that comes after', async () => {
+  test('to an edge is disconnected, and the edge then connects to the real owner', async () => {
     const path = temporaryPath()
     const met = deferred<void>()
     const impostor = createServer((socket) => {
@@ -563,7 +563,7 @@ describe('a hostile peer', () => {
   })
 })
 
-test('an owner that breaks off in the middle of an answer costs its caller nothing', async () => {
+test('a command is resent to the next owner if its reply is truncated', async () => {
   const path = temporaryPath()
   const { link: owner } = testOwner()
   const description = JSON.stringify(await owner.describe())
@@ -597,7 +597,7 @@ test('an owner that breaks off in the middle of an answer costs its caller nothi
   expect(await caller.received).toEqual({ status: 'committed', body: '"a"' })
 })
 
-test('the callers of an edge that has gone wait for no outcome', async () => {
+test('the owner is asked to persist the pending commands of an edge that has disconnected', async () => {
   const { link, taken, arrived } = testOwner()
   const path = temporaryPath()
   await serve(link, path)
@@ -609,7 +609,7 @@ test('the callers of an edge that has gone wait for no outcome', async () => {
   await expect.poll(() => taken[0]?.kept).toBe(true)
 })
 
-test('an owner can tell what other nodes send from what its own edges send', async () => {
+test('an owner can distinguish commands from other nodes from commands from its own edges', async () => {
   for (const toNodes of [true, false]) {
     const path = temporaryPath()
     const owner = testOwner()
@@ -622,7 +622,7 @@ test('an owner can tell what other nodes send from what its own edges send', asy
   }
 })
 
-test('the figures of a node are those of the owner and of all edges but the one that asks, and lack none that is busy', async () => {
+test('a metrics request returns the metrics of the owner and all other edges, even of busy edges', async () => {
   const path = temporaryPath()
   await serve(testOwner().link, path)
   let busy = false
@@ -643,7 +643,7 @@ test('the figures of a node are those of the owner and of all edges but the one 
   expect(await names()).toEqual(all)
 })
 
-test('an edge that cannot tell its figures ends no process, and is asked again', async () => {
+test('an edge that fails to report its metrics crashes no process, and is queried again next time', async () => {
   const path = temporaryPath()
   await serve(testOwner().link, path)
   const [requester, responder] = [client(path), client(path)]
@@ -654,13 +654,13 @@ test('an edge that cannot tell its figures ends no process, and is asked again',
   await expect.poll(() => requester.operations.metrics()).toContain('edge')
 })
 
-test('an answer that cannot be written is refused', async () => {
+test('a response that cannot be serialized becomes an internal error', async () => {
   const owner = testOwner()
   owner.link.operations.nodes = async () => [{ lag: 1n } as never]
   await expect((await bySocket(owner.link)).operations.nodes()).rejects.toMatchObject({ code: 'internal' })
 })
 
-test('an edge that is taken and never greeted, as by another version, tries ever more seldom', async () => {
+test('an edge backs off if its connections are closed before the handshake, as by another version', async () => {
   const path = temporaryPath()
   const other = createServer((socket) => socket.on('data', () => socket.destroy())).listen(path)
   cleanups.push(() => other.close())
@@ -677,7 +677,7 @@ test('an edge that is taken and never greeted, as by another version, tries ever
   expect(sockets.length).toBeLessThan(60)
 })
 
-test('who is calling is asked again when other things end the owner twice', async () => {
+test('an identify request is resent even if the owner exits twice while handling it', async () => {
   const path = temporaryPath()
   let requestCount = 0
   const identify: Link['identify'] = async () => {
@@ -690,7 +690,7 @@ test('who is calling is asked again when other things end the owner twice', asyn
   expect(await link.identify({})).toMatchObject({ tenant: 't' })
 })
 
-test('a query that ends each owner is sent to eight of them, more than one command ends', async () => {
+test('a query that crashes every owner fails after eight attempts, more crashes than one command can cause', async () => {
   const path = temporaryPath()
   const ask = vi.fn(() => {
     server.drop()
@@ -703,7 +703,7 @@ test('a query that ends each owner is sent to eight of them, more than one comma
   expect(ask).toHaveBeenCalledTimes(8)
 })
 
-test('what an operator asks is not held to the time of a schema', async () => {
+test("an operator's request is not subject to the timeout for input validation", async () => {
   const path = temporaryPath()
   const validationStarted = vi.fn()
   await serve(testOwner().link, path, { watch: { validationStarted, validationEnded: () => {} } })
@@ -713,7 +713,7 @@ test('what an operator asks is not held to the time of a schema', async () => {
   expect(validationStarted).not.toHaveBeenCalled()
 })
 
-test('an error whose details are no JSON is told without them', async () => {
+test('an error whose details cannot be serialized as JSON is sent without its details', async () => {
   const path = temporaryPath()
   await serve(testOwner({ ask: () => Promise.reject(new HeadraceError('input-invalid', 'no', { details: { n: 1n } })) }).link, path)
   const link = client(path)

@@ -6,7 +6,7 @@ import { FrameWriter } from './frames.ts'
 import { linkVersion, toOwner } from './protocol.ts'
 import { LinkServer } from './server.ts'
 
-it('a link that ends hears that the other side ends, whatever else was sent meanwhile', { timeout: 10_000 }, async () => {
+it('a closing link server detects that the edge has closed, even if an unread request came first', { timeout: 10_000 }, async () => {
   const link = { describe: async () => ({ name: 'test' }) } as unknown as Link
   const server = await LinkServer.open(link, { at: { host: '127.0.0.1', port: 0 } })
   const edge = connect({ port: server.port, host: '127.0.0.1' })
@@ -31,7 +31,7 @@ it('a link that ends hears that the other side ends, whatever else was sent mean
   await server.close()
 })
 
-it('a link that ends waits for no edge that stands still', { timeout: 10_000 }, async () => {
+it('a closing link server does not wait indefinitely for an unresponsive edge', { timeout: 10_000 }, async () => {
   const link = { describe: async () => ({ name: 'test' }) } as unknown as Link
   const server = await LinkServer.open(link, { at: { host: '127.0.0.1', port: 0 } })
   // With `allowHalfOpen`, this edge never closes its side of the connection.
@@ -49,7 +49,7 @@ it('a link that ends waits for no edge that stands still', { timeout: 10_000 }, 
   await closing
 })
 
-it('a link outlives connections that cannot be accepted', async () => {
+it('a link server survives errors from accepting connections', async () => {
   const link = { describe: async () => ({ name: 'test' }) } as unknown as Link
   const listening = createServer()
   const server = await LinkServer.open(link, { at: { host: '127.0.0.1', port: 0 }, createServer: () => listening })
@@ -57,7 +57,7 @@ it('a link outlives connections that cannot be accepted', async () => {
   for (const _time of [1, 2]) expect(() => listening.emit('error', new Error('accept ENFILE'))).not.toThrow()
 })
 
-it('a node that connects again is heard no more over its last connection, and others are', async () => {
+it('when a node reconnects, its previous connection is closed and other nodes stay connected', async () => {
   const link = { describe: async () => ({ name: 'test' }) } as unknown as Link
   const server = await LinkServer.open(link, { at: { host: '127.0.0.1', port: 0 }, toNodes: true })
   onTestFinished(() => server.close())

@@ -118,32 +118,35 @@ async function play(open: () => Promise<LockEngine>, prefix: string, what: reado
   return transcript
 }
 
-describe.skipIf(missing !== null)(`every engine answers as the one in memory${missing === null ? '' : ` (${missing})`}`, () => {
-  let redis: Server
-  let etcd: Server
-  let database: string
-  const directory = mkdtempSync(join(tmpdir(), 'headrace-test-lock-'))
-  beforeAll(async () => {
-    ;[redis, etcd, database] = await Promise.all([startRedis(), startEtcd(), newDatabase('postgres')])
-  })
-  afterAll(async () => {
-    await Promise.all([redis.stop(), etcd.stop()])
-    rmSync(directory, { recursive: true })
-  })
-
-  const engines: Record<string, () => Promise<LockEngine>> = {
-    redis: async () => redisLocks({ url: redis.url, timeoutMs: 20_000 }),
-    postgres: async () => postgresLocks({ url: database, timeoutMs: 20_000 }),
-    etcd: async () => etcdLocks({ url: etcd.url, timeoutMs: 20_000, clientTtlMs: 60_000 }),
-    sqlite: async () => sqliteLocks({ file: join(directory, 'locks.sqlite'), timeoutMs: 20_000 }),
-  }
-  for (const [name, open] of Object.entries(engines)) {
-    it(`${name}, in ${steps} random calls of ${clients} clients (HEADRACE_SEED=${seed})`, async () => {
-      const what = script(createRandom(seed))
-      const store = new MemoryLockStore()
-      const wanted = await play(async () => memoryLocks({ store }), 'd:', what)
-      expect(await play(open, 'd:', what)).toEqual(wanted)
-      expect(new Set(wanted.map((line) => line.split(' ').at(-1)))).toContain('queued')
+describe.skipIf(missing !== null)(
+  `every lock engine returns the same results as the in-memory engine${missing === null ? '' : ` (${missing})`}`,
+  () => {
+    let redis: Server
+    let etcd: Server
+    let database: string
+    const directory = mkdtempSync(join(tmpdir(), 'headrace-test-lock-'))
+    beforeAll(async () => {
+      ;[redis, etcd, database] = await Promise.all([startRedis(), startEtcd(), newDatabase('postgres')])
     })
-  }
-})
+    afterAll(async () => {
+      await Promise.all([redis.stop(), etcd.stop()])
+      rmSync(directory, { recursive: true })
+    })
+
+    const engines: Record<string, () => Promise<LockEngine>> = {
+      redis: async () => redisLocks({ url: redis.url, timeoutMs: 20_000 }),
+      postgres: async () => postgresLocks({ url: database, timeoutMs: 20_000 }),
+      etcd: async () => etcdLocks({ url: etcd.url, timeoutMs: 20_000, clientTtlMs: 60_000 }),
+      sqlite: async () => sqliteLocks({ file: join(directory, 'locks.sqlite'), timeoutMs: 20_000 }),
+    }
+    for (const [name, open] of Object.entries(engines)) {
+      it(`${name}, for ${steps} random calls from ${clients} clients (HEADRACE_SEED=${seed})`, async () => {
+        const what = script(createRandom(seed))
+        const store = new MemoryLockStore()
+        const wanted = await play(async () => memoryLocks({ store }), 'd:', what)
+        expect(await play(open, 'd:', what)).toEqual(wanted)
+        expect(new Set(wanted.map((line) => line.split(' ').at(-1)))).toContain('queued')
+      })
+    }
+  },
+)

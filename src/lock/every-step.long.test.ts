@@ -128,7 +128,7 @@ for (const [name, { server, start }] of Object.entries(engines)) {
     })
 
     for (const { what, call, strike: fault } of sampled(cases, server === undefined ? 2 : 1))
-      it(`${what}, with '${fault}' at every step`, { timeout: 900_000 }, async () => {
+      it(`${what}, with the fault '${fault}' injected at every step`, { timeout: 900_000 }, async () => {
         await injectAtEveryStep(fault, scene(place, other, call, fault))
       })
   })

@@ -31,7 +31,7 @@ interface Verdict {
   readonly overwritten: number
 }
 
-describe.skipIf(missing !== null)(`a register under a lock${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`a database register that is protected by a lock${missing === null ? '' : ` (${missing})`}`, () => {
   let redis: Server
   let databaseUrl: string
   let pool: pg.Pool
@@ -90,7 +90,7 @@ describe.skipIf(missing !== null)(`a register under a lock${missing === null ? '
     return rows[0] as { rows: number; overwritten: number; backwards: number }
   }
 
-  it(`takes no stale write in ${roundsWanted} rounds, while its writers are stopped and lose their leases`, {
+  it(`accepts no stale write in ${roundsWanted} rounds, while its writers are paused and lose their leases`, {
     timeout: 300_000,
   }, async () => {
     const verdict = await play('none', (rows) => rows >= roundsWanted)
@@ -100,11 +100,11 @@ describe.skipIf(missing !== null)(`a register under a lock${missing === null ? '
     expect(verdict.fenced).toBeGreaterThan(0)
   })
 
-  it('is overwritten when the fence is left out: the lock alone is not safe', { timeout: 300_000 }, async () => {
+  it('loses updates without the fence, which shows that the lock alone is not safe', { timeout: 300_000 }, async () => {
     expect((await play('no-fence', (_rows, overwritten) => overwritten > 0)).overwritten).toBeGreaterThan(0)
   })
 
-  it('is overwritten when tokens are reused: the fence lives on tokens that grow', { timeout: 300_000 }, async () => {
+  it('loses updates if tokens are reused, which shows that the fence needs increasing tokens', { timeout: 300_000 }, async () => {
     expect((await play('token-reused', (_rows, overwritten) => overwritten > 0)).overwritten).toBeGreaterThan(0)
   })
 })

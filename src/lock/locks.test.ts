@@ -82,7 +82,7 @@ const codeOf = (work: Promise<unknown>): Promise<string> =>
     (error: unknown) => (HeadraceError.is(error) ? error.code : String(error)),
   )
 
-it('engines refuse options that they do not have, and name the nearest', async () => {
+it('lock engines refuse unknown options, and suggest the closest valid name', async () => {
   const { redisLocks } = await import('./redis/engine.ts')
   const { postgresLocks } = await import('./postgres/engine.ts')
   const { sqliteLocks } = await import('./sqlite/engine.ts')
@@ -91,10 +91,10 @@ it('engines refuse options that they do not have, and name the nearest', async (
   }
 })
 
-describe('what a caller may ask for', () => {
+describe('validation of lock arguments', () => {
   const locks = createLocks(memoryLocks())
 
-  it('refuses keys that are empty, too long, no text, or have odd bytes', async () => {
+  it('refuses keys that are empty, too long, not strings, or contain invalid characters', async () => {
     const bad: unknown[] = [
       '',
       'x'.repeat(513),
@@ -116,7 +116,7 @@ describe('what a caller may ask for', () => {
     for (const key of ['x'.repeat(512), 'é'.repeat(256), '😀', ' ', '\n']) await (await locks.acquire(key)).release()
   })
 
-  it('refuses leases and waits that are zero, huge or no number, and options that do not exist', async () => {
+  it('refuses lease and wait times that are out of range or not integers, and refuses unknown options', async () => {
     const bad: AcquireOptions[] = [
       { ttlMs: 0 },
       { ttlMs: 49 },
@@ -140,7 +140,7 @@ describe('what a caller may ask for', () => {
 })
 
 describe('holding a lock', () => {
-  it('gives it back at the end of a block, and at the end of using', async () => {
+  it('releases the lock at the end of an `await using` block, and at the end of `using()`', async () => {
     const locks = createLocks(memoryLocks())
     {
       await using lease = await locks.acquire('k')
@@ -154,7 +154,7 @@ describe('holding a lock', () => {
     expect(locks.counts.held).toBe(0)
   })
 
-  it('tells that the lease was over before the work ended, unless the work failed itself', async () => {
+  it('reports that the lease was lost before the callback finished, unless the callback itself failed', async () => {
     const { clock, store, open } = world()
     const locks = open({ ttlMs: 1_000 })
     const lost = codeOf(locks.using('k', () => clock.advance(1_001), { extend: false }))
@@ -171,7 +171,7 @@ describe('holding a lock', () => {
     await expect(failed).rejects.toThrow('mine')
   })
 
-  it('extends the lease from a third of it on, and needs no timer once it is given back', async () => {
+  it('extends the lease after each third of its duration, and leaves no timer after the release', async () => {
     const { clock, open } = world()
     const [mine, theirs] = [open({ ttlMs: 3_000 }), open()]
     const lease = await mine.acquire('k')
@@ -184,7 +184,7 @@ describe('holding a lock', () => {
     expect((await theirs.tryAcquire('k'))?.held).toBe(true)
   })
 
-  it('aborts the signal before the engine can end the lease, when the engine does not answer', async () => {
+  it('aborts the signal before the engine can expire the lease, if the engine is unavailable', async () => {
     const { clock, open } = world()
     let isUnavailable = false
     const flaky = (engine: LockEngine): LockEngine => ({
@@ -217,7 +217,7 @@ describe('holding a lock', () => {
     },
   }
   it.each(Object.keys(scenarios))(
-    'gives up a lease that was %s before its end, however late answers come, on clocks 1 %% apart',
+    'gives up a lease that was %s before the engine expires it, despite late responses and 1 %% clock drift',
     async (scenario) => {
       const clock = new ManualClock()
       const store = new MemoryLockStore({ now: () => clock.time * 1.01, wallUs: () => clock.time * 1_000 })
@@ -248,7 +248,7 @@ describe('holding a lock', () => {
     },
   )
 
-  it('goes on with a lease when the engine answers again in time', async () => {
+  it('keeps the lease if the engine becomes available again in time', async () => {
     const { clock, open } = world()
     let isUnavailable = false
     const flaky = (engine: LockEngine): LockEngine => ({
@@ -264,7 +264,7 @@ describe('holding a lock', () => {
     expect(lease.held).toBe(true)
   })
 
-  it('is not held any more for a process that was stopped past its lease, before any timer has run', async () => {
+  it('reports the lock as lost after the process was paused past its lease, even before any timer has run', async () => {
     const { clock, open } = world()
     const locks = open({ ttlMs: 1_000 })
     const lease = await locks.acquire('k')
@@ -275,7 +275,7 @@ describe('holding a lock', () => {
     expect(lease.signal.aborted).toBe(true)
   })
 
-  it('does not look at the wall clock: setting it neither ends nor prolongs a lease', async () => {
+  it('ignores the wall clock, so changing the wall clock neither ends nor prolongs a lease', async () => {
     const locks = createLocks(memoryLocks({ store: new MemoryLockStore() }))
     const wall = vi.spyOn(Date, 'now')
     try {
@@ -294,7 +294,7 @@ describe('holding a lock', () => {
     }
   })
 
-  it('would be caught on the wall clock: a lease that runs on one is held after its end when the clock is set back', async () => {
+  it('holds a lease past its expiry if the lease is timed by a wall clock that is set back (control test)', async () => {
     const { clock, open } = world()
     let setBackMs = 0
     const wallClock: LockClock = {
@@ -311,7 +311,7 @@ describe('holding a lock', () => {
     expect([lease.held, second.held]).toEqual([true, true])
   })
 
-  it('counts the time for which the machine slept, and not that by which its clock was set', () => {
+  it('counts the time that the machine was suspended, but ignores adjustments of the wall clock', () => {
     const at = { monotonic: 5, wall: 1_000_000, boot: 70_000 }
     const now = sleepAwareClock(
       () => at.monotonic,
@@ -328,7 +328,7 @@ describe('holding a lock', () => {
     expect(now()).toBe(60_005)
   })
 
-  it('counts with the shorter lease when an extension that shortens it has no answer', async () => {
+  it('assumes the shorter lease if an `extend` call that shortens the lease gets no response', async () => {
     const { clock, open } = world()
     const locks = open({}, (engine) => ({
       ...engine,
@@ -347,57 +347,63 @@ describe('holding a lock', () => {
     [1_000, 'engine-timeout'],
     [1_000, 'engine-unavailable'],
     [1_000, 'internal'],
-  ] as const)('reckons that an extension without an answer comes after a longer one: lease of %i ms, %s', async (ttlMs, code) => {
-    const { clock, open } = world()
-    const late: (() => Promise<unknown>)[] = []
-    const locks = open({}, (engine) => ({
-      ...engine,
-      extend: (...args) => {
-        if (args[3] !== 1_000) return engine.extend(...args)
-        late.push(() => engine.extend(...args))
-        return Promise.reject(new HeadraceError(code))
-      },
-    }))
-    const lease = await locks.acquire('k', { ttlMs, extend: false })
-    expect(await codeOf(lease.extend(1_000))).toBe(code)
-    await lease.extend(60_000)
-    await late[0]?.()
-    await clock.advance(1_000)
-    expect(await open().tryAcquire('k')).not.toBeNull()
-    expect(lease.held).toBe(false)
-  })
+  ] as const)(
+    'assumes that an extension without a response may take effect after a longer one: lease of %i ms, %s',
+    async (ttlMs, code) => {
+      const { clock, open } = world()
+      const late: (() => Promise<unknown>)[] = []
+      const locks = open({}, (engine) => ({
+        ...engine,
+        extend: (...args) => {
+          if (args[3] !== 1_000) return engine.extend(...args)
+          late.push(() => engine.extend(...args))
+          return Promise.reject(new HeadraceError(code))
+        },
+      }))
+      const lease = await locks.acquire('k', { ttlMs, extend: false })
+      expect(await codeOf(lease.extend(1_000))).toBe(code)
+      await lease.extend(60_000)
+      await late[0]?.()
+      await clock.advance(1_000)
+      expect(await open().tryAcquire('k')).not.toBeNull()
+      expect(lease.held).toBe(false)
+    },
+  )
 
-  it.each(['has failed', 'is on its way'])('reckons so with the extension before a lease is handed out, which %s', async (fate) => {
-    const { clock, open } = world()
-    const late: (() => Promise<unknown>)[] = []
-    let events!: LockEvents
-    const mine = open({ ttlMs: 1_000 }, (engine) => ({
-      ...engine,
-      listen(listener) {
-        events = listener
-        engine.listen(listener)
-      },
-      extend: (...args) => {
-        if (args[3] !== 1_000) return engine.extend(...args)
-        late.push(() => engine.extend(...args))
-        return fate === 'has failed' ? Promise.reject(new HeadraceError('engine-timeout')) : new Promise(() => {})
-      },
-    }))
-    const first = await open().acquire('k')
-    const next = mine.acquire('k', { extend: false })
-    await clock.advance(500)
-    await first.release()
-    await settled()
-    events.gap()
-    const lease = await next
-    await lease.extend(60_000)
-    await late[0]?.()
-    await clock.advance(1_000)
-    expect(await open().tryAcquire('k')).not.toBeNull()
-    expect(lease.held).toBe(false)
-  })
+  it.each(['has failed', 'is on its way'])(
+    'assumes that the extension which confirms a grant may take effect after a longer one, if it %s',
+    async (fate) => {
+      const { clock, open } = world()
+      const late: (() => Promise<unknown>)[] = []
+      let events!: LockEvents
+      const mine = open({ ttlMs: 1_000 }, (engine) => ({
+        ...engine,
+        listen(listener) {
+          events = listener
+          engine.listen(listener)
+        },
+        extend: (...args) => {
+          if (args[3] !== 1_000) return engine.extend(...args)
+          late.push(() => engine.extend(...args))
+          return fate === 'has failed' ? Promise.reject(new HeadraceError('engine-timeout')) : new Promise(() => {})
+        },
+      }))
+      const first = await open().acquire('k')
+      const next = mine.acquire('k', { extend: false })
+      await clock.advance(500)
+      await first.release()
+      await settled()
+      events.gap()
+      const lease = await next
+      await lease.extend(60_000)
+      await late[0]?.()
+      await clock.advance(1_000)
+      expect(await open().tryAcquire('k')).not.toBeNull()
+      expect(lease.held).toBe(false)
+    },
+  )
 
-  it('gives back, after an outage longer than ttlMs, a long extension without an answer and the place of a waiter', async () => {
+  it("releases an unconfirmed long extension and a waiter's queue entry after an outage longer than `ttlMs`", async () => {
     const { clock, open, store } = world()
     let isUnavailable = false
     const lost = (): Promise<never> => Promise.reject(new HeadraceError('engine-unavailable'))
@@ -423,7 +429,7 @@ describe('holding a lock', () => {
   it.each([
     [60_000, 1_000],
     [1_000, 60_000],
-  ])('counts with the shorter of two extensions that overlap: %i and %i ms', async (...ttls) => {
+  ])('assumes the shorter of two overlapping extensions: %i and %i ms', async (...ttls) => {
     const { clock, open } = world()
     const locks = open({}, (engine) => ({
       ...engine,
@@ -443,7 +449,7 @@ describe('holding a lock', () => {
     expect([lease.held, lease.signal.aborted]).toEqual([false, true])
   })
 
-  it('counts with a long extension after one that the engine has refused', async () => {
+  it('trusts a long extension after the engine has refused a shorter one', async () => {
     const { clock, open } = world()
     const locks = open({}, (engine) => ({
       ...engine,
@@ -456,7 +462,7 @@ describe('holding a lock', () => {
     expect(lease.held).toBe(true)
   })
 
-  it('keeps a long lease that is made short', async () => {
+  it('keeps holding a long lease after `extend` has shortened it', async () => {
     const { clock, open } = world()
     const lease = await open().acquire('k', { ttlMs: 600_000, extend: false })
     await lease.extend(5_000)
@@ -464,7 +470,7 @@ describe('holding a lock', () => {
     expect(lease.held).toBe(true)
   })
 
-  it('does not say that it is extended when it was lost before the answer came', async () => {
+  it('rejects `extend` if the lease was lost before the response arrived', async () => {
     const { clock, open } = world()
     const mayReply = deferred<void>()
     const locks = open({}, (engine) => ({
@@ -478,7 +484,7 @@ describe('holding a lock', () => {
     expect(await extended).toBe('lease-lost')
   })
 
-  it('is told at once when an operator breaks it, and whoever waits gets it', async () => {
+  it('notifies the holder immediately when an operator breaks the lock, and grants the lock to the next waiter', async () => {
     const { open } = world()
     const [mine, theirs] = [open(), open()]
     const lease = await mine.acquire('k')
@@ -493,7 +499,7 @@ describe('holding a lock', () => {
 })
 
 describe('waiting for a lock', () => {
-  it('counts a pushed lease from when it can have been granted, and extends one that may be half over before it is handed out', async () => {
+  it('times a notified lease from its earliest possible start, and extends it before use if half may have elapsed', async () => {
     const { clock, open } = world()
     const calls: string[] = []
     const late: (() => void)[] = []
@@ -529,7 +535,7 @@ describe('waiting for a lock', () => {
     expect(calls).toEqual(['extend'])
   })
 
-  it('asks again when the push came after the lease was over, and takes no old push for a new one', async () => {
+  it('repeats the request if the grant notification arrives after the lease has expired, and ignores stale grants', async () => {
     const { clock, open } = world()
     const late: (() => void)[] = []
     const slowPushes = (engine: LockEngine): LockEngine => ({
@@ -563,7 +569,7 @@ describe('waiting for a lock', () => {
     expect((await next).token).toBeGreaterThan(other.token)
   })
 
-  it('takes a lock that came while the process stood still, though its time to wait is over since', async () => {
+  it('accepts a grant that arrived while the process was paused, even if the wait has timed out since', async () => {
     const push = await bufferedResponse()
     const engine = memoryLocks()
     const pushed = (events: LockEvents): void =>
@@ -585,7 +591,7 @@ describe('waiting for a lock', () => {
     await locks.close()
   })
 
-  it('asks at once for a lock whose holder died while the process stood still', async () => {
+  it("immediately requests a lock whose dead holder's lease expired while the process was paused", async () => {
     const engine = memoryLocks()
     const dead = { key: 'k', id: 'dead', permits: readWriteLimit, limit: readWriteLimit, ttlMs: 300, waitMs: 0, tokenFloor: 0 }
     expect((await engine.acquire(dead)).state).toBe('granted')
@@ -598,7 +604,7 @@ describe('waiting for a lock', () => {
     await locks.close()
   })
 
-  it('gets in time what a holder with a shorter lease than the first has left by dying', async () => {
+  it('acquires the lock in time if it has passed to a holder with a shorter lease, and that holder has crashed', async () => {
     const { clock, open } = world()
     const first = await open().acquire('k', { ttlMs: 60_000 })
     const crashing = open({}, (engine) => ({ ...engine, release: () => new Promise(() => {}) }))
@@ -611,7 +617,7 @@ describe('waiting for a lock', () => {
     expect((await waiting).held).toBe(true)
   })
 
-  it('finds out by itself, one lease later at most, when a push is lost', async () => {
+  it('discovers a grant within one lease duration if its notification is lost', async () => {
     const { clock, open } = world()
     const deaf = (engine: LockEngine): LockEngine => ({ ...engine, listen: (events) => engine.listen({ ...events, granted: () => {} }) })
     const [mine, theirs] = [open({ ttlMs: 1_000, waitMs: 60_000 }, deaf), open({ ttlMs: 1_000 })]
@@ -630,7 +636,7 @@ describe('waiting for a lock', () => {
     expect(got).toHaveLength(3)
   })
 
-  it('survives an engine that forgets everything while callers wait', async () => {
+  it('serves all waiters after the engine loses all its data', async () => {
     const { clock, store, open } = world()
     const locks = open({ ttlMs: 1_000, waitMs: 60_000 })
     const lease = await locks.acquire('k')
@@ -652,7 +658,7 @@ describe('waiting for a lock', () => {
     expect(new Set([lease.token, ...tokens]).size).toBe(4)
   })
 
-  it('gives higher tokens to this process even when the engine lost its data and its clock', async () => {
+  it('gives this process increasing tokens even if the engine loses its data and its clock is set back', async () => {
     const { clock, store } = world()
     let backUs = 0
     const lost = new MemoryLockStore({ now: () => clock.time, wallUs: () => clock.time * 1_000 - backUs })
@@ -667,7 +673,7 @@ describe('waiting for a lock', () => {
     expect((await locks.acquire('other', { tokenFloor: floor })).token).toBeGreaterThan(floor)
   })
 
-  it('rides out an engine that is away for a while, and passes its error on when it stays away', async () => {
+  it("retries while the engine is briefly unavailable, and throws the engine's error if the outage lasts", async () => {
     const { clock, open } = world()
     let isUnavailable = true
     const flaky = (engine: LockEngine): LockEngine => ({
@@ -688,7 +694,7 @@ describe('waiting for a lock', () => {
     expect(locks.counts.waiting).toBe(0)
   })
 
-  it('looks after the others when the one who asks for all of them leaves', async () => {
+  it('continues to serve the other waiters if the waiter that polls for all of them aborts', async () => {
     const { clock, store, open } = world()
     const far = (engine: LockEngine): LockEngine => ({
       ...engine,
@@ -719,7 +725,7 @@ describe('waiting for a lock', () => {
     expect(got).toBe(true)
   })
 
-  it('gives back a lock that the engine grants after the caller has given up', async () => {
+  it('releases a lock that the engine grants after the caller has given up', async () => {
     const { clock, open } = world()
     /** Wraps an engine so that `acquire` fails with a timeout, but still takes effect much later. */
     const slow = (engine: LockEngine): LockEngine => ({
@@ -745,7 +751,7 @@ describe('waiting for a lock', () => {
     expect(clock.timers).toBe(0)
   })
 
-  it('gives back a lock whose first request arrives when the second is over, however that ended', async () => {
+  it("releases a lock that a delayed first request acquires after the retry has finished, whatever the retry's result", async () => {
     const refusals = { 'lock-limit-differs': { state: 'limit-differs', limit: 3 }, 'lock-queue-full': { state: 'full' } } as const
     for (const end of ['released', 'broken', 'lock-limit-differs', 'lock-queue-full'] as const) {
       const { clock, open } = world()
@@ -771,7 +777,7 @@ describe('waiting for a lock', () => {
     }
   })
 
-  it('gives back what a repeated request takes after its lease was released, and nothing that is held', async () => {
+  it('releases a lock that a repeated request acquires after the lease was released, but not a lease still held', async () => {
     for (const releaseFirst of [true, false]) {
       const { clock, open } = world()
       const held: (() => void)[] = []
@@ -800,7 +806,7 @@ describe('waiting for a lock', () => {
     }
   })
 
-  it('asks again when a gap comes while its answer is on the way', async () => {
+  it('repeats the request if the engine reports lost notifications while the response is in flight', async () => {
     const { store, open } = world()
     const mayReply = deferred<void>()
     let events: LockEvents | undefined
@@ -823,7 +829,7 @@ describe('waiting for a lock', () => {
     await waiting
   })
 
-  it('bounds the callers that wait in this process', async () => {
+  it('limits the number of waiters in this process', async () => {
     const { open } = world()
     const locks = open({ waitersMax: 2 })
     const held = await locks.acquire('k')
@@ -834,7 +840,7 @@ describe('waiting for a lock', () => {
     await (await b).release()
   })
 
-  it('says that this very process holds what was waited for in vain', async () => {
+  it('says in the timeout error that this same process holds the lock', async () => {
     const { clock, open } = world()
     const locks = open({ waitMs: 1_000 })
     await locks.acquire('k')
@@ -844,7 +850,7 @@ describe('waiting for a lock', () => {
     await expect(locks.acquire('k', { waitMs: 0 })).rejects.toThrow(/waitMs is 0/)
   })
 
-  it('leaves nothing behind of a request that is on its way when the locks are closed', async () => {
+  it('leaves no lock held by a request that is in flight when `close()` is called', async () => {
     const { clock, open } = world()
     const far = (engine: LockEngine): LockEngine => {
       let closed = false
@@ -875,7 +881,7 @@ describe('waiting for a lock', () => {
     expect(await other.tryAcquire('tries')).not.toBe(null)
   })
 
-  it('takes none of several keys when one of them is not free, whichever it is', async () => {
+  it('acquires none of several keys if any one of them is busy', async () => {
     const { clock, open } = world()
     const [mine, theirs] = [open(), open()]
     const keys = ['a', 'b', 'c']
@@ -892,7 +898,7 @@ describe('waiting for a lock', () => {
     }
   })
 
-  it('takes no further key of several once the locks are closed', async () => {
+  it('acquires no further key of a multi-key request after `close()`', async () => {
     for (let turn = 0; turn < 40; turn++) {
       const { store, open } = world()
       let closed = false
@@ -912,7 +918,7 @@ describe('waiting for a lock', () => {
     }
   })
 
-  it('ends for everybody when the locks are closed, and gives back what is held', async () => {
+  it('rejects all waiters and releases all held locks on `close()`', async () => {
     const { store, open } = world()
     const locks = open()
     await locks.acquire('k')
@@ -927,7 +933,7 @@ describe('waiting for a lock', () => {
 })
 
 describe('closing', () => {
-  it('aborts the signal of a lease before the next one has the key', async () => {
+  it('aborts the signal of a lease before the next holder can acquire the key', async () => {
     const { open } = world()
     let signal: AbortSignal | undefined
     let abortedBefore = false
@@ -943,7 +949,7 @@ describe('closing', () => {
     expect([abortedBefore, signal.reason?.code]).toEqual([true, 'lease-lost'])
   })
 
-  it('waits for a release that is on its way, at every call of close()', async () => {
+  it('waits for a release that is in flight, in every call of `close()`', async () => {
     const arrives = deferred<void>()
     const locks = world().open({}, (engine) => ({ ...engine, release: (key, id) => arrives.promise.then(() => engine.release(key, id)) }))
     const released = (await locks.acquire('k')).release()
@@ -955,7 +961,7 @@ describe('closing', () => {
     await Promise.all([released, ...closes])
   })
 
-  it('ends the tries to give back what the engine has not heard', async () => {
+  it('stops retrying the releases that the engine has not confirmed', async () => {
     const { clock, open } = world()
     const rejectUnavailable = () => Promise.reject(new HeadraceError('engine-unavailable'))
     const locks = open({}, (engine) => ({
@@ -971,8 +977,8 @@ describe('closing', () => {
   })
 })
 
-describe('taking a key that is held already', () => {
-  it('is refused with a clear error inside using, also from what it calls', async () => {
+describe('acquiring a key that the caller already holds', () => {
+  it('is refused with a clear error inside `using()`, including in nested calls', async () => {
     const locks = createLocks(memoryLocks())
     const inner = (): Promise<unknown> => locks.acquire(['other', 'k'])
     await locks.using('k', async () => {
@@ -984,7 +990,7 @@ describe('taking a key that is held already', () => {
     await (await locks.acquire('k')).release()
   })
 
-  it('gives the lease that is held when it is asked for, and gives it back once', async () => {
+  it('returns the existing lease if `reentrant` is set, and releases that lease only once', async () => {
     const locks = createLocks(memoryLocks())
     await locks.using(['a', 'b'], async (outer) => {
       await locks.using(
@@ -1004,7 +1010,7 @@ describe('taking a key that is held already', () => {
     expect(locks.counts.held).toBe(0)
   })
 
-  it('tells work that has outlasted the outer lease', async () => {
+  it('reports a lost lease to a nested callback that outlives the outer lease', async () => {
     const locks = createLocks(memoryLocks())
     const work = deferred<void>()
     let inner: Promise<unknown> = work.promise
@@ -1016,7 +1022,7 @@ describe('taking a key that is held already', () => {
     expect(await inner).toBe('lease-lost')
   })
 
-  it('is never an upgrade from shared to exclusive', async () => {
+  it('never upgrades a shared lock to an exclusive lock', async () => {
     const locks = createLocks(memoryLocks())
     await locks.using(
       'k',
@@ -1028,7 +1034,7 @@ describe('taking a key that is held already', () => {
     )
   })
 
-  it('does not count for work that outlives its lease, nor for other locks', async () => {
+  it('is not treated as reentry after the lease has ended, or on a different `Locks` object', async () => {
     const locks = createLocks(memoryLocks())
     const others = createLocks(memoryLocks())
     let later!: () => Promise<string>
@@ -1040,7 +1046,7 @@ describe('taking a key that is held already', () => {
     expect(await later()).toBe('it succeeded')
   })
 
-  it('forgets the leases of earlier turns, when each turn of a job plans the next one', async () => {
+  it('does not retain the leases of earlier iterations when each iteration of a job schedules the next', async () => {
     const locks = createLocks(memoryLocks())
     const turn = (left: number, first?: Lease): Promise<number> =>
       new Promise((resolve) => {
@@ -1055,8 +1061,8 @@ describe('taking a key that is held already', () => {
   })
 })
 
-describe('what the locks tell of themselves', () => {
-  it('publishes waiting, grants, refusals, releases and losses, with gauges', async () => {
+describe('lock diagnostics', () => {
+  it('publishes events for waits, grants, refusals, releases and losses, with gauges', async () => {
     const { clock, open } = world()
     // The counts cover every Locks object of the process whose engine has this name.
     const locks = open({ ttlMs: 1_000 }, (engine) => ({ ...engine, engine: 'observed' }))
@@ -1089,7 +1095,7 @@ describe('what the locks tell of themselves', () => {
     expect(events[3]).toMatchObject({ waitMs: 20, held: 1, waiting: 0 })
   })
 
-  it('lists locks by kind, with who holds them', async () => {
+  it('lists locks with their kind and their holders', async () => {
     const locks = createLocks(memoryLocks())
     await locks.acquire('a')
     await locks.acquire('b', { mode: 'shared' })

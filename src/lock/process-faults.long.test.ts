@@ -22,7 +22,7 @@ const ttlMs = 3_000
 /** The extra time that a test allows beyond the lease, because a busy machine can cause delays. */
 const slackMs = 10_000
 
-describe.skipIf(missing !== null)(`lock holders and waiters that die${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`lock holders and waiters that are killed or paused${missing === null ? '' : ` (${missing})`}`, () => {
   let redis: Server
   let databaseUrl: string
   let pool: pg.Pool
@@ -82,7 +82,7 @@ describe.skipIf(missing !== null)(`lock holders and waiters that die${missing ==
       }
     }
 
-    it(`${engine}: a holder that is killed with -9 stalls the next one for its lease and no longer`, () =>
+    it(`${engine}: a holder that is killed with -9 blocks the next waiter only until its lease expires`, () =>
       using(async (locks) => {
         const holder = await worker()
         const { token } = await holder.call({ do: 'acquire', key: 'killed', ttlMs }).reply
@@ -95,7 +95,7 @@ describe.skipIf(missing !== null)(`lock holders and waiters that die${missing ==
         expect(lease.token).toBeGreaterThan(token ?? Number.POSITIVE_INFINITY)
       }))
 
-    it(`${engine}: waiters that are killed with -9 are skipped at once`, () =>
+    it(`${engine}: waiters that are killed with -9 are skipped immediately`, () =>
       using(async (locks) => {
         const doomed = await worker()
         const held = await locks.acquire('skipped')
@@ -114,7 +114,7 @@ describe.skipIf(missing !== null)(`lock holders and waiters that die${missing ==
         expect(performance.now() - start).toBeLessThan(15_000)
       }))
 
-    it(`${engine}: a holder that was stopped past its lease finds it lost, and its write is refused`, () =>
+    it(`${engine}: a holder that was paused past its lease detects the loss, and its write is refused`, () =>
       using(async (locks) => {
         const holder = await worker()
         const { n, reply } = holder.call({ do: 'acquire', key: 'stopped', ttlMs })
@@ -132,7 +132,7 @@ describe.skipIf(missing !== null)(`lock holders and waiters that die${missing ==
       }))
   }
 
-  it('postgres: waiters go on when the sessions that listen are ended', async () => {
+  it('postgres: waiters are still served after the listening sessions are terminated', async () => {
     const locks = createLocks(postgresLocks({ url: databaseUrl }), { ttlMs: 20_000, waitMs: 60_000 })
     const others = createLocks(postgresLocks({ url: databaseUrl }), { ttlMs: 20_000 })
     const held = await others.acquire('cut')
@@ -150,7 +150,7 @@ describe.skipIf(missing !== null)(`lock holders and waiters that die${missing ==
     await Promise.all([locks.close(), others.close()])
   })
 
-  it('postgres: locks outlive a crash of the server, and waiters get them after it', async () => {
+  it('postgres: locks survive a server crash, and waiters acquire them afterwards', async () => {
     const crashing = await startPostgres()
     const mine = createLocks(postgresLocks({ url: crashing.url }), { ttlMs: 60_000, waitMs: 60_000 })
     const theirs = createLocks(postgresLocks({ url: crashing.url }), { ttlMs: 60_000, waitMs: 60_000 })

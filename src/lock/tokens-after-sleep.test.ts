@@ -10,7 +10,7 @@ const dayMs = 24 * 60 * 60 * 1_000
 it.each([
   ['memory', () => memoryLocks()],
   ['sqlite', () => sqliteLocks({ file: join(temporaryFolder(), 'locks.sqlite') })],
-])('%s tokens follow the wall clock after a sleep, and grow within one millisecond', async (_name, open) => {
+])('%s tokens follow the wall clock after the machine was suspended, and increase within one millisecond', async (_name, open) => {
   const engine = open()
   onTestFinished(() => engine.close())
   vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + dayMs })

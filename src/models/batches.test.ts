@@ -55,9 +55,9 @@ const lane = (arrivalPerSecond: number, more: Partial<LaneWorkload> = {}): LaneW
   ...more,
 })
 
-describe('the model of the lanes', () => {
+describe('the batching model', () => {
   it.each([20, 500, 2_000, 5_000, 12_000])(
-    'is within a few percent of a lane that is walked through, at %i commands a second',
+    'closely matches a simulation of the batch loop at %i commands per second',
     (arrivalPerSecond) => {
       const walked = walk(arrivalPerSecond, 512, time, 40_000)
       const predicted = predictLanes(lane(arrivalPerSecond))
@@ -68,7 +68,7 @@ describe('the model of the lanes', () => {
     },
   )
 
-  it('says what full batches can do, and how fast the queue grows past that', () => {
+  it('predicts the throughput of full batches, and how fast the queue grows above that rate', () => {
     const { capacityPerSecond } = predictLanes(lane(1))
     expect(capacityPerSecond).toBeCloseTo(512_000 / (2 + 0.05 * 512), 6)
     expect(predictLanes(lane(1, { lanes: 3 })).capacityPerSecond).toBeCloseTo(3 * capacityPerSecond, 6)
@@ -77,7 +77,7 @@ describe('the model of the lanes', () => {
     expect(predictLanes(lane(capacityPerSecond * 0.99)).stable).toBe(true)
   })
 
-  it('says from where a percent more load costs more than a percent more time', () => {
+  it('finds the rate above which 1% more load adds more than 1% of latency', () => {
     const { arrivalPerSecond: _, ...own } = lane(1)
     const from = kneeRatePerSecond(own)
     const growth = (rate: number): number => predictLanes(lane(rate * 1.01)).totalMs / predictLanes(lane(rate)).totalMs
@@ -85,21 +85,21 @@ describe('the model of the lanes', () => {
     expect(growth(from * 1.1)).toBeGreaterThan(1.01)
   })
 
-  it('takes nothing for nothing', () => {
+  it('predicts no waiting and an empty queue at zero load', () => {
     expect(predictLanes(lane(0))).toMatchObject({ batchCommands: 1, oldestWaitMs: 0, inSystem: 0 })
   })
 })
 
-describe('the time of a batch', () => {
+describe('fitBatchTime', () => {
   const batch = (commands: number, ms: number, batches = 10) => ({ batches, commands: commands * batches, ms: ms * batches })
 
-  it('is told by its size, from samples of several sizes', () => {
+  it('derives the fixed time and the time per command from samples with different batch sizes', () => {
     const found = fitBatchTime([batch(10, 2.5), batch(20, 3), batch(40, 4), batch(80, 6), batch(0, 0, 0)])
     expect(found?.fixedMs).toBeCloseTo(2, 6)
     expect(found?.commandMs).toBeCloseTo(0.05, 6)
   })
 
-  it('is not told by sizes that are much alike, by few samples, or where sizes explain nothing', () => {
+  it('returns null if the sizes are too similar, the samples are too few, or size does not explain the times', () => {
     expect(fitBatchTime([batch(30, 3), batch(31, 3), batch(32, 4), batch(33, 3)])).toBeNull()
     expect(fitBatchTime([batch(10, 2.5), batch(80, 6)])).toBeNull()
     expect(fitBatchTime([batch(10, 5), batch(20, 3), batch(40, 6), batch(80, 4.5)])).toBeNull()

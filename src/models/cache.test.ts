@@ -49,7 +49,7 @@ async function run(story: Story): Promise<{ hitRatio: number; keys: DrawnKey[] }
 const predict = (run: Partial<CacheRun> & Pick<CacheRun, 'keys'>): ReturnType<typeof predictCache> =>
   predictCache({ seconds: 10, loadMs: 0, warmShare: 0, capacity: run.keys.length, ttlMs: 60_000, ...run })
 
-describe('the model of a cache', () => {
+describe('the cache model', () => {
   it.each<Story>([
     { keys: 2_000, exponent: 0.99, reads: 100_000, seconds: 10, writes: 0, ttlMs: 60_000 },
     { keys: 20_000, exponent: 0.99, reads: 40_000, seconds: 10, writes: 0, ttlMs: 60_000 },
@@ -57,14 +57,14 @@ describe('the model of a cache', () => {
     { keys: 1_000, exponent: 0.99, reads: 100_000, seconds: 10, writes: 0.05, ttlMs: 60_000 },
     { keys: 1_000, exponent: 0.99, reads: 100_000, seconds: 10, writes: 1, ttlMs: 60_000 },
     { keys: 2_000, exponent: 0.99, reads: 20_000, seconds: 10, writes: 0, ttlMs: 60_000, warm: true },
-  ])('is within 2 points of a cache: $keys keys, $reads reads, $writes writes each, $ttlMs ms to live', async (story) => {
+  ])('predicts the hit ratio to 2 points: $keys keys, $reads reads, $writes writes per read, TTL $ttlMs ms', async (story) => {
     const { hitRatio, keys } = await run(story)
     const predicted = predict({ keys, ttlMs: story.ttlMs, warmShare: story.warm === true ? 1 : 0 })
     expect(Math.abs(predicted.hitRatio - hitRatio)).toBeLessThan(0.02)
     expect(predicted.loads + predicted.loadsAvoided).toBeCloseTo(story.reads, 6)
   })
 
-  it('says what the cache hits at least where not all keys have room', async () => {
+  it('predicts a lower bound for the hit ratio when not all keys fit into the cache', async () => {
     const capacity = 2_000
     const { hitRatio, keys } = await run({ keys: 20_000, exponent: 0.99, reads: 200_000, seconds: 10, writes: 0, ttlMs: 60_000, capacity })
     const predicted = predict({ keys, capacity })
@@ -72,7 +72,7 @@ describe('the model of a cache', () => {
     expect(hitRatio - predicted.hitRatio).toBeLessThan(0.08)
   })
 
-  it('counts who joins a load as a miss, and not as a load', () => {
+  it('counts a read that waits for an in-flight load as a miss, but not as another load', () => {
     const keys = [{ reads: 10_000, falls: 100 }]
     const slow = predict({ keys, loadMs: 20 })
     // At 1,000 reads per second, 20 more reads arrive during each load of 20 ms and share its result.
@@ -80,7 +80,7 @@ describe('the model of a cache', () => {
     expect((1 - slow.hitRatio) * 10_000).toBeCloseTo(slow.loads * 21, 6)
   })
 
-  it('takes nothing for nothing', () => {
+  it('predicts no hits and no loads when no key is read', () => {
     expect(predict({ keys: [] })).toEqual({ hitRatio: 0, loads: 0, loadsAvoided: 0 })
   })
 })

@@ -13,12 +13,12 @@ function drawn(nodes: number, pieces: readonly number[]): { readonly mean: numbe
   return { mean, deviation: Math.sqrt(loads.reduce((sum, load) => sum + (load - mean) ** 2, 0) / loads.length) }
 }
 
-describe('the requests of a node', () => {
+describe('the predicted load per node', () => {
   it.each([
     ['single requests', 3, Array.from({ length: 300 }, () => 1)],
     ['a few connections', 4, Array.from({ length: 10 }, () => 30)],
     ['keys of which one is hot', 3, [200, ...Array.from({ length: 100 }, () => 1)]],
-  ])('are N / M, and as uneven as %s make them', (_name, nodes, pieces) => {
+  ])('is the total divided by the number of nodes, with the simulated deviation for %s', (_name, nodes, pieces) => {
     const { mean, deviation } = spreadOf(pieces, nodes)
     const seen = drawn(nodes, pieces)
     expect(mean).toBeCloseTo(pieces.reduce((sum, size) => sum + size, 0) / nodes, 9)
@@ -26,7 +26,7 @@ describe('the requests of a node', () => {
     expect(Math.abs(seen.deviation / deviation - 1)).toBeLessThan(0.05)
   })
 
-  it('are told without a list where all pieces are alike', () => {
+  it('can be computed from counts alone if all groups of requests have the same size', () => {
     const pieces = Array.from({ length: 64 }, () => 5)
     const { mean, deviation } = evenSpread(320, 64, 3)
     expect(mean).toBeCloseTo(spreadOf(pieces, 3).mean, 9)

@@ -2,14 +2,14 @@ import { describe, expect, it } from 'vitest'
 import { createRandom } from '../std/random.ts'
 import { measuredShare, successOfTry, successWithRetries } from './transaction-success.ts'
 
-describe('the success of a transaction over several databases', () => {
-  it('is the product of theirs', () => {
+describe('the success probability of a transaction across several databases', () => {
+  it('is the product of the success probabilities of the databases', () => {
     expect(successOfTry([])).toBe(1)
     expect(successOfTry([0.99, 0.98, 0.97])).toBeCloseTo(0.941, 3)
     expect(successOfTry([0.5, 0])).toBe(0)
   })
 
-  it('grows with retries as drawn lots do', () => {
+  it('grows with retries as in a random simulation', () => {
     const random = createRandom(5)
     const lots = 200_000
     let hits = 0
@@ -25,13 +25,13 @@ describe('the success of a transaction over several databases', () => {
     expect(Math.abs(hits / lots - successWithRetries([0.8, 0.7], 2))).toBeLessThan(0.005)
   })
 
-  it('refuses what is no probability', () => {
+  it('throws for an invalid probability or a negative number of retries', () => {
     expect(() => successOfTry([1.1])).toThrow(RangeError)
     expect(() => successOfTry([Number.NaN])).toThrow(RangeError)
     expect(() => successWithRetries([1], -1)).toThrow(RangeError)
   })
 
-  it('is measured with the range that holds the true one', () => {
+  it('is measured with a confidence interval that usually contains the true value', () => {
     expect(measuredShare(0, 0)).toEqual({ share: 1, low: 0, high: 1 })
     const random = createRandom(9)
     let inside = 0

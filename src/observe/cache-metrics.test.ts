@@ -15,8 +15,8 @@ function listening(app: string): { metrics: CacheMetrics; lines: () => Promise<s
   return { metrics, lines: async () => (await registry.metrics()).split('\n') }
 }
 
-describe('the cache of an app', () => {
-  test('shows hits by tier, misses, joined and avoided loads, raised floors, and its room, from the cache itself', async () => {
+describe('the cache metrics of an app', () => {
+  test('report hits by tier, misses, joined and avoided loads, raised version floors, size and capacity', async () => {
     const cache = createCache({ name: 'shop', entriesMax: 50, hotKeysMax: 0 })
     closers.push(() => cache.close())
     const { metrics, lines } = listening('shop')
@@ -47,7 +47,7 @@ describe('the cache of an app', () => {
     )
   })
 
-  test('counts what came since the scrape before, once, and goes on when the cache is made anew', async () => {
+  test('count each event once across scrapes, and keep counting when the cache is recreated', async () => {
     const { metrics, lines } = listening('shop')
     const cache = createCache({ name: 'shop' })
     await cache.get('a', () => 1)
@@ -64,7 +64,7 @@ describe('the cache of an app', () => {
     expect(await lines()).toContain('headrace_cache_misses_total 2')
   })
 
-  test('leaves the gauges out while the app does not run, and the loads of other caches to them', async () => {
+  test('omit the gauges while the app is not running, and ignore the loads of other caches', async () => {
     const { metrics, lines } = listening('shop')
     const other = createCache({ name: 'other' })
     closers.push(() => other.close())

@@ -2,7 +2,7 @@ import { AggregatorRegistry, Registry } from 'prom-client'
 import { expect, test } from 'vitest'
 import { createFailureTimer } from './edge-metrics.ts'
 
-test('failures count for as long as they keep coming, on the edge where they have lasted longest', async () => {
+test('headrace_http_failing_seconds grows while failures keep occurring, and is the maximum over all edges', async () => {
   let now = 0
   const edges = [new Registry(), new Registry()]
   const failures = edges.map((registry) => createFailureTimer(registry, () => now))

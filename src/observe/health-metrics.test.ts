@@ -20,7 +20,7 @@ const owning = (more: Partial<OwnerHealthMetrics>): HealthMetrics => ({
   owner: { batchMs: 0, commitMs: 0, held: [], unparkedMs: 0, refusedPerSecond: 0, limitedPerSecond: 0, greediest: [], ...more },
 })
 
-test('a tenant is named only while commands are refused, shortened and as text', async () => {
+test('a tenant is reported only while commands are refused, with its name truncated and escaped', async () => {
   const scrape = scraper()
   const topTenants = [{ tenant: `\u001b"${'x'.repeat(500)}`, takenPerSecond: 9, refusedPerSecond: 4 }]
   const ofTenants = (lines: string[]) => lines.filter((line) => line.includes('tenant='))
@@ -32,7 +32,7 @@ test('a tenant is named only while commands are refused, shortened and as text',
   expect(ofTenants(await scrape(owning({ greediest: topTenants })))).toEqual([])
 })
 
-test('limits are told by an owner that knows them, and by no standby', async () => {
+test('limits are reported by an owner that knows them, and never by a standby', async () => {
   const scrape = scraper()
   const ofLimits = async (health: HealthMetrics) => (await scrape(health)).filter((line) => line.startsWith('headrace_limit_'))
 
@@ -45,7 +45,7 @@ test('limits are told by an owner that knows them, and by no standby', async () 
   expect(await ofLimits(owning({}))).toEqual([])
 })
 
-test('a node that has left home tells nothing more of its batches, and an app that does not run nothing at all', async () => {
+test('a node that is no longer the owner reports no batch ages, and a stopped app reports nothing', async () => {
   const scrape = scraper()
 
   expect(await scrape(owning({ batchMs: 1_500 }))).toContain('headrace_batch_age_seconds 1.5')

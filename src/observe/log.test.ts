@@ -27,13 +27,13 @@ function logOf(app: string, options: Parameters<typeof logEvents>[2] = {}, level
 
 const deadLetter = { app: 'a', command: 'order.buy', key: 'k', id: 'i', position: 9, code: 'handler-failed', message: 'no such column' }
 
-test('notices keep their level and details', () => {
+test('notices are logged with their level and details', () => {
   const { lines } = logOf('a')
   publish('headrace:notice', () => ({ app: 'a', level: 'error', message: 'The disk is full', details: { path: '/d' } }))
   expect(lines).toEqual([{ level: 'error', message: 'The disk is full', fields: { app: 'a', path: '/d' } }])
 })
 
-test('dead letters, retries and recoveries become lines that name them', () => {
+test('dead letters, retries and recoveries are logged with their identifying fields', () => {
   const { lines } = logOf('a')
   const error = new Error('deadlock')
   publish('headrace:dead-letter', () => deadLetter)
@@ -50,7 +50,7 @@ test('dead letters, retries and recoveries become lines that name them', () => {
   ])
 })
 
-test('a parked saga is an alarm, whatever the app: which one, where it stands, and how to look at it', () => {
+test('a parked saga is logged as an error by every app, with its id, its step and the command to inspect it', () => {
   const { lines } = logOf('a')
   const parked = {
     kind: 'saga',
@@ -71,7 +71,7 @@ test('a parked saga is an alarm, whatever the app: which one, where it stands, a
   ])
 })
 
-test('another app is not logged, and nothing is after the stop', () => {
+test('events of another app are not logged, and nothing is logged after stop()', () => {
   const { lines, stop } = logOf('a')
   publish('headrace:dead-letter', () => ({ ...deadLetter, app: 'b' }))
   stop()
@@ -79,7 +79,7 @@ test('another app is not logged, and nothing is after the stop', () => {
   expect(lines).toEqual([])
 })
 
-test('a flood of one kind is cut, told of, and does not silence the others', () => {
+test('a flood of one event type is rate-limited, reports the omitted count, and does not suppress other types', () => {
   let now = 0
   const { lines } = logOf('a', { linesMax: 3, windowMs: 100, now: () => now })
   for (let number = 0; number < 1_000; number++) publish('headrace:dead-letter', () => deadLetter)
@@ -90,7 +90,7 @@ test('a flood of one kind is cut, told of, and does not silence the others', () 
   expect(lines.at(-1)?.fields).toMatchObject({ leftOut: 997 })
 })
 
-test('a flood of commands is cut at a thousand lines, and told of', () => {
+test('a flood of per-command lines is limited to 1,000 per second, and the omitted count is reported', () => {
   let now = 0
   const { lines } = logOf('a', { now: () => now }, 'debug')
   const refusal = { app: 'a', command: 'order.buy', answer: 'overloaded', refused: { tenant: 'default', id: 'i', reason: 'Too many.' } }

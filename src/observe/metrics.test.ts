@@ -47,15 +47,15 @@ async function sampleOf(metrics: Metrics, series: string): Promise<number | unde
   return line === undefined ? undefined : Number(line.slice(series.length + 1))
 }
 
-describe('what the node holds now is a gauge', () => {
-  test('events that wait to be published among it', async () => {
+describe("the gauges of the node's current state", () => {
+  test('include the events that wait to be published and the dead events', async () => {
     expect(await sampleOf(metricsOf('a'), 'headrace_waiting_events')).toBe(4)
     expect(await sampleOf(metricsOf('a'), 'headrace_dead_events')).toBe(3)
   })
 })
 
-describe('what happens is counted', () => {
-  test('by command and outcome, with the time in seconds', async () => {
+describe('diagnostic events are counted', () => {
+  test('by command and outcome, with durations in seconds', async () => {
     const metrics = metricsOf('a')
     publish('headrace:admission', () => ({ app: 'a', command: 'order.buy', answer: 'taken' }))
     publish('headrace:outcome', () => ({ app: 'a', command: 'order.buy', status: 'rejected', code: 'sold-out', ms: 20, repeated: false }))
@@ -78,7 +78,7 @@ describe('what happens is counted', () => {
     expect(await sampleOf(metrics, 'headrace_command_fallbacks_total{command="order.buy",reason="cascade"}')).toBe(6)
   })
 
-  test('by batch, with its phases', async () => {
+  test('by batch, with the duration of each phase', async () => {
     const metrics = metricsOf('a')
     publish('headrace:batch', () => ({
       app: 'a',
@@ -98,7 +98,7 @@ describe('what happens is counted', () => {
     expect(await sampleOf(metrics, 'headrace_queue_wait_seconds_sum')).toBeCloseTo(0.005)
   })
 
-  test('by trouble: retries, dead letters, appends, queries, recoveries, notices', async () => {
+  test('for retries, dead letters, appends, failed queries, recoveries and notices', async () => {
     const metrics = metricsOf('a')
     publish('headrace:retry', () => ({ app: 'a', commands: 4, way: 'split', error: null }))
     publish('headrace:dead-letter', () => ({
@@ -122,7 +122,7 @@ describe('what happens is counted', () => {
     expect(await sampleOf(metrics, 'headrace_notices_total{level="warn"}')).toBe(1)
   })
 
-  test('by lock and engine, with what is held now', async () => {
+  test('by lock event and engine, with the current number of held locks and waiters', async () => {
     const metrics = metricsOf('a')
     const lock = { engine: 'memory', key: 'k', waitMs: 40, heldMs: 0, held: 1, waiting: 2 } as const
     publish('headrace:lock', () => ({ ...lock, event: 'granted' }))
@@ -134,7 +134,7 @@ describe('what happens is counted', () => {
     expect(await sampleOf(metrics, 'headrace_lock_waiters{engine="memory"}')).toBe(1)
   })
 
-  test('by engine, for all Locks objects of the process together', async () => {
+  test('by engine, summed over all Locks objects of the process', async () => {
     const metrics = metricsOf('a')
     const [stock, mail] = [1, 2].map(() => createLocks({ ...memoryLocks(), engine: 'several' })) as [Locks, Locks]
     const readGauges = (): Promise<unknown[]> =>
@@ -151,7 +151,7 @@ describe('what happens is counted', () => {
   })
 })
 
-test('names of commands that a caller made up share one series', async () => {
+test('unknown command names share one series', async () => {
   const metrics = metricsOf('a')
   for (let number = 0; number < 100; number++)
     publish('headrace:admission', () => ({ app: 'a', command: `made-up-${number}`, answer: 'command-unknown' }))
@@ -159,7 +159,7 @@ test('names of commands that a caller made up share one series', async () => {
   expect(await textOf(metrics)).not.toContain('made-up')
 })
 
-test('two apps in one process do not count for each other, and a closed one counts no more', async () => {
+test('two apps in one process have separate counters, and closed metrics stop counting', async () => {
   const a = metricsOf('a')
   const b = metricsOf('b')
   publish('headrace:append', () => ({ app: 'b', commands: 5, ms: 1 }))
@@ -170,7 +170,7 @@ test('two apps in one process do not count for each other, and a closed one coun
   expect(await sampleOf(b, 'headrace_appended_commands_total')).toBe(5)
 })
 
-test('the state of the app is read at the time of the scrape, and a full disk is not ready', async () => {
+test("the app's state is read at scrape time, and an app with a full disk is not ready", async () => {
   const metrics = metricsOf('a')
   expect(await sampleOf(metrics, 'headrace_ready')).toBe(1)
   expect(await sampleOf(metrics, 'headrace_waiting_commands')).toBe(7)
@@ -179,14 +179,14 @@ test('the state of the app is read at the time of the scrape, and a full disk is
   expect(await textOf(metrics, { ...status, reason: 'The disk is full.' })).toContain('\nheadrace_ready 0\n')
 })
 
-test('every metric of ours has the prefix, and the process tells of itself too', async () => {
+test('every Headrace metric has the headrace_ prefix, and the process metrics are included', async () => {
   const metrics = metricsOf('a')
   const names = (await metrics.registry.getMetricsAsJSON()).map(({ name }) => name)
   expect(names.filter((name) => !/^(headrace|process|nodejs)_/.test(name))).toEqual([])
   expect(names).toContain('process_cpu_seconds_total')
 })
 
-test('the process is observed once, however many apps come and go', async () => {
+test('the process metrics are set up only once, however many apps are created and closed', async () => {
   metricsOf('a').close()
   const observe = vi.spyOn(PerformanceObserver.prototype, 'observe')
   onTestFinished(() => observe.mockRestore())
@@ -194,7 +194,7 @@ test('the process is observed once, however many apps come and go', async () => 
   expect(observe).not.toHaveBeenCalled()
 })
 
-test('a queue and a home that are silent leave the figures time to reach a scrape', async () => {
+test('a scrape finishes in time even if a queue does not respond and home is slow', async () => {
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   onTestFinished(() => void vi.useRealTimers())
   // Freeze `performance.now` too. Otherwise, a timeout would be extended by the real time that has passed beyond its deadline.

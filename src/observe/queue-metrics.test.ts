@@ -60,8 +60,8 @@ const addEngine = (engine: string, getCounts: () => Promise<readonly GroupCounts
   closers.push(listen('headrace:queue-look', ({ add }) => add(engine, getCounts())))
 }
 
-describe('what happens on queues is counted', () => {
-  test('published, handled, tried again and dead, by topic and group, from a queue that runs', async () => {
+describe('queue events are counted', () => {
+  test('for published, handled, retried and dead messages of a running queue, by topic and group', async () => {
     const scrape = listening()
     const queue = opened()
     await queue.declare('orders', { partitions: 2, groups: ['mail'] })
@@ -105,7 +105,7 @@ describe('what happens on queues is counted', () => {
     expect(consumed(`headrace_queue_leased_partitions{engine="sqlite",${of}}`)).toBe(2)
   })
 
-  test('a message that a full partition refuses, and no more than were kept', async () => {
+  test('for a message that a full partition refuses, which does not count as published', async () => {
     const scrape = listening()
     const queue = opened()
     await queue.declare('small', { partitions: 1, messagesMax: 2 })
@@ -117,8 +117,8 @@ describe('what happens on queues is counted', () => {
   })
 })
 
-describe('depths are asked for at each scrape', () => {
-  test('of every topic that an open queue uses, by group and partition; of none that is closed', async () => {
+describe('queue depths are polled at each scrape', () => {
+  test('by group and partition for every topic of an open queue, and not for a closed queue', async () => {
     const scrape = listening()
     const queue = opened()
     await queue.declare('orders', { partitions: 2, groups: ['a', 'b'] })
@@ -155,7 +155,7 @@ describe('depths are asked for at each scrape', () => {
     expect((await scrape())('headrace_queue_depth_messages{engine="sqlite",topic="orders",group="a",partition="0"}')).toBeUndefined()
   })
 
-  test('within a bound of time: what an engine does not answer is left out and counted, and the rest is there', async () => {
+  test('with a timeout: an engine that fails or does not respond is omitted and counted, the others are reported', async () => {
     const scrape = listening(500)
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] })
     onTestFinished(() => void vi.useRealTimers())
@@ -186,7 +186,7 @@ describe('depths are asked for at each scrape', () => {
     expect(polls).toBe(2)
   })
 
-  test('with a bounded number of series: past it a group is told as a whole', async () => {
+  test("with a limit on the number of series, above which a group's partitions are aggregated", async () => {
     const scrape = listening()
     const many = Array.from({ length: seriesMax + 1 }, (_, index) =>
       partition({ partition: index, depth: 2, dead: 1, oldestPublishedAt: Date.now() - index * 1_000 }),
@@ -200,7 +200,7 @@ describe('depths are asked for at each scrape', () => {
     expect(seen('headrace_queue_depth_messages{engine="big",topic="t",group="g",partition="0"}')).toBeUndefined()
   })
 
-  test('with no age where messages wait and the engine cannot tell it', async () => {
+  test('without an age if messages are waiting but the engine cannot report their age', async () => {
     const scrape = listening()
     addEngine('blind', async () => [
       { topic: 't', group: 'g', paused: false, partitions: [partition({ depth: 3 }), partition({ partition: 1 })] },

@@ -21,7 +21,7 @@ const publishEvent = (event: SagaEvent['event'], more: Partial<SagaEvent> = {}):
 const flight = { branch: 'flight', operation: 'do', attempt: 1 } as const
 
 describe('sagas are counted', () => {
-  test('from their start to their end, by how they ended, with their time in seconds', async () => {
+  test('from start to finish, by final status, with their duration in seconds', async () => {
     const lines = listening()
     publishEvent('started')
     publishEvent('started')
@@ -47,7 +47,7 @@ describe('sagas are counted', () => {
     )
   })
 
-  test('by the calls of their steps: tried, failed and repeated, failed for good, with the time of each', async () => {
+  test('by step call: attempts, transient failures and permanent failures, with their durations', async () => {
     const lines = listening()
     for (const attempt of [1, 2, 3]) publishEvent('call', { ...flight, attempt })
     publishEvent('retry', { ...flight, ms: 50, code: 'saga-step-timeout' })
@@ -65,7 +65,7 @@ describe('sagas are counted', () => {
     )
   })
 
-  test('in the log: how many go on and are parked, and the age of the oldest, until they are gone', async () => {
+  test('in the saga log: the running and parked sagas and the age of the oldest, until none remain', async () => {
     const lines = listening()
     const publishCensus = (running: number, oldestMs: number): void =>
       publish('headrace:saga-census', () => ({
@@ -93,7 +93,7 @@ describe('sagas are counted', () => {
     )
   })
 
-  test('in the logs of several deployments are added up, and the oldest of all is shown', async () => {
+  test('across the saga logs of several deployments, with the age of the oldest saga overall', async () => {
     const lines = listening()
     const publishCensus = (deployment: string, count: number, oldestMs: number): void =>
       publish('headrace:saga-census', () => ({ deployment, runs: [{ kind: 'saga', name: 'trip', status: 'parked', count, oldestMs }] }))

@@ -3,7 +3,7 @@ import { Counter, Histogram, Registry } from 'prom-client'
 import { expect, test } from 'vitest'
 import { Counters, Histograms, seriesMax } from './series.ts'
 
-test('counters and histograms are scraped as those of the metrics client are', async () => {
+test('counters and histograms produce the same scrape output as those of prom-client', async () => {
   const observation = fc.record({
     command: fc.constantFrom('a', 'b', 'c"\\\n'),
     status: fc.constantFrom('x', 'y'),
@@ -54,7 +54,7 @@ test('a series without labels is one line', async () => {
   expect(await registry.metrics()).toContain('\nc_total 3')
 })
 
-test('past the limit of series, new label values are counted as other, and nothing is lost', async () => {
+test("above the series limit, new label values are counted as 'other', so the total stays correct", async () => {
   const registry = new Registry()
   const counters = new Counters(registry, 'c_total', 'help', ['code'])
   for (let code = 0; code < seriesMax + 50; code++) counters.add(1, `code-${code}`)

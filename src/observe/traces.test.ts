@@ -85,8 +85,8 @@ const parentsOf = (spans: readonly ReadableSpan[]): Record<string, string | unde
 
 const traceparentOf = (span: ReadableSpan): string => `00-${span.spanContext().traceId}-${span.spanContext().spanId}-01`
 
-describe('a command is in one trace, from the request to the commit,', () => {
-  it.each([false, true])('which its client began, and which its events carry on (through a queue: %s)', async (queued) => {
+describe('a command has a single trace from the request to the commit,', () => {
+  it.each([false, true])('which its client started, and which its events propagate (through a queue: %s)', async (queued) => {
     const { app, published } = shop({ queued })
     await startForTest(app)
     const server = Fastify()
@@ -114,7 +114,7 @@ describe('a command is in one trace, from the request to the commit,', () => {
     expect(await published()).toEqual([traceparentOf(spanIn(spans, 'order.buy'))])
   })
 
-  it('below the span that is active where it is sent, also over a 202 and a retry', async () => {
+  it('under the span that was active when it was sent, even across a 202 response and a retry', async () => {
     const { app, buy, published } = shop({ failures: 1 })
     await startForTest(app)
     const parent = trace.getTracer('test').startSpan('checkout')
@@ -128,7 +128,7 @@ describe('a command is in one trace, from the request to the commit,', () => {
     expect(await published()).toEqual([traceparentOf(spanIn(spans, 'order.buy'))])
   })
 
-  it('also when it is redriven by a later start', async () => {
+  it('even if it is redriven after a restart', async () => {
     const before = shop({ failures: 1, retries: 0 })
     await before.app.start()
     const { position } = await before.app.submit(before.buy, { sku: 'pen' }, { id: 'one' })
@@ -146,7 +146,7 @@ describe('a command is in one trace, from the request to the commit,', () => {
   })
 })
 
-it('a batch has links to all of its commands, and they have links to it', async () => {
+it('a batch span links to all of its commands, and their spans link back to the batch', async () => {
   const { app, buy } = shop()
   await startForTest(app)
   await Promise.all(['a', 'b', 'c'].map((sku) => app.submit(buy, { sku })))
@@ -158,7 +158,7 @@ it('a batch has links to all of its commands, and they have links to it', async 
   expect(linked).toHaveLength(2)
 })
 
-it('a command whose trace is not sampled has no spans, and its events carry the trace on', async () => {
+it('a command whose trace is not sampled has no spans, but its events still propagate the trace', async () => {
   const { app, published } = shop()
   await startForTest(app)
   const message = { command: 'order.buy', tenant: 'default', caller: '', input: '{"sku":"pen"}', id: 'one' }

@@ -30,7 +30,7 @@ const attempt: DiagnosticEvents['headrace:transaction'] = {
 }
 
 describe('global transactions are counted', () => {
-  test('by their databases, whatever the order they were used in, and by who ended them', async () => {
+  test('by their set of databases, regardless of order, and by whether a database or the caller aborted them', async () => {
     const lines = listening()
     publish('headrace:transaction', () => attempt)
     publish('headrace:transaction', () => ({ ...attempt, databases: ['stock', 'wallet'], attempt: 1 }))
@@ -51,7 +51,7 @@ describe('global transactions are counted', () => {
     expect(text).toContain('headrace_transaction_duration_seconds_count{protocol="last-resource",end="committed"} 2')
   })
 
-  test('in doubt, with the age of the oldest in seconds, as the last pass of recovery saw them', async () => {
+  test('while in doubt, with the age of the oldest in seconds, as of the last recovery pass', async () => {
     const lines = listening()
     const pass = { deployment: 'shop', inDoubt: 3, oldestMs: 61_500, resolved: 0, heuristics: 1, unfinished: 2, away: ['wallet'], ms: 4 }
     publish('headrace:recovery-pass', () => ({ ...pass, inDoubt: 7 }))

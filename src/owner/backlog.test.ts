@@ -28,7 +28,7 @@ const valuesOf = (n: Notes, key: string): number[] =>
 const upTo = (end: number): number[] => Array.from({ length: end }, (_, value) => value)
 
 describe('an enqueued command', () => {
-  it('is in home when enqueue returns, and its outcome can be asked for late', async () => {
+  it('is stored in home when enqueue resolves, and its outcome can be requested later', async () => {
     const n = createNotesApp({ ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value < 0 ? 'throw' : 'accept') })
     await startForTest(n.app)
     const { position } = await n.app.submit(n.run, { key: 'a', value: -1 })
@@ -42,7 +42,7 @@ describe('an enqueued command', () => {
     expect((await n.app.status()).inFlight).toBe(0)
   })
 
-  it('that is decided by the time it is asked to be kept is not written for it', async () => {
+  it('is not persisted as a waiting command if it already has an outcome', async () => {
     const n = createNotesApp()
     await startForTest(n.app)
     const appends = collectEvents('headrace:append')
@@ -53,7 +53,7 @@ describe('an enqueued command', () => {
     expect(await receipt.outcome).toMatchObject({ status: 'committed' })
   })
 
-  it('goes to home in appends of at most batchBytesMax, in the order of its key', async () => {
+  it('is written to home in appends of at most batchBytesMax, and is applied in the order of its key', async () => {
     const n = createNotesApp({ ...tiny, batchBytesMax: 1_024 })
     await startForTest(n.app)
     const key = 'k'.repeat(100)
@@ -68,7 +68,7 @@ describe('an enqueued command', () => {
     expect(await n.app.status()).toMatchObject({ inFlight: 0, counts: { waiting: 0 } })
   })
 
-  it('goes to home with all that wait, in one append', async () => {
+  it('is written to home in a single append with all other waiting commands', async () => {
     const n = createNotesApp()
     await startForTest(n.app)
     const release = await n.hold()
@@ -79,7 +79,7 @@ describe('an enqueued command', () => {
     expect(appends.map(({ commands }) => commands)).toEqual([50])
   })
 
-  it('can be waited for by its id, by as many as like, before and after', async () => {
+  it('can be awaited by its id by any number of callers, before and after it is applied', async () => {
     const n = createNotesApp()
     await startForTest(n.app)
     const release = await n.hold()
@@ -94,7 +94,7 @@ describe('an enqueued command', () => {
     expect(await codeOf(waitForOutcome(n.app, 'note.run', 'never', AbortSignal.timeout(10_000)))).toBe('outcome-missing')
   })
 
-  it('that is parked behind its key can be waited for by its id, and a waiter who leaves takes nothing with him', async () => {
+  it('can be awaited by its id while it is parked, and one aborted wait does not affect another', async () => {
     let poisoned = true
     const n = createNotesApp({
       ...fast,
@@ -120,7 +120,7 @@ describe('an enqueued command', () => {
 })
 
 describe('a backlog that does not fit in memory', () => {
-  it('is kept in home and applied in order per key, each once, whoever waits', async () => {
+  it('is stored in home and applied exactly once in order per key, for both submit and enqueue', async () => {
     const n = createNotesApp(tiny)
     await startForTest(n.app)
     const release = await n.hold()
@@ -138,7 +138,7 @@ describe('a backlog that does not fit in memory', () => {
     expect((await n.app.status()).inFlight).toBe(0)
   })
 
-  it('keeps the order of a key through spills and retries at once', async () => {
+  it('preserves the order of a key when commands both spill to home and are retried', async () => {
     const failures = new Map([
       [10, 2],
       [50, 1],
@@ -168,7 +168,7 @@ describe('a backlog that does not fit in memory', () => {
   it.each([
     ['memory was full', tiny, 40],
     ['one of them was answered 202', {}, 5],
-  ])('keeps the order of a key when the owner dies after %s, and the callers come again', async (_, limits, count) => {
+  ])('preserves the order of a key if the owner dies after %s, and the callers resend', async (_, limits, count) => {
     const n = createNotesApp(limits)
     await startForTest(n.app)
     const release = await n.hold()
@@ -188,7 +188,7 @@ describe('a backlog that does not fit in memory', () => {
     expect(valuesOf(again, 'a')).toEqual(upTo(count + 1))
   })
 
-  it('counts bytes as well as commands', async () => {
+  it('spills to home when it exceeds memoryBytesMax, even with few commands', async () => {
     const n = createNotesApp({ memoryBytesMax: 1024 })
     await startForTest(n.app)
     const release = await n.hold()
@@ -201,8 +201,8 @@ describe('a backlog that does not fit in memory', () => {
   })
 })
 
-describe('a stop', () => {
-  it('finishes what only memory has, and what was promised is there after the next start', async () => {
+describe('stopping an app', () => {
+  it('applies the commands that are only in memory, and keeps enqueued commands for the next start', async () => {
     const dataDir = temporaryFolder()
     const n = createNotesApp({ dataDir, ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value < 0 ? 'throw' : 'accept') })
     await startForTest(n.app)
@@ -228,7 +228,7 @@ describe('a stop', () => {
     expect((await again.app.status()).counts).toMatchObject({ waiting: 0 })
   })
 
-  it('ends within its bound when a handler does not, and tells those who wait', async () => {
+  it('finishes within stopTimeoutMs if a handler hangs, and notifies the waiting callers', async () => {
     const n = createNotesApp({ stopTimeoutMs: 50 })
     await startForTest(n.app)
     const held = codeOf(n.app.submit(n.pass, { gate: 'never' }))
@@ -238,7 +238,7 @@ describe('a stop', () => {
     n.gates.open('never')
   })
 
-  it('twice is one stop, and before the start is none', async () => {
+  it('twice has the same effect as once, and is harmless before the start', async () => {
     const n = createNotesApp()
     await n.app.stop()
     const m = createNotesApp()
@@ -248,7 +248,7 @@ describe('a stop', () => {
     expect(await codeOf(m.app.submit(m.run, { key: 'a', value: 1 }))).toBe('stopping')
   })
 
-  it('while the app starts leaves nothing open', async () => {
+  it('during its startup leaves nothing open', async () => {
     const n = createNotesApp()
     const starting = codeOf(n.app.start())
     await n.app.stop()
@@ -260,7 +260,7 @@ describe('a stop', () => {
 })
 
 describe('a restart', () => {
-  it('keeps a blocked key blocked, with those it holds, in order, and a redrive then lets them go', async () => {
+  it('keeps a key blocked and its parked commands in order, until a redrive releases them', async () => {
     const dataDir = temporaryFolder()
     const n = createNotesApp({
       dataDir,
@@ -286,7 +286,7 @@ describe('a restart', () => {
     expect(valuesOf(again, 'a')).toEqual([0, 1, 2, 3, 4, 5, 6])
   })
 
-  it('goes on with a retry that was waiting', async () => {
+  it('preserves a scheduled retry', async () => {
     const dataDir = temporaryFolder()
     const n = createNotesApp({
       dataDir,
@@ -314,7 +314,7 @@ describe('a restart', () => {
     expect(valuesOf(again, 'a')).toEqual([])
   })
 
-  it('between two batches of a parked key keeps their order', async () => {
+  it("between two batches of a key's parked commands preserves their order", async () => {
     const dataDir = temporaryFolder()
     let closed = true
     const n = createNotesApp({
@@ -346,7 +346,7 @@ describe('a restart', () => {
   })
 })
 
-describe('a command that waits for another version of the app', () => {
+describe('a stored command that is left for another version of the app', () => {
   const name = 'thing.put'
   const [old, later] = [z.object({ cents: z.int() }), z.object({ amount: z.object({ cents: z.int(), currency: z.string() }) })]
 
@@ -365,7 +365,7 @@ describe('a command that waits for another version of the app', () => {
     return { dataDir, position }
   }
 
-  it('is checked by the schema of that version, which may accept the old form too', async () => {
+  it("is validated by that version's schema, which may also accept the old input format", async () => {
     const { dataDir, position } = await left()
     const both = later.or(old.transform(({ cents }) => ({ amount: { cents, currency: 'EUR' } })))
     const put = command(name, { input: both, key: () => 'k', run: ({ input }) => accept(input.amount) })
@@ -375,7 +375,7 @@ describe('a command that waits for another version of the app', () => {
     expect(JSON.parse(body)).toMatchObject({ status: 'committed', result: { cents: 7, currency: 'EUR' } })
   })
 
-  it('is a dead letter where that schema refuses it, and can be redriven by a version that does not', async () => {
+  it("becomes a dead letter with its original input if that version's schema refuses it", async () => {
     const { dataDir, position } = await left()
     const put = command(name, { input: later, key: () => 'k', run: () => accept() })
     const newer = await startForTest(defineApp({ name: 'shop', commands: [put], dataDir }))

@@ -7,7 +7,7 @@ import { accept, command, defineApp, reject } from '../index.ts'
 
 for (const form of ['batch', 'run'] as const) {
   describe(`a command in the ${form === 'batch' ? 'load / decide / save' : 'run'} form`, () => {
-    it('changes all of its databases and answers with its result', async () => {
+    it('writes to all of its databases and returns its result', async () => {
       const n = createNotesApp()
       await startForTest(n.app)
       const first = await n.app.submit(n[form], { key: 'a', value: 2 }, { id: 'one' })
@@ -21,7 +21,7 @@ for (const form of ['batch', 'run'] as const) {
       expect(n.totals()).toEqual({ a: 5 })
     })
 
-    it('leaves nothing but its outcome when it is rejected', async () => {
+    it('stores nothing except its outcome if it is rejected', async () => {
       const n = createNotesApp({ does: ({ value }) => (value < 0 ? 'reject' : 'accept') })
       await startForTest(n.app)
       const rejected = await n.app.submit(n[form], { key: 'a', value: -1 }, { id: 'no' })
@@ -39,7 +39,7 @@ for (const form of ['batch', 'run'] as const) {
       expect((await n.app.status()).counts).toMatchObject({ outcomes: 2, waiting: 0, dead: 0 })
     })
 
-    it('sees within a batch what the commands before it did, and its rejected neighbours leave nothing', async () => {
+    it('sees the writes of earlier commands in its batch, and is not affected by rejected commands', async () => {
       const n = createNotesApp({ does: ({ value }) => (value < 0 ? 'reject' : 'accept') })
       await startForTest(n.app)
       const release = await n.hold()
@@ -56,7 +56,7 @@ for (const form of ['batch', 'run'] as const) {
 }
 
 describe('a run command', () => {
-  it('that writes and then rejects is undone alone; the rest of its batch stays', async () => {
+  it('that writes and then rejects is rolled back, while the rest of its batch commits', async () => {
     const n = createNotesApp({ does: ({ value }) => (value < 0 ? 'write and reject' : 'accept') })
     await startForTest(n.app)
     const release = await n.hold()
@@ -75,7 +75,7 @@ describe('a run command', () => {
     expect(Object.values(n.totals()).reduce((sum, total) => sum + total, 0)).toBe(6)
   })
 
-  it('that writes and then throws is undone alone, without a second try of the batch', async () => {
+  it('that writes and then throws is rolled back, without a retry of its batch', async () => {
     const n = createNotesApp({ retries: 0, does: ({ value }) => (value < 0 ? 'write and throw' : 'accept') })
     await startForTest(n.app)
     const release = await n.hold()
@@ -94,7 +94,7 @@ describe('a run command', () => {
     expect(n.totals()).toEqual({ k1: 1, k2: 2 })
   })
 
-  it('gets its id, tenant, caller, key, position and time', async () => {
+  it('receives its id, tenant, caller, key, position and acceptance time', async () => {
     let got: unknown
     const inspecting = command('thing.look', {
       input: z.object({ at: z.number() }),
@@ -121,7 +121,7 @@ describe('a run command', () => {
   })
 })
 
-it('save gets what load has noted on a command, beside its result', async () => {
+it('save receives the properties that load has added to a command, together with its result', async () => {
   const saved: unknown[] = []
   const priced = command('priced', {
     input: z.object({}),
@@ -136,7 +136,7 @@ it('save gets what load has noted on a command, beside its result', async () => 
 })
 
 describe('commands of both forms', () => {
-  it('on one key in one batch take effect in the order they came, in one commit', async () => {
+  it('with the same key in one batch are applied in arrival order, in one commit', async () => {
     const n = createNotesApp()
     await startForTest(n.app)
     const release = await n.hold()
@@ -151,7 +151,7 @@ describe('commands of both forms', () => {
     expect(n.effects().map(({ value }) => value)).toEqual([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12])
   })
 
-  it('over different databases join one batch, each with its own handles', async () => {
+  it('that use different databases share a batch, each with its own database handles', async () => {
     const left = sqlite('left', { schema: 'create table if not exists t (id text primary key not null)' })
     const right = sqlite('right', { schema: 'create table if not exists t (id text primary key not null)' })
     const input = z.object({ id: z.string() })
@@ -176,7 +176,7 @@ describe('commands of both forms', () => {
 })
 
 describe('an app without databases', () => {
-  it('still decides each id once and keeps its outcomes', async () => {
+  it('still applies each id only once, and stores the outcomes', async () => {
     let decided = 0
     const count = command('count.up', {
       input: z.object({ by: z.number() }),

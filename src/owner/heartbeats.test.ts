@@ -40,7 +40,7 @@ async function watched(dataDir: string, heartbeats: string[], commands: readonly
   return { link: owner } as unknown as App
 }
 
-it('names the time of each handler before it is called, also after a part of the batch was committed', async () => {
+it("announces each handler's timeout before calling the handler, even after part of the batch has committed", async () => {
   const heartbeats: string[] = []
   const recordingCommand = (name: string, timeoutMs?: number): AnyCommand =>
     command(name, {
@@ -66,7 +66,7 @@ it('names the time of each handler before it is called, also after a part of the
   expect(heartbeats.filter((heartbeat) => heartbeat === 'commits').length).toBeGreaterThan(1)
 })
 
-it('goes on while a handler waits, for as long as that takes', async () => {
+it('keeps sending heartbeats for as long as a handler is waiting', async () => {
   const heartbeats: string[] = []
   const run = async () => {
     const seen = heartbeats.length
@@ -77,7 +77,7 @@ it('goes on while a handler waits, for as long as that takes', async () => {
   expect(JSON.parse((await sendCommand(app, 'add', {}).outcome).body)).toMatchObject({ result: ['busy 30000'] })
 })
 
-it('owes no sign while a batch begins on a file, which takes as long as the disk needs', async () => {
+it('has no heartbeat deadline while a batch begins on a SQLite file, which takes as long as the disk needs', async () => {
   const heartbeats: string[] = []
   const dataDir = temporaryFolder()
   const app = await watched(dataDir, heartbeats, [command('add', { ...common, key: () => 'k', run: () => accept() })])

@@ -30,7 +30,7 @@ function sayings({ dataDir = temporaryFolder(), fails = false, caller = anyone a
   return { app, say, heard: received, dataDir }
 }
 
-it('after it failed, waited behind another one over a restart, and was redriven', async () => {
+it('a redriven command, and a command parked behind it, keep their callers across a restart', async () => {
   const before = sayings({ fails: true })
   await before.app.start()
   const sent = { tenant: 'acme', caller: { name: 'ann' } }
@@ -46,7 +46,7 @@ it('after it failed, waited behind another one over a restart, and was redriven'
   expect(received).toEqual(['acme/ann: first', 'acme/bob: second'])
 })
 
-it('and is refused by a later version of the app that does not let its caller in any more', async () => {
+it('a redriven command fails with caller-refused if a later version of the app no longer accepts its caller', async () => {
   const before = sayings({ fails: true })
   await before.app.start()
   const { position } = await before.app.submit(before.say, { text: 'first' }, { caller: { name: 'ann' } })
@@ -59,7 +59,7 @@ it('and is refused by a later version of the app that does not let its caller in
   expect(received).toEqual([])
 })
 
-it('and hears of it when it is sent again to an owner that would not take it any more', async () => {
+it('a resend of a stored command gets its outcome, even if the owner would now refuse its caller', async () => {
   const before = sayings({ fails: true })
   await before.app.start()
   const caller = { name: 'ann' }
@@ -84,7 +84,7 @@ it('and hears of it when it is sent again to an owner that would not take it any
   expect(await second).toBe('failed')
 })
 
-it('when it came through a queue', async () => {
+it('a command keeps its caller when it passes through a queue', async () => {
   const { app, say, heard: received } = sayings()
   afterTest(() => app.stop())
   await app.start({ queue: sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') }) })

@@ -10,7 +10,7 @@ import { serverMissing } from '../dev-servers/test-support/servers.ts'
 const missing = serverMissing('postgres')
 
 it.skipIf(missing !== null)(
-  `is committed at its first try while it is within its own time${missing === null ? '' : ` (skipped: ${missing})`}`,
+  `a handler that exceeds idleTimeoutMs but not its own timeout commits at the first attempt${missing === null ? '' : ` (skipped: ${missing})`}`,
   async () => {
     const shop = postgres('shop', { url: await newDatabase('postgres'), idleTimeoutMs: 100 })
     const participant = await shop.connect()

@@ -19,7 +19,7 @@ const fast = { retryBaseMs: 1, retryMaxMs: 1 }
 
 describe('a repeated id', () => {
   for (const form of ['batch', 'run'] as const) {
-    it(`of a command in flight gets its outcome, and the command takes effect once (${form})`, async () => {
+    it(`of an in-flight command gets the same outcome, and the command is applied once (${form})`, async () => {
       const n = createNotesApp()
       await startForTest(n.app)
       const release = await n.hold()
@@ -33,7 +33,7 @@ describe('a repeated id', () => {
       expect(admissions.map(({ answer }) => answer)).toEqual(new Array<string>(10).fill('taken'))
     })
 
-    it(`of a command that fails gets its outcome, and there is one dead letter (${form})`, async () => {
+    it(`of a failing command gets the same outcome, and creates only one dead letter (${form})`, async () => {
       const n = createNotesApp({ ...fast, retries: 0, does: () => 'throw' })
       await startForTest(n.app)
       const release = await n.hold()
@@ -43,7 +43,7 @@ describe('a repeated id', () => {
       expect(await n.app.deadLetters.list()).toHaveLength(1)
     })
 
-    it(`gets the stored outcome byte for byte afterwards, and nothing happens again (${form})`, async () => {
+    it(`of a finished command gets the stored outcome byte for byte, and is not applied again (${form})`, async () => {
       let decided = 0
       const n = createNotesApp({
         does: ({ value }) => {
@@ -82,7 +82,7 @@ describe('a repeated id', () => {
     })
   }
 
-  it('is another command for another tenant, and for another kind of command', async () => {
+  it('counts as a separate command if the tenant or the command name differs', async () => {
     const n = createNotesApp()
     await startForTest(n.app)
     const input = { key: 'a', value: 1 }
@@ -93,7 +93,7 @@ describe('a repeated id', () => {
   })
 })
 
-describe('an id with another input', () => {
+describe('an id that is reused with a different input', () => {
   const one = { key: 'a', value: 1 }
   // The second input also has a different key. That command is not queued behind the first command, so only the id lookup can
   // detect the conflict.
@@ -102,7 +102,7 @@ describe('an id with another input', () => {
     { key: 'b', value: 2 },
   ]
 
-  it.each(others)('is refused while the first is in flight (%j)', async (other) => {
+  it.each(others)('is refused while the first command is in flight (%j)', async (other) => {
     const n = createNotesApp()
     await startForTest(n.app)
     const release = await n.hold()
@@ -114,7 +114,7 @@ describe('an id with another input', () => {
     expect(n.effects()).toMatchObject([{ value: 1 }])
   })
 
-  it.each(others)('is refused afterwards (%j)', async (other) => {
+  it.each(others)('is refused after the first command has finished (%j)', async (other) => {
     const n = createNotesApp({})
     await startForTest(n.app)
     await n.app.submit(n.run, one, { id: 'x' })
@@ -124,7 +124,7 @@ describe('an id with another input', () => {
     expect(await n.app.submit(n.run, one, { id: 'x' })).toMatchObject({ status: 'committed' })
   })
 
-  it.each(others)('is refused while the first is parked behind its key on disk, and the first still takes effect (%j)', async (other) => {
+  it.each(others)('is refused while the first command is parked in home, and the first command is still applied (%j)', async (other) => {
     let poisoned = true
     const n = createNotesApp({
       ...fast,
@@ -151,7 +151,7 @@ describe('an id with another input', () => {
     expect(await n.app.submit(n.run, one, { id: 'x' })).toMatchObject({ status: 'committed' })
   })
 
-  it.each(others)('is refused while the first waits in the backlog on disk (%j)', async (other) => {
+  it.each(others)('is refused while the first command waits in the backlog on disk (%j)', async (other) => {
     const n = createNotesApp({ memoryCommandsMax: 16, batchCommandsMax: 16 })
     await startForTest(n.app)
     const release = await n.hold()
@@ -166,7 +166,7 @@ describe('an id with another input', () => {
     expect(n.effects().filter(({ value }) => value === 1 || value === 2)).toMatchObject([{ value: 1 }])
   })
 
-  it('does not harm the first one, which is asked for again while the other is in flight', async () => {
+  it('does not affect a resend of the first command while the conflicting command is in flight', async () => {
     const n = createNotesApp()
     await startForTest(n.app)
     const first = await n.app.submit(n.run, one, { id: 'decided' })
@@ -189,7 +189,7 @@ describe('an id with another input', () => {
     expect((await n.app.status()).inFlight).toBe(0)
   })
 
-  it('does not keep a stop waiting when it was refused on its way to disk', async () => {
+  it('does not delay stop() if it was refused before it could be persisted', async () => {
     const n = createNotesApp({ stopTimeoutMs: 60_000 })
     await startForTest(n.app)
     await n.app.submit(n.run, one, { id: 'x' })
@@ -203,7 +203,7 @@ describe('an id with another input', () => {
 })
 
 it.each(['skip', 'block'] as const)(
-  'a repeated id keeps its outcome while no batch can begin on its database (%s)',
+  'a repeated id gets its stored outcome even while no batch can begin on its database (%s)',
   async (onDeadLetter) => {
     const common = { input: z.object({}), key: () => 'ann', run: () => accept() }
     const pay = command('pay', { ...common, databases: { bank: sqlite('bank'), audit: sqlite('audit') }, onDeadLetter })

@@ -30,20 +30,20 @@ function refusal(action: () => unknown): { readonly code: string; readonly messa
   throw new Error('It was not refused.')
 }
 
-describe('an app that is defined wrongly', () => {
-  it('is refused for an option that does not exist, with the one that was meant', () => {
+describe('an invalid app definition', () => {
+  it('is refused for an unknown option, and the error suggests the nearest known name', () => {
     const { code, message } = refusal(() => defineApp({ name: 'a', commands: [put], batchComandsMax: 5 } as never))
     expect(code).toBe('option-unknown')
     expect(message).toContain("did you mean 'batchCommandsMax'?")
     expect(refusal(() => defineApp({ name: 'a', comands: [put] } as never)).message).toContain("did you mean 'commands'?")
   })
 
-  it('is refused for what is missing, or is something else', () => {
+  it('is refused if its name or commands are missing or have the wrong type', () => {
     const wrong = [{ commands: [put] }, { name: 'a' }, { name: 'a', commands: put }, { name: 'a', commands: [undefined] }]
     for (const options of wrong) expect(refusal(() => defineApp(options as never)).code).toBe('app-invalid')
   })
 
-  it('is refused for two commands or two queries of one name', () => {
+  it('is refused for two commands or two queries with the same name', () => {
     expect(refusal(() => defineApp({ name: 'a', commands: [put, { ...put }] })).code).toBe('app-invalid')
     const getThing = query('thing.get', { input: z.object({}), load: () => 1 })
     expect(refusal(() => defineApp({ name: 'a', commands: [], queries: [getThing, { ...getThing }] })).message).toContain(
@@ -51,7 +51,7 @@ describe('an app that is defined wrongly', () => {
     )
   })
 
-  it('is refused for two databases of one name, and not for one that is used twice', () => {
+  it('is refused for two databases with the same name, but not for one database that is used twice', () => {
     const one = sqlite('store')
     const other = sqlite('store')
     const using = (name: string, store: typeof one) =>
@@ -60,12 +60,12 @@ describe('an app that is defined wrongly', () => {
     expect(defineApp({ name: 'a', commands: [using('a.a', one), using('a.b', one)] }).kind).toBe('headrace-app')
   })
 
-  it('is refused for a name that is none', () => {
+  it('is refused for an invalid app name', () => {
     for (const name of ['', 'Upper', 'with space', '-x', 'x'.repeat(65)])
       expect(refusal(() => defineApp({ name, commands: [] })).code).toBe('app-invalid')
   })
 
-  it('is refused for two databases in one file', async () => {
+  it('is refused at startup for two databases in the same file', async () => {
     const dataDir = temporaryFolder()
     const databases = {
       a: sqlite('a', { file: join(dataDir, 'shared.sqlite') }),
@@ -75,7 +75,7 @@ describe('an app that is defined wrongly', () => {
     expect(await codeOf(defineApp({ name: 'a', commands: [both], home: databases.a, dataDir }).start())).toBe('app-invalid')
   })
 
-  it('is refused for a home that is none of its databases', () => {
+  it('is refused for a home that is not one of its databases', () => {
     const [a, b, other] = [sqlite('a'), sqlite('b'), sqlite('other')]
     const both = command('both.put', { input: z.object({}), key: () => 'k', databases: { a, b }, run: () => accept() })
     expect(refusal(() => defineApp({ name: 'a', commands: [both], home: other })).code).toBe('app-invalid')
@@ -83,7 +83,7 @@ describe('an app that is defined wrongly', () => {
 })
 
 describe('a data directory', () => {
-  it('is owned by one app at a time; the other is told who has it, and can have it afterwards', async () => {
+  it("is locked by one app at a time, and a second app's error names the process that holds the lock", async () => {
     const n = createNotesApp()
     await startForTest(n.app)
     const other = createNotesApp({ dataDir: n.dataDir })
@@ -96,14 +96,14 @@ describe('a data directory', () => {
     await startForTest(third.app)
   })
 
-  it('that is a file, or cannot be made, is refused by name', async () => {
+  it('is refused with data-unreadable if it is a file or cannot be created', async () => {
     const folder = temporaryFolder()
     writeFileSync(join(folder, 'file'), '', { mode: 0o600 })
     expect(await codeOf(createNotesApp({ dataDir: join(folder, 'file') }).app.start())).toBe('data-unreadable')
     expect(await codeOf(createNotesApp({ dataDir: join(folder, 'file', 'below') }).app.start())).toBe('data-unreadable')
   })
 
-  it('is made when it is not there', async () => {
+  it('is created if it does not exist', async () => {
     const dataDir = join(temporaryFolder(), 'deep', 'below')
     const n = createNotesApp({ dataDir })
     await startForTest(n.app)
@@ -125,7 +125,7 @@ describe('a database', () => {
       'constraint-deferred',
     ],
     ['a schema that is no SQL', 'create tabel t (a)', 'sql-failed'],
-  ])('with %s is refused at start, by name', async (_what, schema, code) => {
+  ])('with %s is refused at startup, and the error names the database', async (_what, schema, code) => {
     const dataDir = temporaryFolder()
     const refused = await errorOf(defineApp({ name: 'a', commands: [using(sqlite('store', { schema }))], home, dataDir }).start())
     expect(refused.code).toBe(code)
@@ -134,7 +134,7 @@ describe('a database', () => {
     await startForTest(defineApp({ name: 'a', commands: [put], dataDir }))
   })
 
-  it('may have a file of its own, and a folder that is not there yet', async () => {
+  it('may have a custom file path in a directory that does not exist yet', async () => {
     const dataDir = temporaryFolder()
     const file = join(dataDir, 'elsewhere', 'own.sqlite')
     const app = await startForTest(
@@ -148,7 +148,7 @@ describe('a database', () => {
     expect(await app.submit(using(sqlite('store')), {})).toMatchObject({ status: 'committed' })
   })
 
-  it('that is no database is refused by name', async () => {
+  it('whose file is not a SQLite database is refused, and the error names the database', async () => {
     const dataDir = temporaryFolder()
     mkdirSync(dataDir, { recursive: true })
     writeFileSync(join(dataDir, 'store.sqlite'), 'this is a text, and a long one, that no database would begin with'.repeat(100), {
@@ -160,8 +160,8 @@ describe('a database', () => {
   })
 })
 
-describe('the life of an app', () => {
-  it('takes nothing before its start, and starts once', async () => {
+describe('an app, during its lifecycle,', () => {
+  it('accepts no commands before it has started, and can be started only once', async () => {
     const n = createNotesApp()
     expect(await codeOf(n.app.submit(n.run, { key: 'a', value: 1 }))).toBe('app-not-started')
     expect(await n.app.status()).toMatchObject({ state: 'starting', counts: { waiting: 0 } })
@@ -170,20 +170,20 @@ describe('the life of an app', () => {
     expect(await codeOf(n.app.start())).toBe('app-invalid')
   })
 
-  it('cannot begin after its stop', async () => {
+  it('cannot be started after it was stopped', async () => {
     const { app } = createNotesApp()
     await app.stop()
     expect((await errorOf(app.start())).message).toContain('was already stopped')
     expect((await app.status()).state).not.toBe('ready')
   })
 
-  it('says that it is stopped, also when it never ran', async () => {
+  it('reports that it is stopped, even if it was never started', async () => {
     const { app } = createNotesApp()
     await app.stop()
     expect((await app.status()).state).toBe('stopped')
   })
 
-  it('answers nothing after its stop, and says why', async () => {
+  it("refuses all requests with 'stopping' after it was stopped", async () => {
     const getThing = query('thing.get', { input: z.object({}), load: () => 1 })
     const app = await startForTest(defineApp({ name: 'a', commands: [put], queries: [getThing], dataDir: temporaryFolder() }))
     await app.stop()
@@ -194,7 +194,7 @@ describe('the life of an app', () => {
     expect(await app.status()).toMatchObject({ state: 'stopped' })
   })
 
-  it('stops even when home cannot be closed cleanly, and says why', async () => {
+  it('stops even if home cannot be closed cleanly, and reports the reason', async () => {
     vi.useFakeTimers({ toFake: ['performance'] })
     afterTest(() => vi.useRealTimers())
     const n = createNotesApp()
@@ -208,7 +208,7 @@ describe('the life of an app', () => {
     expect(notices).toMatchObject([{ message: expect.stringContaining('deleted or replaced') }])
   })
 
-  it('refuses what a schema is still checking when it stops, and does not apply it afterwards', async () => {
+  it('refuses a command that is still being validated when it stops, and does not apply it afterwards', async () => {
     const checked = deferred<boolean>()
     const requested = deferred<void>()
     const isKnown = (): Promise<boolean> => {
@@ -227,7 +227,7 @@ describe('the life of an app', () => {
     expect(taken).toEqual([])
   })
 
-  it('tells at its stop what is decided, once every database shows it', async () => {
+  it("returns a decided command's outcome while stopping, once the change is visible in every database", async () => {
     let isUnavailable = true
     const main = sqlite('main')
     const stock = memory('stock', {
@@ -254,7 +254,7 @@ describe('the life of an app', () => {
     await stopped
   })
 
-  it('stays stopped when a handler that outlived the stop comes to its end', async () => {
+  it('stays stopped when a handler finishes after the stop', async () => {
     const n = createNotesApp({ stopTimeoutMs: 20 })
     await startForTest(n.app)
     const held = codeOf(n.app.submit(n.pass, { gate: 'late' }))
@@ -268,7 +268,7 @@ describe('the life of an app', () => {
     expect(notices).toEqual([])
   })
 
-  it('tells what recovery found, what was applied and what came of each command', async () => {
+  it("publishes diagnostic events for its recovery, its batches and each command's outcome", async () => {
     const recoveries = collectEvents('headrace:recovery')
     const batches = collectEvents('headrace:batch')
     const outcomes = collectEvents('headrace:outcome')

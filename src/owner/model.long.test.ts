@@ -325,7 +325,7 @@ class World {
 }
 
 describe('the whole app', () => {
-  it('ends as a loop over its commands would, whatever repeats, fails, waits, spills or restarts on the way', async () => {
+  it('reaches the same state as a sequential model, despite resends, failures, blocked keys, spills and restarts', async () => {
     try {
       await new World(seed).run()
     } catch (error) {

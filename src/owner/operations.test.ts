@@ -61,7 +61,7 @@ const actions: Record<string, (app: App, deadLetters: DeadLetters) => Promise<un
   'a step of a redrive': (app, deadLetters) => app.link.operations.redriveMany?.(deadLetters),
 }
 
-describe('during phase 2 of the batch that made a dead letter,', () => {
+describe('during phase 2 of the batch that created a dead letter,', () => {
   it.each(Object.entries(actions))('%s unblocks the key', async (_, act) => {
     const { app, note, letters: deadLetters, finish, ended } = await inPhaseTwo()
     await act(app, deadLetters)
@@ -71,7 +71,7 @@ describe('during phase 2 of the batch that made a dead letter,', () => {
     expect(await app.submit(note, null)).toMatchObject({ status: 'committed' })
   })
 
-  it('a caller who waits after a redrive gets the new outcome', async () => {
+  it('a caller that waits for the outcome after a redrive gets the new outcome', async () => {
     const { app, letters: deadLetters, committed, finish, ended } = await inPhaseTwo()
     await committed
     const applied = nextEvent('headrace:outcome', ({ command: name, status }) => name === 'note' && status === 'committed')

@@ -26,12 +26,12 @@ async function expired(perStep: number, addedPerSecond: number): Promise<number>
   return dropped
 }
 
-test.each([0, 1_000, 30_000])('a backlog of expired outcomes goes a little faster than %i a second come', async (perSecond) => {
+test.each([0, 1_000, 30_000])('deletes expired outcomes slightly faster than new outcomes arrive, at %i per second', async (perSecond) => {
   const each = (await expired(800, perSecond)) / 10
   expect(each).toBeGreaterThan(perSecond + 7_000)
   expect(each).toBeLessThan(perSecond * 1.5 + 12_000)
 })
 
-test('a step that forgets a whole table is followed by the next at once', async () => {
+test('does not pause for long after a step that deletes a whole table of outcomes', async () => {
   expect(await expired(1_000_000, 0)).toBeGreaterThan(50_000_000)
 })

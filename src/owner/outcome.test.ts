@@ -22,7 +22,7 @@ function codeOf(action: () => unknown): string {
 }
 
 describe('a scoped id', () => {
-  it('gives back the id of the caller, and is another for every other tenant, command or id', () => {
+  it("yields the caller's original id, and differs for every other tenant, command or id", () => {
     const names = fc.constantFrom('a', 'b', 'a.b', 'a-b')
     const ids = fc.oneof(fc.constantFrom('x', '/x', 'b/x', 'x/', '/'), visible)
     fc.assert(
@@ -38,7 +38,7 @@ describe('a scoped id', () => {
 })
 
 describe('an outcome document', () => {
-  it('is JSON that says what became of the command, for any id and any text', () => {
+  it('is valid JSON that describes how the command ended, for any id and any text', () => {
     fc.assert(
       fc.property(visible, fc.jsonValue({ maxDepth: 2 }), fc.string(), fc.string({ minLength: 1 }), (callerId, result, detail, code) => {
         const entry = entryFor(7, { callerId })
@@ -50,7 +50,7 @@ describe('an outcome document', () => {
     )
   })
 
-  it('of a failure says where the reason is, and not what it is', () => {
+  it('of a failure points to the dead letter instead of revealing the reason', () => {
     expect(JSON.parse(failedOutcome(entryFor(7), 'sql-failed').body)).toEqual({
       id: 'id-7',
       command: 'thing.do',
@@ -61,11 +61,11 @@ describe('an outcome document', () => {
     })
   })
 
-  it('leaves out the detail of a rejection that has none', () => {
+  it('omits the detail field if a rejection has no detail', () => {
     expect(JSON.parse(outcomeOf(entryFor(1), reject('sold-out', undefined), bytesMax).body)).not.toHaveProperty('detail')
   })
 
-  it('keeps what identifies the command beside it', () => {
+  it('is stored with the id, digest and position of its command', () => {
     const entry = entryFor(3, { key: 'k' })
     const { id, digest } = entry
     expect(outcomeOf(entry, accept(1), bytesMax)).toEqual({
@@ -78,7 +78,7 @@ describe('an outcome document', () => {
     })
   })
 
-  it('is refused past its bytes, and taken up to them', () => {
+  it('is accepted up to the byte limit, and refused above it', () => {
     const entry = entryFor(1)
     for (const [character, bytes] of [
       ['x', 1],
@@ -92,7 +92,7 @@ describe('an outcome document', () => {
     }
   })
 
-  it('is refused when the result is no JSON', () => {
+  it('is refused if the result cannot be serialized as JSON', () => {
     const ring: unknown[] = []
     ring.push(ring)
     for (const result of [1n, ring, { toJSON: () => 1n }])

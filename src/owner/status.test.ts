@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { createNotesApp, startForTest } from '../../test/support/apps.ts'
 import { HeadraceApp } from '../process/define-app.ts'
 
-it('the status is told while home does not tell its counts', async () => {
+it('reports the status even if home does not respond to the request for counts', async () => {
   const n = createNotesApp()
   let isSilent = false
   const app = new HeadraceApp(n.app.definition, {
@@ -18,7 +18,7 @@ it('the status is told while home does not tell its counts', async () => {
   expect(await app.status()).toMatchObject({ state: 'ready', reason: null, counts: { outcomes: 1 } })
 })
 
-it('a new owner whose counts are late tells the dead letters that it began with', async () => {
+it('a new owner reports the dead-letter count from its startup if home does not return the counts in time', async () => {
   const first = createNotesApp({ retries: 0, does: () => 'throw' })
   await startForTest(first.app)
   await first.app.submit(first.run, { key: 'a', value: 1 })

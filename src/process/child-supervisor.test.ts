@@ -11,13 +11,13 @@ const log = { level: 'error', debug: nothing, info: nothing, warn: nothing, erro
 const childOf = (fork: ChildOptions<null>['fork'], more: Partial<ChildOptions<null>> = {}) =>
   new ChildSupervisor({ name: 'owner', fork, heartbeatFiles: [], log, launchConfig: () => null, onFailure: nothing, ...more })
 
-it('tells whoever waits for its start that it was stopped before', async () => {
+it('rejects `loaded` and `ready` if the child is stopped before it has started', async () => {
   const child = childOf(() => spawn(process.execPath, ['-e', 'setTimeout(() => {}, 60_000)']))
   await child.stop(10_000)
   expect([await codeOf(child.loaded), await codeOf(child.ready)]).toEqual(['stopping', 'stopping'])
 })
 
-it('tells that it cannot start when no process can be made', async () => {
+it('rejects `ready` with app-failed if the process cannot be spawned', async () => {
   const child = childOf(() => spawn('\0'))
   expect(await codeOf(child.ready)).toBe('app-failed')
   await child.stop(10_000)
@@ -41,7 +41,7 @@ function silentChild(more: Partial<ChildOptions<null>>) {
   return { processes, first }
 }
 
-it('ends a later process that never comes to the end of reading the app', async () => {
+it('kills a restarted process that does not finish loading the app within 30 seconds', async () => {
   const { processes, first } = silentChild({ loadsApp: true })
   first.kill('SIGKILL')
   await once(first, 'exit')
@@ -51,7 +51,7 @@ it('ends a later process that never comes to the end of reading the app', async 
   expect(processes[1]?.killed).toBe(true)
 })
 
-it('wants no sign of work that waits while other work has the thread, and is within its time', () => {
+it('does not kill the child for a late batch heartbeat while a validation runs within its timeout', () => {
   const heartbeatFiles = ['batch', 'check'].map((name) => join(temporaryFolder(), name))
   const { first } = silentChild({ heartbeatFiles })
   const [batch, check] = heartbeatFiles.map((path) => new HeartbeatWriter(path))

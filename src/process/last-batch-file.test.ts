@@ -12,7 +12,7 @@ function folder(): string {
   return path
 }
 
-it('tells the next process the last batch, and when it was known', () => {
+it('passes the last batch, and the time at which it was known, to the next process', () => {
   const path = join(folder(), 'batch')
   const first = new LastBatchFile(path)
   expect(first.read()).toBe(null)
@@ -22,11 +22,14 @@ it('tells the next process the last batch, and when it was known', () => {
 
 const hasFullDevice = existsSync('/dev/full')
 
-it.runIf(hasFullDevice)(`fails no batch when the disk is full${hasFullDevice ? '' : ' (skipped: this system has no /dev/full)'}`, () => {
-  expect(() => new LastBatchFile('/dev/full').write(known)).not.toThrow()
-})
+it.runIf(hasFullDevice)(
+  `does not fail a batch if the disk is full${hasFullDevice ? '' : ' (skipped: this system has no /dev/full)'}`,
+  () => {
+    expect(() => new LastBatchFile('/dev/full').write(known)).not.toThrow()
+  },
+)
 
-it('knows nothing, and keeps no process from starting, when the file cannot be made', () => {
+it('reads null and does not throw if the file cannot be created', () => {
   const file = new LastBatchFile(join(folder(), 'gone', 'batch'))
   file.write(known)
   expect(file.read()).toBe(null)

@@ -18,13 +18,13 @@ function watched(past?: PreviousMessageRefs) {
   return { watch, check, ended: () => ({ killed: false, heartbeats: [batch.read(), check.read()] }) }
 }
 
-it('is late when its event loop stands for longer than any handler and commit, whatever it has said', () => {
+it('misses its heartbeat if the event loop is blocked for longer than any handler plus a commit may take', () => {
   const { watch, check } = watched()
   watch.tick()
   expect([0, 150_000, 170_000].map((now) => check.isLate(now, 100))).toEqual([false, false, true])
 })
 
-it('remembers a message that has ended an owner when another one ends the next', () => {
+it('remembers a message that crashed one owner after a different message has crashed the next owner', () => {
   const { watch, ended } = watched()
   watch.validationStarted(7, [1])
   const first = previousOwnerOf(ended())
@@ -33,7 +33,7 @@ it('remembers a message that has ended an owner when another one ends the next',
   expect([1, 2, 3].map((number) => verdict(7, number))).toEqual(['guilty', 'guilty', null])
 })
 
-it('sends the outcomes of a batch when it has ended, and does not leave them behind the checks of the next inputs', () => {
+it('flushes the outcomes when a batch ends, so that they do not wait for the validation of new inputs', () => {
   const { watch } = watched()
   const flush = vi.fn()
   watch.batchStarted([], [], 500)
@@ -42,21 +42,21 @@ it('sends the outcomes of a batch when it has ended, and does not leave them beh
   expect(flush).toHaveBeenCalledOnce()
 })
 
-it('owes a sign from its first check on', () => {
+it('is required to write heartbeats from its first validation on', () => {
   const { watch, check } = watched()
   watch.validationStarted(7, [1])
   watch.validationEnded()
   expect([0, 170_000].map((now) => check.isLate(now, 100))).toEqual([false, true])
 })
 
-it('does not blame the batch that waited while a check ended the process', () => {
+it('does not suspect the commands of a waiting batch if a validation crashed the process', () => {
   const { watch, ended } = watched()
   watch.batchStarted([{ sent: [7, 1] } as unknown as Caller], [5], 500)
   watch.validationStarted(7, [2])
   expect(previousOwnerOf(ended())).toMatchObject({ killed: true, suspects: [], sent: { inBatch: [], guilty: [[7, 2]] } })
 })
 
-it('names a check that awaits without ever letting the event loop turn, and gives no more signs for it', async () => {
+it('blames an async validation that never yields to the event loop, and stops writing heartbeats for it', async () => {
   vi.useFakeTimers({ toFake: ['performance'] })
   afterTest(() => vi.useRealTimers())
   const { watch, check, ended } = watched(previousOwnerOf(watched().ended()).sent)

@@ -10,7 +10,7 @@ import { PartitionAssignment } from './consumer/partition-assignment.ts'
 import { PrefetchTuner } from './consumer/prefetch-tuner.ts'
 
 describe('partitionOf', () => {
-  it('puts keys where the producers of Kafka put them, and spreads them', () => {
+  it('assigns keys to the same partitions as Kafka producers do, and spreads the keys evenly', () => {
     // These hash values come from Kafka's own murmur2 tests (UtilsTest.testMurmur2).
     const known = { '21': -973932308, 'foobar': -790332482, 'a-little-bit-long-string': -985981536, 'abc': 479470107 }
     for (const [key, hash] of Object.entries(known)) expect(partitionOf(key, 1_000)).toBe((hash & 0x7fffffff) % 1_000)
@@ -22,8 +22,8 @@ describe('partitionOf', () => {
   })
 })
 
-describe('the share of a consumer', () => {
-  it('leaves no partition without a consumer, and nobody with two more than another, in whatever order they ask', () => {
+describe('PartitionAssignment', () => {
+  it('assigns every partition, with counts per consumer that differ by at most one, in any order of requests', () => {
     fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 64 }),
@@ -65,8 +65,8 @@ const item = (key: string, position: number, overrides: Partial<LaneItem> = {}):
   ...overrides,
 })
 
-describe('key lanes', () => {
-  it('never hand out two messages of a key at once, nor out of order, and count what waits', () => {
+describe('the per-key queues of a consumer', () => {
+  it('dispatch the messages of a key in order and never concurrently, and count the waiting messages', () => {
     fc.assert(
       fc.property(
         fc.array(
@@ -124,8 +124,8 @@ describe('key lanes', () => {
   })
 })
 
-describe('a message whose process died', () => {
-  it('goes to the handler alone, behind others of its key and before them', () => {
+describe('a message whose consumer process crashed', () => {
+  it('is passed to the handler alone, and keeps its position in the order of its key', () => {
     const lanes = new KeyLanes()
     for (const each of [item('a', 1), item('a', 2, { crashes: 1 }), item('a', 3), item('b', 4)]) lanes.push(each)
     const calls: number[][] = []
@@ -137,10 +137,10 @@ describe('a message whose process died', () => {
   })
 })
 
-describe('a key that failed', () => {
+describe('a key whose message failed', () => {
   const keysOf = (taken: readonly LaneBatch[]): string[] => taken.flatMap(({ items }) => items.map(({ message }) => message.key))
 
-  it('is tried alone from then on, until a message of it is done at its first try', () => {
+  it('is not batched with other keys until one of its messages succeeds at the first attempt', () => {
     const lanes = new KeyLanes()
     lanes.push(item('bad', 1))
     const [failed] = lanes.take(10) as [LaneBatch]
@@ -160,7 +160,7 @@ describe('a key that failed', () => {
     expect(keysOf(lanes.take(10))).toEqual(['bad', 'd'])
   })
 
-  it('is forgotten past the bound, the oldest first', () => {
+  it('is no longer tracked once too many keys have failed, starting with the oldest key', () => {
     const lanes = new KeyLanes()
     for (let index = 0; index <= 10_000; index++) {
       lanes.push(item(`k${index}`, index))
@@ -177,7 +177,7 @@ describe('a key that failed', () => {
   })
 })
 
-describe('prefetch', () => {
+describe('the prefetch size', () => {
   let now = 0
   const settle = (tuner: PrefetchTuner, perMs: number, takeMs: number, late = false): void => {
     for (let round = 0; round < 100; round++) {
@@ -187,7 +187,7 @@ describe('prefetch', () => {
     }
   }
 
-  it('covers twice what is handled while a take is on its way, within its bounds', () => {
+  it('is twice the number of messages that are handled during one fetch, within the minimum and maximum', () => {
     const slow = new PrefetchTuner({ min: 8, max: 1_000 }, undefined, now)
     settle(slow, 1, 5)
     expect(slow.size).toBeGreaterThan(15)
@@ -202,7 +202,7 @@ describe('prefetch', () => {
     expect(far.size).toBeLessThan(10)
   })
 
-  it('doubles with each take that comes when nothing is left to do, up to its bound, and falls back once takes come in time', () => {
+  it('doubles up to the maximum while fetches arrive too late, and shrinks when they arrive in time', () => {
     const late = new PrefetchTuner({ min: 8, max: 1_000 }, undefined, now)
     const sizes = Array.from({ length: 8 }, () => {
       late.recordTake(1, true)
@@ -215,7 +215,7 @@ describe('prefetch', () => {
     expect(late.size).toBeLessThan(20)
   })
 
-  it('finds the size that an engine with a cost for each take is fastest with', () => {
+  it('reaches nearly the best throughput on an engine with a fixed cost per fetch', () => {
     // In this simulated engine, a fetch takes 2 ms plus 0.02 ms per message. The handlers take 0.01 ms per message.
     const perSecond = (tuner: PrefetchTuner): number => {
       const start = now
@@ -237,14 +237,14 @@ describe('prefetch', () => {
     expect(perSecond(new PrefetchTuner(bounds, undefined, now))).toBeGreaterThan(0.9 * best)
   })
 
-  it('stays where it is set', () => {
+  it('does not change if the user has configured a fixed size', () => {
     const fixed = new PrefetchTuner({ min: 8, max: 1_000 }, 33, now)
     settle(fixed, 50, 50, true)
     expect(fixed.size).toBe(33)
   })
 })
 
-it('a handler that got its answer while the process stood still has ended in time', async () => {
+it('a handler does not time out if its response arrived while the process was paused', async () => {
   const response = await bufferedResponse()
   const running = new HandlerCall(50, new AbortController().signal, new Lifetime()).withTimeout(response.read())
   response.send()

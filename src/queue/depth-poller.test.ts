@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { DepthPoller } from './depth-poller.ts'
 
-it('a topic that fails or is silent hides no other one, and is not asked twice at once', async () => {
+it('a topic that fails or hangs does not block the polls of other topics, and is never polled twice at once', async () => {
   const poller = new DepthPoller()
   let silences = 0
   const silent = (): Promise<never> =>

@@ -225,7 +225,7 @@ for (const engine of engines) {
     afterAll(() => direct.close())
 
     for (const { name, scene, strike: fault, topic } of sampled(cases, engine.cases))
-      it(`bears ${fault} at every step of ${name}`, { timeout: 3_600_000 }, async () => {
+      it(`survives ${fault} at every step of ${name}`, { timeout: 3_600_000 }, async () => {
         const admin = await direct.declare(topic, shape)
         // Only the tests with an unresponsive server need a timeout that is short enough to expire.
         const timeoutMs = fault.startsWith('silence') ? engine.silenceMs : 5_000

@@ -209,6 +209,6 @@ const cases: readonly (readonly [string, Fault, Scenario])[] = [
   ['the relay of an outbox', 'close', relaying],
 ]
 
-test.each(sampled(cases, 6))('%s bears %s at every step', async (_, fault, scene) => {
+test.each(sampled(cases, 6))('%s survives %s at every step', async (_, fault, scene) => {
   expect(await injectAtEveryStep(fault, scene)).toBeGreaterThan(0)
 })

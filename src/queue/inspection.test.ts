@@ -35,7 +35,7 @@ async function seen(topic: QueueTopic) {
 }
 
 function promises(open: () => Promise<QueueTopic>): void {
-  it('shows delayed messages that are due as waiting, where a consumer will get them', async () => {
+  it('lists due delayed messages as waiting, in the order in which a consumer will receive them', async () => {
     const topic = await open()
     await topic.append([message('a'), ...['c', 'b', 'later'].map((id) => message(id, tomorrow))])
     await topic.reschedule('b', 1)
@@ -49,7 +49,7 @@ function promises(open: () => Promise<QueueTopic>): void {
     expect(await lease?.take(all)).toEqual(peeked)
   })
 
-  it('purges more than one step does, and what is due', async () => {
+  it('purges more messages than fit into one purge step, including delayed messages that are due', async () => {
     const topic = await open()
     const many = Array.from({ length: purgeStepMessagesMax + 1 }, (_, n) => message(`m${n}`))
     await topic.append([...many, message('due', tomorrow), message('later', tomorrow)])
@@ -65,7 +65,7 @@ function promises(open: () => Promise<QueueTopic>): void {
     })
   })
 
-  it('has all messages again that consumers held who left one after the other', async () => {
+  it('redelivers all unacknowledged messages after several consumers release their leases in turn', async () => {
     const topic = await open()
     await topic.append(['a', 'b'].map((id) => message(id, null, -1)))
     const join = () => topic.lease({ group: 'g', partition: -1, ttlMs: 60_000 })
@@ -87,7 +87,7 @@ describe('a queue on SQLite without consumers', () => {
 describe.skipIf(missing !== null)(`a queue on PostgreSQL without consumers${skipped}`, () => {
   promises(async () => topicOf(postgresQueue({ url: await newDatabase('postgres') })))
 
-  it('shows what a transaction published at its commit, when the publisher is gone, and writes nothing for that', async () => {
+  it('shows messages that a transaction committed after their publisher closed, without writing any row', async () => {
     const url = await newDatabase('postgres')
     const client = new pg.Client(url)
     await client.connect()

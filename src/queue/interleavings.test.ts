@@ -81,7 +81,7 @@ function longTimers(msMin: number): () => number {
 }
 
 describe('a publisher', () => {
-  it('publishes its value and headers as they were at the call', async () => {
+  it('sends the value and headers as they were when publish() was called', async () => {
     const { name, admin } = await staged()
     const other = queueOf()
     const [value, headers] = [{ n: 0 }, { turn: '0' }]
@@ -97,7 +97,7 @@ describe('a publisher', () => {
     ])
   })
 
-  it('is let go by its signal while the topic opens, and nothing is published', async () => {
+  it('rejects and publishes nothing if its signal aborts while the topic is being opened', async () => {
     const { name, depth } = await staged()
     const engine = sqliteQueue({ file })
     const [opening, gate] = [engine.open(name), deferred<void>()]
@@ -113,8 +113,8 @@ describe('a publisher', () => {
   })
 })
 
-describe('a handler whose try is over', () => {
-  it('gets a signal that has aborted, also when it looks for the first time', async () => {
+describe('a handler whose attempt has timed out', () => {
+  it('sees an aborted signal, even if it first reads the signal after the timeout', async () => {
     const { queue, name } = await staged()
     const attempts: Delivery[] = []
     await queue.consumer.run(name, (delivery) => (attempts.push(delivery) === 1 ? never : null), { ...fast, handlerTimeoutMs: 5 })
@@ -123,7 +123,7 @@ describe('a handler whose try is over', () => {
     expect(attempts[0]?.signal.reason).toMatchObject({ code: 'handler-timeout' })
   })
 
-  it('reports nothing in the place of the result', async () => {
+  it('cannot overwrite the result with a late progress report', async () => {
     const { queue, name, admin } = await staged()
     const attempts: Delivery[] = []
     await queue.consumer.run(name, (delivery) => (attempts.push(delivery) === 1 ? never : 'result'), { ...fast, handlerTimeoutMs: 5 })
@@ -136,8 +136,8 @@ describe('a handler whose try is over', () => {
   })
 })
 
-describe('a handler that goes on although its partition is lost', () => {
-  it('holds up its own key, and no other', async () => {
+describe('a handler that keeps running after the lease of its partition is lost', () => {
+  it('blocks only its own key', async () => {
     // The lease must be short, because the partition waits for the old handler for one lease duration. On a busy machine, the
     // consumer may therefore lose additional leases.
     const leases: QueueLease[] = []
@@ -160,7 +160,7 @@ describe('a handler that goes on although its partition is lost', () => {
     await expect.poll(() => begun.slice(1), soon).toContain('long')
   })
 
-  it('does not keep the leases of a consumer that is closed', async () => {
+  it('does not keep the leases of a closed consumer alive', async () => {
     const { queue, name, admin } = await staged()
     let begun = 0
     const consumption = await queue.consumer.run(name, () => ++begun && never, { ...fast, leaseTtlMs: 150, drainTimeoutMs: 0 })
@@ -172,7 +172,7 @@ describe('a handler that goes on although its partition is lost', () => {
 })
 
 describe('close()', () => {
-  it('leaves no timer for a handler that never ends, nor for one that fails meanwhile', async () => {
+  it('leaves no timer behind for a handler that hangs, or for a handler that fails during the close', async () => {
     const { queue, name } = await staged()
     const left = longTimers(25_000)
     const gate = deferred<void>()
@@ -188,7 +188,7 @@ describe('close()', () => {
     expect(left()).toBe(0)
   })
 
-  it('lets the other handlers finish when one cannot publish any more', async () => {
+  it('lets the other handlers finish when one handler can no longer publish', async () => {
     const { queue, name, depth } = await staged()
     const gate = deferred<void>()
     let begun = 0
@@ -206,7 +206,7 @@ describe('close()', () => {
     expect(await depth()).toBe(1)
   })
 
-  it('refuses a consumer that is being started, and a schedule', async () => {
+  it('rejects a consumer and a schedule that are still starting', async () => {
     const gate = deferred<void>()
     const { queue, name } = await staged((topic) => {
       topic.groups = () => gate.promise.then(() => ['default'])
@@ -219,7 +219,7 @@ describe('close()', () => {
     expect(await ends).toMatchObject([{ reason: { code: 'queue-closed' } }, { reason: { code: 'queue-closed' } }])
   })
 
-  it('gives back a lease that comes late, after the request for another one has failed', async () => {
+  it('releases a lease that is granted late, after the request for another lease has failed', async () => {
     const [failed, gate] = [deferred<void>(), deferred<void>()]
     const slowly = (topic: QueueTopic): void => {
       const lease = topic.lease.bind(topic)
@@ -241,7 +241,7 @@ describe('close()', () => {
     expect((await admin.counts()).filter(({ leases }) => leases > 0)).toEqual([])
   })
 
-  it('does not sit out the pause after an acknowledgement that failed', async () => {
+  it('does not wait for the retry delay after a failed acknowledgement', async () => {
     let calls = 0
     const { queue, name, depth } = await staged(
       eachLease((lease) => {
@@ -258,7 +258,7 @@ describe('close()', () => {
 })
 
 describe('a consumer', () => {
-  it('keeps the result of a message that its inbox skips, after a consumer that left without the acknowledgement', async () => {
+  it('preserves the stored result when the inbox skips a redelivered message that was never acknowledged', async () => {
     let isUnavailable = true
     const { queue, name, admin, depth } = await staged(
       eachLease((lease) => {
@@ -278,7 +278,7 @@ describe('a consumer', () => {
     expect(await admin.status(id)).toMatchObject({ state: 'done', result: 'result' })
   })
 
-  it('starts no handler when it was closed while a try that died was written down', async () => {
+  it('starts no handler if it is closed while a crashed attempt is being recorded', async () => {
     const [recording, gate] = [deferred<void>(), deferred<void>()]
     const { queue, name } = await staged(
       eachLease((lease) => {
@@ -301,7 +301,7 @@ describe('a consumer', () => {
     expect(calls).toBe(0)
   })
 
-  it('tells once of an error that does not pass, while it tries again', async () => {
+  it('reports a permanent error only once while it keeps retrying', async () => {
     let calls = 0
     const errorCodes: string[] = []
     const refusing = eachLease((lease) => {
@@ -313,7 +313,7 @@ describe('a consumer', () => {
     expect(errorCodes).toEqual(['engine-refused'])
   })
 
-  it.for(['lease', 'take'])('does not pause as after a failed message when a %s fails', async (call) => {
+  it.for(['lease', 'take'])('does not apply the long message retry delay when a %s call to the engine fails', async (call) => {
     let calls = 0
     const failOnce = (owner: object): void => {
       const real = (Reflect.get(owner, call) as (request: unknown) => unknown).bind(owner)
@@ -327,7 +327,7 @@ describe('a consumer', () => {
     await expect.poll(() => calls, soon).toBeGreaterThan(1)
   })
 
-  it('keeps to its rate before the engine has said how many consumers there are', async () => {
+  it('enforces its rate limit before the engine has reported the number of consumers', async () => {
     const gate = deferred<number>()
     const { queue, name } = await staged((topic) => {
       topic.consumers = () => gate.promise
@@ -348,10 +348,10 @@ function hurry(factor: number): void {
   vi.spyOn(performance, 'now').mockImplementation(() => start + (now() - start) * factor)
 }
 
-describe('handlers that take long', () => {
+describe('slow handlers', () => {
   const longLease = { ...fast, leaseTtlMs: 3_600_000, drainTimeoutMs: 0 }
 
-  it('let the event loop turn, also when they wait for nothing', async () => {
+  it('yield to the event loop between calls, even if they are synchronous', async () => {
     const { queue, name } = await staged()
     await Promise.all([1, 2, 3].map((value) => queue.producer.publish(name, value)))
     const order: string[] = []
@@ -365,7 +365,7 @@ describe('handlers that take long', () => {
     expect(order.indexOf('turn')).toBeLessThan(3)
   })
 
-  it('do not stop the other keys when their key fills the prefetch', async () => {
+  it('do not block other keys when the messages of their key fill the prefetch buffer', async () => {
     hurry(20)
     const { queue, name } = await staged()
     await Promise.all(Array.from({ length: 40 }, (_, n) => queue.producer.publish(name, n, { key: 'slow' })))
@@ -374,7 +374,7 @@ describe('handlers that take long', () => {
     await expect.poll(() => consumption.stats().handled, soon).toBe(1)
   })
 
-  it('let a partition go in the end, though new ones begin whenever it stays', async () => {
+  it('do not prevent a partition handover forever, even if new handlers start each time it is postponed', async () => {
     let [now, isGone] = [0, false]
     let call = { ...deferred<void>(), endsAt: 3_000 }
     const stop = (): void => {
@@ -393,7 +393,7 @@ describe('handlers that take long', () => {
     expect(isGone).toBe(true)
   })
 
-  it('stop the other keys no longer at a later handover than at the first', async () => {
+  it('block other keys no longer during a later handover than during the first handover', async () => {
     let [consumers, polls, skippedMs] = [1, 0, 0]
     const start = performance.now()
     vi.spyOn(performance, 'now').mockImplementation(() => start + skippedMs)
@@ -424,7 +424,7 @@ describe('handlers that take long', () => {
     }
   })
 
-  it('do not stop the other keys of a partition that is to go, while the shared one cannot be leased', async () => {
+  it('do not block the other keys of a partition in handover while the shared partition cannot be leased', async () => {
     let [consumers, polls, isRefused] = [1, 0, false]
     const shared = new AbortController()
     const change = (topic: QueueTopic): void => {
@@ -448,35 +448,38 @@ describe('handlers that take long', () => {
     await expect.poll(() => consumption.stats().handled, soon).toBe(2)
   })
 
-  it.for(['answers', 'fails'])('do not stop the other keys of a partition that is to go, while the count of consumers %s', async (how) => {
-    if (how === 'answers') hurry(20)
-    let [consumers, polls] = [1, 0]
-    const { queue, name } = await staged(
-      (topic) => {
-        topic.consumers = async () => {
-          polls += 1
-          if (how === 'fails' && consumers > 1 && polls > 1) throw new HeadraceError('engine-unavailable', 'An alarm.')
-          return consumers
-        }
-      },
-      { partitions: 2, onError: () => {} },
-    )
-    const keys = (partition: number): string[] => [...'abcdefghijklmnop'].filter((key) => partitionOf(key, 2) === partition)
-    const gate = deferred<void>()
-    let begun = 0
-    const consumption = await queue.consumer.run(name, ({ value }) => value === 0 && ++begun && gate.promise, longLease)
-    const publish = (n: number) => Promise.all([0, 1].map((each) => queue.producer.publish(name, n, { key: keys(each)[n] ?? '' })))
-    await publish(0)
-    await expect.poll(() => begun, soon).toBe(2)
-    ;[consumers, polls] = [2, 0]
-    await expect.poll(() => polls, soon).toBeGreaterThan(1)
-    await publish(1)
-    await expect.poll(() => consumption.stats().handled, soon).toBe(2)
-    gate.resolve()
-    await expect.poll(() => consumption.stats().partitions, soon).toHaveLength(how === 'fails' ? 3 : 2)
-  })
+  it.for(['answers', 'fails'])(
+    'do not block the other keys of a partition in handover while the query for the consumer count %s',
+    async (how) => {
+      if (how === 'answers') hurry(20)
+      let [consumers, polls] = [1, 0]
+      const { queue, name } = await staged(
+        (topic) => {
+          topic.consumers = async () => {
+            polls += 1
+            if (how === 'fails' && consumers > 1 && polls > 1) throw new HeadraceError('engine-unavailable', 'An alarm.')
+            return consumers
+          }
+        },
+        { partitions: 2, onError: () => {} },
+      )
+      const keys = (partition: number): string[] => [...'abcdefghijklmnop'].filter((key) => partitionOf(key, 2) === partition)
+      const gate = deferred<void>()
+      let begun = 0
+      const consumption = await queue.consumer.run(name, ({ value }) => value === 0 && ++begun && gate.promise, longLease)
+      const publish = (n: number) => Promise.all([0, 1].map((each) => queue.producer.publish(name, n, { key: keys(each)[n] ?? '' })))
+      await publish(0)
+      await expect.poll(() => begun, soon).toBe(2)
+      ;[consumers, polls] = [2, 0]
+      await expect.poll(() => polls, soon).toBeGreaterThan(1)
+      await publish(1)
+      await expect.poll(() => consumption.stats().handled, soon).toBe(2)
+      gate.resolve()
+      await expect.poll(() => consumption.stats().partitions, soon).toHaveLength(how === 'fails' ? 3 : 2)
+    },
+  )
 
-  it.for(['busy', 'paused'])('leave messages without a key to others when their consumer is %s', async (why) => {
+  it.for(['busy', 'paused'])('leave keyless messages to other consumers when their consumer is %s', async (why) => {
     hurry(20)
     const { queue, name } = await staged()
     const gate = deferred<void>()
@@ -499,7 +502,7 @@ describe('handlers that take long', () => {
     await expect.poll(() => begun, soon).toBe(2)
   })
 
-  it('take turns with messages without a key that were given back, and that nobody else took', async () => {
+  it('do not starve a keyless message that was put back and that no other consumer took', async () => {
     hurry(20)
     const { queue, name } = await staged((topic) => {
       topic.consumers = async () => 2
@@ -521,8 +524,8 @@ describe('handlers that take long', () => {
   })
 })
 
-describe('a message whose consumer died', () => {
-  it('is no dead letter before it was tried as a suspect', async () => {
+describe('a message whose consumer crashed', () => {
+  it('does not become a dead letter before it has been retried as a suspect', async () => {
     const { queue, name, admin, depth } = await staged(
       eachLease((lease) => {
         const take = lease.take.bind(lease)
@@ -536,7 +539,7 @@ describe('a message whose consumer died', () => {
     expect(await admin.deadLetters()).toMatchObject([{ message: { body: '2' }, reason: { code: 'handler-died' } }])
   })
 
-  it('is not put on record as a suspect by a consumer that gives it back untried', async () => {
+  it('is not recorded as a suspect by a consumer that puts back its unstarted messages', async () => {
     hurry(20)
     const back: string[] = []
     const { queue, name } = await staged((topic) => {
@@ -558,8 +561,8 @@ describe('a message whose consumer died', () => {
   })
 })
 
-describe('a status', () => {
-  it('is open after a redrive, and dead again after the next death', async () => {
+describe('the status of a message', () => {
+  it('is open after a redrive, and dead again after the next failure', async () => {
     const { queue, name, admin } = await staged()
     const list = vi.spyOn(Object.getPrototypeOf(await queue.engine.open(name)) as QueueTopic, 'deadLetters')
     const consumption = await queue.consumer.run(name, () => Promise.reject(new Unprocessable('no')), fast)
@@ -576,7 +579,7 @@ describe('a status', () => {
     expect(await states(20_000)).toEqual(['dead', 'dead'])
   })
 
-  it('is open after a redrive of two letters of its id', async () => {
+  it('is open after a redrive of two dead letters with the same id', async () => {
     const { queue, name, admin } = await staged()
     const consumption = await queue.consumer.run(name, () => Promise.reject(new Unprocessable('no')), fast)
     for (const deadCount of [1, 2]) {
@@ -589,7 +592,7 @@ describe('a status', () => {
     expect(await admin.status('a')).toMatchObject({ state: 'open' })
   })
 
-  it.for([{}, { key: 'a' }])('is not written by a consumer that stood still for longer than its lease: %o', async (options) => {
+  it.for([{}, { key: 'a' }])('is not written by a consumer that was paused for longer than its lease: %o', async (options) => {
     let isGone = false
     const { queue, name, admin } = await staged(
       eachLease((lease) => {
@@ -613,7 +616,7 @@ describe('a status', () => {
     expect(await admin.status(id)).toMatchObject({ state: 'open', progress: null })
   })
 
-  it.for(['done', 'dead'])('is %s only when the id of its job is free', async (state) => {
+  it.for(['done', 'dead'])('becomes %s only when the message id can be reused', async (state) => {
     const [isCalled, gate] = [deferred<void>(), deferred<void>()]
     const held =
       <A extends unknown[]>(call: (...args: A) => Promise<void>) =>
@@ -643,7 +646,7 @@ describe('a status', () => {
     await expect.poll(() => sent().then(() => admin.status('old')), soon).toMatchObject({ state: 'unknown' })
   })
 
-  it('rejects with what its onProgress rejects with', async () => {
+  it('fails with the error of the onProgress callback if that callback rejects', async () => {
     const { queue, name, admin } = await staged()
     await queue.consumer.run(name, ({ progress }) => Promise.resolve(progress(1)).then(() => never), { ...fast, drainTimeoutMs: 0 })
     const { id } = await queue.producer.publish(name, 1, { track: true })
@@ -652,7 +655,7 @@ describe('a status', () => {
 })
 
 describe('a redrive', () => {
-  it('takes all letters that are named, also more than it takes without names', async () => {
+  it('covers all listed dead letters, even if there are more than the default limit', async () => {
     const { admin } = await staged((topic) => {
       topic.redrive = async ({ limit }) => limit
     })
@@ -662,7 +665,7 @@ describe('a redrive', () => {
 })
 
 describe('an inbox', () => {
-  it('is heard of when it refuses the epoch of a consumer', async () => {
+  it('has its fencing error reported to onError when it rejects the epoch of a consumer', async () => {
     const errorCodes: string[] = []
     const { queue, name } = await staged(undefined, { onError: ({ code }) => errorCodes.push(code) })
     await queue.consumer.run(name, ({ epoch }) => Promise.reject(new FencedError(name, epoch, epoch + 1)), fast)
@@ -670,7 +673,7 @@ describe('an inbox', () => {
     await expect.poll(() => errorCodes, soon).toContain('fenced')
   })
 
-  it('prunes also where no process handles many messages', async () => {
+  it('prunes old entries even if each process handles only a few messages', async () => {
     const shop = sqliteTransactions({ file: join(directory, 'brief.sqlite'), schema: inboxSchema.sqlite })
     vi.spyOn(Math, 'random').mockReturnValueOnce(0.99999)
     const inbox = createInbox({ engine: 'sqlite', transact: shop.transact })
@@ -682,8 +685,8 @@ describe('an inbox', () => {
   })
 })
 
-describe('a companion', () => {
-  it('starts one relay for declarations at once, also when the first finds no topic', async () => {
+describe('a companion queue', () => {
+  it('starts only one relay for concurrent declarations, even if the first declaration finds no topic', async () => {
     const { queue, name } = await staged()
     const run = vi.spyOn(queue.consumer, 'run')
     await queue.declare(name, { partitions: 1, groups: ['relay'] })
@@ -695,7 +698,7 @@ describe('a companion', () => {
 })
 
 describe('a schedule', () => {
-  it('goes on when a clock that was ahead is right again', async () => {
+  it('keeps publishing after a clock that was ahead has been corrected', async () => {
     const now = Date.now.bind(Date)
     const due: number[] = []
     let aheadMs = 0
@@ -710,7 +713,7 @@ describe('a schedule', () => {
     await expect.poll(() => due.length, soon).toBeGreaterThan(2)
   })
 
-  it('has the definition of the later call, whichever is answered first', async () => {
+  it('uses the definition of the later call, even if the earlier call finishes last', async () => {
     const gate = deferred<void>()
     const due: string[] = []
     const { queue, name } = await staged((topic) => {
@@ -727,7 +730,7 @@ describe('a schedule', () => {
     expect(due.at(-1)).toBe('2')
   })
 
-  it('is due by the clock, also when the machine slept', async () => {
+  it('publishes at the wall-clock time, even if the machine was suspended', async () => {
     const { queue, name, depth } = await staged()
     await queue.schedule(name, { topic: name, cron: '0 0 1 1 *', message: 1 })
     const now = Date.now.bind(Date)

@@ -66,7 +66,7 @@ afterEach(async () => {
 afterAll(() => rmSync(directory, { recursive: true }))
 
 describe('publishing and consuming', () => {
-  it('warns of no leak, however many handlers run at once', async () => {
+  it('emits no listener leak warning when many handlers run concurrently', async () => {
     const warnings: string[] = []
     const warned = ({ message }: Error): void => void warnings.push(message)
     process.on('warning', warned)
@@ -91,7 +91,7 @@ describe('publishing and consuming', () => {
     }
   })
 
-  it('closes when the message of a schedule is written down, not in the middle: the next process would append it again', async () => {
+  it('waits on close until a scheduled message is recorded, so that the next process does not publish it again', async () => {
     const engine = sqliteQueue({ file })
     const steps: string[] = []
     const appending = deferred<void>()
@@ -126,7 +126,7 @@ describe('publishing and consuming', () => {
     expect(steps.at(-1)).toBe('written down')
   })
 
-  it('keeps no result that is too large or no JSON, and says so instead', async () => {
+  it('reports result-invalid instead of storing a result that is too large or is not valid JSON', async () => {
     const queue = queueOf()
     const topic = topicName()
     const admin = await queue.declare(topic)
@@ -138,7 +138,7 @@ describe('publishing and consuming', () => {
     }
   })
 
-  it('handles the messages of a key in order, and those of several keys side by side', async () => {
+  it('handles the messages of one key in order, and the messages of different keys concurrently', async () => {
     const queue = queueOf()
     const topic = topicName()
     await queue.declare(topic, { partitions: 4 })
@@ -169,7 +169,7 @@ describe('publishing and consuming', () => {
     expect(most).toBe(5)
   })
 
-  it('gives the handler value, key, id, headers and position', async () => {
+  it('passes the value, key, id, headers and position to the handler', async () => {
     const queue = queueOf()
     const topic = topicName()
     await queue.declare(topic, { groups: ['billing'] })
@@ -192,7 +192,7 @@ describe('publishing and consuming', () => {
     expect(delivery?.epoch).toBeGreaterThan(1e15)
   })
 
-  it('publishes nothing twice under one id while it waits', async () => {
+  it('treats a message as a duplicate while another message with the same id is still queued', async () => {
     const queue = queueOf()
     const topic = topicName()
     const orders = await queue.declare(topic)
@@ -201,7 +201,7 @@ describe('publishing and consuming', () => {
     expect((await orders.counts()).reduce((sum, { depth }) => sum + depth, 0)).toBe(1)
   })
 
-  it('gives batches to a batch handler, and tries a batch that fails message by message', async () => {
+  it('passes batches to a batch handler, and retries a failed batch one message at a time', async () => {
     const queue = queueOf()
     const topic = topicName()
     const orders = await queue.declare(topic, { partitions: 1 })
@@ -225,7 +225,7 @@ describe('publishing and consuming', () => {
     expect((await orders.deadLetters())[0]?.message.body).toBe('6')
   })
 
-  it('waits for room, or refuses, when a partition is full', async () => {
+  it('refuses a message or waits for capacity when a partition is full, depending on onFull', async () => {
     const refusing = queueOf()
     const topic = topicName()
     await refusing.declare(topic, { partitions: 1, messagesMax: 3 })
@@ -244,7 +244,7 @@ describe('publishing and consuming', () => {
     await Promise.all(published)
   })
 
-  it('bounds what is on its way', async () => {
+  it('limits the number of messages in flight and the number of waiting publishers', async () => {
     const queue = queueOf({ inFlightMax: 2 })
     const topic = topicName()
     await queue.declare(topic)
@@ -256,8 +256,8 @@ describe('publishing and consuming', () => {
   })
 })
 
-describe('failures', () => {
-  it('tries a message again in its place, and lets other keys go on meanwhile', async () => {
+describe('on failures, a consumer', () => {
+  it('retries a message without reordering its key, and handles other keys meanwhile', async () => {
     const queue = queueOf()
     const topic = topicName()
     await queue.declare(topic, { partitions: 1 })
@@ -282,7 +282,7 @@ describe('failures', () => {
     expect(consumption.stats().retried).toBeGreaterThan(0)
   })
 
-  it('acknowledges around a key that fails: another consumer gets that one alone', async () => {
+  it('acknowledges other keys while one key fails, so the next consumer receives only the failing key', async () => {
     const queue = queueOf()
     const topic = topicName()
     const orders = await queue.declare(topic, { partitions: 1 })
@@ -307,7 +307,7 @@ describe('failures', () => {
     await expect.poll(async () => (await orders.counts())[0]?.depth).toBe(0)
   })
 
-  it('makes a dead letter of what fails too often, with reason and attempts, and redrives in order', async () => {
+  it('dead-letters messages that fail too often, with reason and attempt count, and they are redriven in order', async () => {
     const queue = queueOf()
     const topic = topicName()
     const orders = await queue.declare(topic, { partitions: 1 })
@@ -351,7 +351,7 @@ describe('failures', () => {
       },
     ],
     ['rejects', (): unknown => Promise.reject(new Error('the disk is full'))],
-  ])('goes on when the engine fails, and the log of its user %s', async (_, fail) => {
+  ])('continues when the engine fails and the onError callback %s', async (_, fail) => {
     const warnings = captureWarnings(/onError/)
     const engine = sqliteQueue({ file })
     const { declare } = engine
@@ -384,7 +384,7 @@ describe('failures', () => {
     expect(new Set(warnings)).toEqual(new Set(['onError of a queue failed: the disk is full']))
   })
 
-  it('goes on with messages without a key when it has lost its lease, also while a handler still runs', async () => {
+  it('continues with keyless messages after losing its lease, even while a handler is still running', async () => {
     const engine = sqliteQueue({ file })
     const { declare } = engine
     let isFirst = true
@@ -421,7 +421,7 @@ describe('failures', () => {
     gate.resolve()
   })
 
-  it('keeps its lease when a handler fails with the error of another one, such as that of a lock', async () => {
+  it('keeps its lease when a handler throws an error about another lease, such as the lease of a lock', async () => {
     const queue = queueOf()
     const topic = topicName()
     const jobs = await queue.declare(topic, { partitions: 1 })
@@ -437,7 +437,7 @@ describe('failures', () => {
     expect(consumption.stats().lost).toBe(0)
   })
 
-  it('gives its partition back when the last handler has ended, also one that its consumer did not wait for', async () => {
+  it('releases its partition when the last handler ends, even if close() did not wait for that handler', async () => {
     const queue = queueOf()
     const topic = topicName()
     await queue.declare(topic, { partitions: 1 })
@@ -458,7 +458,7 @@ describe('failures', () => {
     await expect.poll(() => seen.all).toEqual([1])
   })
 
-  it('buries no message whose handler cannot publish because the queue closes', async () => {
+  it('does not dead-letter a message whose handler fails to publish because the queue is closing', async () => {
     const queue = queueOf()
     const topic = topicName()
     await queue.declare(topic, { partitions: 1 })
@@ -479,7 +479,7 @@ describe('failures', () => {
     expect((await jobs.counts()).map(({ depth }) => depth)).toContain(1)
   })
 
-  it('buries a message that is not JSON, and goes on', async () => {
+  it('dead-letters a message that is not valid JSON, and continues', async () => {
     const engine = sqliteQueue({ file })
     const queue = queueOf({ engine })
     const topic = topicName()
@@ -497,7 +497,7 @@ describe('failures', () => {
     expect(deadLetter?.message.body).toBe('{"a":')
   })
 
-  it('counts a handler that does not end in time as failed, and tells it', async () => {
+  it("fails a handler that times out, and aborts the handler's signal", async () => {
     const queue = queueOf()
     const topic = topicName()
     const orders = await queue.declare(topic, { partitions: 1 })
@@ -512,7 +512,7 @@ describe('failures', () => {
     await expect.poll(async () => (await orders.deadLetters())[0]?.reason.code).toBe('handler-timeout')
   })
 
-  it('holds no more than parkedMax messages behind failing keys', async () => {
+  it('stops fetching when parkedMax messages are parked behind failing keys', async () => {
     const queue = queueOf()
     const topic = topicName()
     await queue.declare(topic, { partitions: 1 })
@@ -530,8 +530,8 @@ describe('failures', () => {
   })
 })
 
-describe('life of a consumer', () => {
-  it('pauses and resumes, here and for the whole group', async () => {
+describe('the lifecycle of a consumer', () => {
+  it('pauses and resumes a single consumer or the whole group', async () => {
     const queue = queueOf()
     const topic = topicName()
     const orders = await queue.declare(topic, { partitions: 2 })
@@ -554,7 +554,7 @@ describe('life of a consumer', () => {
     expect(await seen.reaches(3)).toEqual([1, 2, 3])
   })
 
-  it('drains: what runs is finished and acknowledged, what was not begun goes to the next consumer', async () => {
+  it('finishes and acknowledges running messages on close, and leaves unstarted messages to the next consumer', async () => {
     const queue = queueOf()
     const topic = topicName()
     const orders = await queue.declare(topic, { partitions: 1 })
@@ -584,7 +584,7 @@ describe('life of a consumer', () => {
     expect(await seen.reaches(3)).toEqual([2, 3, 4])
   })
 
-  it('leaves a handler that does not end after drainTimeoutMs', async () => {
+  it('aborts a hanging handler and stops waiting for it after drainTimeoutMs', async () => {
     const queue = queueOf()
     const topic = topicName()
     await queue.declare(topic, { partitions: 1 })
@@ -605,7 +605,7 @@ describe('life of a consumer', () => {
     expect(await withTimeout(aborted.promise, deadlineMs), 'the signal of the handler was not aborted').not.toBe(timedOut)
   })
 
-  it('stops its handlers when its lease was taken over, and acknowledges nothing', async () => {
+  it('aborts the handlers and acknowledges nothing when another consumer has taken over the lease', async () => {
     const queue = queueOf()
     const topic = topicName()
     const orders = await queue.declare(topic, { partitions: 1 })
@@ -636,8 +636,8 @@ describe('life of a consumer', () => {
   })
 })
 
-describe('what a consumer tells of itself', () => {
-  it('is each partition that it gets, and each message that is handled, tried again, and given up', async () => {
+describe('the diagnostic events of a consumer', () => {
+  it('report each leased partition, and each message that is handled, retried or dead-lettered', async () => {
     const queue = queueOf()
     const topic = topicName()
     await queue.declare(topic, { partitions: 1 })
@@ -663,8 +663,8 @@ describe('what a consumer tells of itself', () => {
   })
 })
 
-describe('delays', () => {
-  it('delivers a delayed message when it is due, and schedules by date', async () => {
+describe('delayed delivery', () => {
+  it('delivers a message only after its delay has passed or its date is reached', async () => {
     const queue = queueOf()
     const topic = topicName()
     await queue.declare(topic)
@@ -686,7 +686,7 @@ describe('delays', () => {
 })
 
 describe('bad input', () => {
-  it('is refused with a code, before anything is kept', async () => {
+  it('is refused with an error code before anything is stored', async () => {
     const queue = queueOf({ messageBytesMax: 1_000 })
     const topic = topicName()
     const orders = await queue.declare(topic)
@@ -730,8 +730,8 @@ describe('bad input', () => {
   })
 })
 
-describe('order, under failures at random', () => {
-  it('keeps the order of every key, loses nothing and buries only what always fails', async () => {
+describe('under random failures, a queue', () => {
+  it('preserves the order of every key, loses nothing, and dead-letters only the messages that always fail', async () => {
     const random = createRandom(seed)
     const again = `HEADRACE_SEED=${seed} npx vitest run src/queue/queue.test.ts`
     const topic = topicName()

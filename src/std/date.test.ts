@@ -2,10 +2,10 @@ import { runInNewContext } from 'node:vm'
 import { expect, test } from 'vitest'
 import { isDate } from './date.ts'
 
-test('knows a date of any realm', () => {
+test('recognizes a Date from any JavaScript realm', () => {
   expect([new Date(0), new Date(Number.NaN), runInNewContext('new Date(0)')].map(isDate)).toEqual([true, true, true])
 })
 
-test('takes nothing else for a date', () => {
+test('returns false for values that are not Dates', () => {
   expect([null, undefined, 0, '1970-01-01', {}, { getTime: () => 0 }, new Uint8Array(1)].filter(isDate)).toEqual([])
 })

@@ -4,8 +4,8 @@ import { runInNewContext } from 'node:vm'
 import { describe, expect, it } from 'vitest'
 import { listen, publish } from './diagnostics.ts'
 
-describe('what the parts tell of themselves', () => {
-  it('is not even built while nobody listens', () => {
+describe('a diagnostics event', () => {
+  it('is not built while there is no subscriber', () => {
     let built = 0
     const publishNotice = (): void =>
       publish('headrace:append', () => {
@@ -22,7 +22,7 @@ describe('what the parts tell of themselves', () => {
     expect(built).toBe(1)
   })
 
-  it('goes to everybody who listens to that event, until they stop', () => {
+  it('is delivered to every subscriber of its channel until that subscriber unsubscribes', () => {
     const received: string[] = []
     const stopFirst = listen('headrace:append', ({ app }) => received.push(`first ${app}`))
     const stopSecond = listen('headrace:append', ({ app }) => received.push(`second ${app}`))
@@ -35,7 +35,7 @@ describe('what the parts tell of themselves', () => {
     expect(received).toEqual(['first a', 'second a', 'second b'])
   })
 
-  it('reaches who began to listen after a garbage collection', async () => {
+  it('is delivered to a subscriber that subscribed after a garbage collection', async () => {
     const publishNotice = (): void =>
       publish('headrace:recovery-branch', () => ({ deployment: 'd', gid: 'g', participant: 'p', end: 'committed' }))
     publishNotice()

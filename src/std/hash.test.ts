@@ -40,11 +40,11 @@ describe('hash32', () => {
     })
   }
 
-  it('keeps to these numbers for ever: another one would move keys between partitions of existing data', () => {
+  it('never changes its values, because a change would move existing keys to other partitions', () => {
     expect([hash32(''), hash32('a'), hash32('sku-1'), hash32('日本')]).toEqual([2872998923, 444641715, 1636000271, 236567117])
   })
 
-  it('gives a whole number of 32 bits for any text', () => {
+  it('returns an unsigned 32-bit integer for any string', () => {
     fc.assert(
       fc.property(anyText, (text) => {
         const hash = hash32(text)
@@ -56,7 +56,7 @@ describe('hash32', () => {
 })
 
 describe('hash53', () => {
-  it('gives a safe integer, and the same one for the same text', () => {
+  it('returns a safe integer, and the same value for the same string', () => {
     fc.assert(
       fc.property(anyText, (text) => {
         const hash = hash53(text)
@@ -67,27 +67,27 @@ describe('hash53', () => {
   })
 
   for (const [name, shape] of Object.entries(shapes)) {
-    it(`has no two equal hashes among 200,000 of ${name}`, () => {
+    it(`has no collisions among 200,000 strings made of ${name}`, () => {
       const seen = new Set<number>()
       for (let index = 0; index < 200_000; index++) seen.add(hash53(shape(index)))
       // The probability of a collision by chance is 200,000² / 2^54, or about 1 in 450,000.
       expect(seen.size).toBe(200_000)
     })
 
-    it(`spreads ${name} evenly by its low and by its high bits`, () => {
+    it(`spreads ${name} evenly in both its low bits and its high bits`, () => {
       for (const bits of [(hash: number) => hash % 256, (hash: number) => Math.floor(hash / 2 ** 45)]) {
         expect(chiSquare(spread((text) => bits(hash53(text)), shape, 256, 50_000))).toBeLessThan(255 + 6 * Math.sqrt(2 * 255))
       }
     })
   }
 
-  it('keeps to these numbers for ever: the journal holds them', () => {
+  it('never changes its values, because they are stored, for example in the journal', () => {
     expect([hash53(''), hash53('a'), hash53('order.buy/default/1')]).toEqual([3338908027751811, 7929297801672961, 1257778783762832])
   })
 })
 
-describe('a digest', () => {
-  it('tells inputs apart and stays the same for ever', () => {
+describe('digestOf', () => {
+  it('differs for different inputs, and never changes for the same input', () => {
     expect(digestOf('{"a":1}')).toBe('AVq9f1zFei3ZS3WQ8ErYCE')
     expect(digestOf('{"a":2}')).not.toBe(digestOf('{"a":1}'))
     expect(digestOf('x')).toHaveLength(22)

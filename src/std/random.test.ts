@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest'
 import { createRandom } from './random.ts'
 
-describe('seeded randomness', () => {
-  it('gives the same numbers for the same seed, and others for another', () => {
+describe('a seeded random generator', () => {
+  it('returns the same numbers for the same seed, and different numbers for a different seed', () => {
     const draw = (seed: number): number[] => {
       const random = createRandom(seed)
       return Array.from({ length: 20 }, () => random.int(1_000_000))
@@ -12,12 +12,12 @@ describe('seeded randomness', () => {
     expect(draw(1)).not.toEqual(draw(1 + 2 ** 32))
   })
 
-  it('keeps to these numbers for ever, so that a seed in a bug report stays of use', () => {
+  it('never changes its sequence, so that a seed in a bug report stays reproducible', () => {
     const random = createRandom(1)
     expect([random.int(1000), random.int(1000), random.int(1000), random.int(1000)]).toEqual([91, 888, 434, 746])
   })
 
-  it('spreads evenly', () => {
+  it('distributes its numbers uniformly', () => {
     const random = createRandom(3)
     const counts = new Array<number>(10).fill(0)
     for (let i = 0; i < 100_000; i++) counts[random.int(10)]! += 1
@@ -35,7 +35,7 @@ describe('seeded randomness', () => {
     expect(() => random.pick([])).toThrow(RangeError)
   })
 
-  it('draws the first of n most often with zipf, and every one at times', () => {
+  it('draws from a Zipf distribution with zipf(), in which the first value is the most frequent', () => {
     const random = createRandom(2)
     const counts = [0, 0, 0, 0, 0]
     for (let n = 0; n < 20_000; n++) counts[random.zipf(5)]! += 1
@@ -44,7 +44,7 @@ describe('seeded randomness', () => {
     expect(() => random.zipf(0)).toThrow(RangeError)
   })
 
-  it('gives a fork its own numbers, whatever the parent drew before', () => {
+  it('gives each fork its own sequence, regardless of the numbers that the parent has drawn', () => {
     const parent = createRandom(9)
     const early = parent.fork('kills').int(1e9)
     parent.next()
@@ -52,7 +52,7 @@ describe('seeded randomness', () => {
     expect(parent.fork('orders').int(1e9)).not.toBe(early)
   })
 
-  it('shuffles without losing anything', () => {
+  it('shuffles a list without losing items', () => {
     const items = Array.from({ length: 100 }, (_, i) => i)
     const shuffled = createRandom(11).shuffle(items)
     expect(shuffled).not.toEqual(items)

@@ -56,7 +56,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
   }
 
   describe(`the inbox on ${name}`, () => {
-    it('does the work of a message once, however often it is delivered', async () => {
+    it('processes a message once, however often it is delivered', async () => {
       const transact = harness.transact()
       const topic = newName()
       const handle = createInbox({ engine, transact }).once(async ({ id }, database) => {
@@ -71,7 +71,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       assert.equal(await count(transact, `${topic}:b`), 1)
     })
 
-    it('does each job of an id once, with the longest names', async () => {
+    it('processes each job with the same message id once, even with names of the maximum length', async () => {
       const [topic, group, id] = [newName().padEnd(64, 't'), 'g'.repeat(64), 'i'.repeat(128)]
       const done: unknown[] = []
       const handle = createInbox({ engine, transact: harness.transact() }).once(({ value }) => done.push(value))
@@ -80,7 +80,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       assert.deepEqual(done, ['1', '2', '3'])
     })
 
-    it('remembers nothing of a handler that failed', async () => {
+    it('does not record a message as processed if its handler failed', async () => {
       const transact = harness.transact()
       const topic = newName()
       let fails = true
@@ -95,7 +95,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       assert.equal(await count(transact, `${topic}:id`), 1)
     })
 
-    it('refuses an older consumer in the database, also in the middle of its batch', async () => {
+    it('fences a consumer with an older epoch in the database, even in the middle of its batch', async () => {
       const [mine, theirs] = [harness.transact(), harness.transact()]
       const topic = newName()
       const old = createInbox({ engine, transact: mine })
@@ -111,7 +111,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       assert.equal(await count(theirs, `${topic}:4`), 0)
     })
 
-    it("does the same in transactions of one's own, however many begin at once", async () => {
+    it("deduplicates and fences in the caller's own transactions, however many begin concurrently", async () => {
       const transact = harness.transact()
       const inbox = createInbox({ engine, transact })
       const topic = newName()
@@ -129,7 +129,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       assert.equal((await fresh(6)('e')).length, 1)
     })
 
-    it('waits in no transaction for another one', async () => {
+    it('never waits for one transaction from inside another transaction', async () => {
       const transact = harness.transact()
       const inbox = createInbox({ engine, transact })
       const topic = newName()
@@ -152,7 +152,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       assert.deepEqual(done.filter((id) => id !== 'c').sort(), ['a', 'd', 'e'])
     })
 
-    it('does a message without a key once, and fences none of the consumers that share them', async () => {
+    it('processes a message without a key once, and does not fence the consumers that share such messages', async () => {
       const topic = newName()
       const [one, two] = [harness.transact(), harness.transact()].map((transact) =>
         createInbox({ engine, transact }).once(async (_, database) => {
@@ -168,7 +168,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
     })
 
     if (harness.concurrent) {
-      it('lets a consumer go on that has a message together with another one, which does its work', async () => {
+      it('runs the handler once, and fails neither consumer, when two consumers receive the same message concurrently', async () => {
         const topic = newName()
         const both = deferred<void>()
         let begun = 0
@@ -195,7 +195,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         assert.equal(calls, 1)
       })
 
-      it('lets a takeover wait for a handler that is in the middle, and see what it did', async () => {
+      it('makes a consumer that takes over wait for a running handler, and then skips the processed message', async () => {
         const [mine, theirs] = [harness.transact(), harness.transact()]
         const topic = newName()
         const begun = deferred<void>()
@@ -213,7 +213,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         assert.equal(await count(theirs, topic), 1)
       })
 
-      it('runs the handlers of one consumer side by side', async () => {
+      it('runs the handlers of one consumer concurrently', async () => {
         const transact = harness.transact()
         const topic = newName()
         const both = deferred<void>()
@@ -229,7 +229,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       })
     }
 
-    it('goes on when the database has lost the epoch of the consumer, as a standby may that was behind', async () => {
+    it("continues when the database has lost the consumer's epoch, as after a failover to a lagging standby", async () => {
       const errors: string[] = []
       const queue = createQueue({ engine: await harness.queue(), onError: ({ code }) => errors.push(code) })
       const [transact, topic] = [harness.transact(), newName()]
@@ -256,7 +256,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       }
     })
 
-    it('gives a batch handler only what is not done, and forgets after the retention', async () => {
+    it('passes only unprocessed messages to a batch handler, and prunes its records after the retention period', async () => {
       const transact = harness.transact()
       const topic = newName()
       const inbox = createInbox({ engine, transact, retentionMs: 1_000 })
@@ -289,7 +289,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
     const countRows = (transact: Transact, topic: string): Promise<number> =>
       transact(async (database) => (await database.selectIn('message_outbox', 'topic', [topic])).length)
 
-    it('publishes what was committed, in order per key, and nothing that was rolled back', () =>
+    it('publishes committed messages in order per key, and no messages that were rolled back', () =>
       withTopic(async (topic, queueEngine, transact) => {
         for (let value = 0; value < 20; value++) {
           const key = `k${value % 2}`
@@ -321,7 +321,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         await queue.close()
       }))
 
-    it('keeps a delayed message until it is due, and for ever what has no topic', () =>
+    it('holds a delayed message until its delay has elapsed, and a message for an unknown topic indefinitely', () =>
       withTopic(async (topic, queueEngine, transact) => {
         const missing = newName()
         const start = Date.now()
@@ -344,7 +344,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         await transact((database) => database.deleteIn('message_outbox', 'topic', [missing]))
       }))
 
-    it('sets aside what can never go out, until it is redriven or dropped', () =>
+    it('stores a message that can never be published as a dead letter, until it is redriven or dropped', () =>
       withTopic(async (topic, queueEngine, transact) => {
         const ids = await transact((database) =>
           addToOutbox(
@@ -367,7 +367,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         assert.deepEqual([await depth(queueEngine, topic), await relay.deadLetters()], [1, []])
       }))
 
-    it('publishes again under the same id what was durable but not dropped when a relay died', () =>
+    it('republishes a message with the same id if a relay died after publishing it but before deleting its row', () =>
       withTopic(async (topic, queueEngine, transact) => {
         const [id] = await transact((database) => addToOutbox(database, [{ topic, message: 1, key: 'k' }]))
         const row = await transact((database) => database.selectIn('message_outbox', 'topic', [topic]))
@@ -385,7 +385,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         assert.ok(both.length >= 1 && both.every((one) => one.id === id))
       }))
 
-    it('takes over at once from a relay whose lease has ended by the clock of the database', () =>
+    it('takes over immediately from a relay whose lease has expired according to the clock of the database', () =>
       withTopic(async (topic, queueEngine, transact) => {
         await transact(async (database) => {
           await database.upsertMany('message_outbox_owner', 'scope', [{ scope: 'relay', owner: 'killed', until_ms: Date.now() - 600_000 }])
@@ -395,7 +395,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         await until('a message is published', () => relay.published >= 1)
       }))
 
-    it('lets one relay work at a time, and the next one go on when it ends', () =>
+    it('lets only one relay publish at a time, and lets the next relay take over when the first is closed', () =>
       withTopic(async (topic, queueEngine, transact) => {
         const first = startOutboxRelay({ engine: queueEngine, transact })
         await transact((database) => addToOutbox(database, [{ topic, message: 1 }]))

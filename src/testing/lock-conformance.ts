@@ -135,7 +135,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
   type Three = [Client, Client, Client]
 
   describe(`the lock engine ${name}`, () => {
-    it('grants a free key, and answers the same acquisition again with the same token', 1, async (...all) => {
+    it('grants a free key, and returns the same token if the acquisition is repeated', 1, async (...all) => {
       const [a] = all as [Client]
       const key = newKey()
       const first = await a.hold(key)
@@ -146,7 +146,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       assert.ok(remainingMs > longMs - 5_000 && remainingMs <= longMs, `remaining ${remainingMs}`)
     })
 
-    it('refuses a held key at once when it should not wait, and does not queue the call', 2, async (...all) => {
+    it('refuses a held key immediately if waitMs is 0, and does not queue the request', 2, async (...all) => {
       const [a, b] = all as Two
       const key = newKey()
       const held = await a.hold(key)
@@ -157,7 +157,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       await b.hold(key)
     })
 
-    it('serves waiters of several clients first come, first served, each by one push', 3, async (...all) => {
+    it('grants a lock to the waiters of several clients in order of arrival, and notifies each waiter once', 3, async (...all) => {
       const [a, b, c] = all as Three
       const key = newKey()
       let current = { client: a, id: (await a.hold(key)).id }
@@ -177,7 +177,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       assert.equal(a.pushed.length + b.pushed.length + c.pushed.length, queue.length)
     })
 
-    it('gives tokens that strictly grow, across owners, clients, kinds of lock and floors', 2, async (...all) => {
+    it('issues strictly increasing tokens across holders, clients, lock types and token floors', 2, async (...all) => {
       const [a, b] = all as Two
       const key = newKey()
       let last = 0
@@ -202,14 +202,14 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       next((await b.hold(key)).token)
     })
 
-    it('gives tokens above the clock in microseconds, so that they grow when all data is lost', 1, async (...all) => {
+    it('derives tokens from the clock in microseconds, so that tokens still increase after all data is lost', 1, async (...all) => {
       const [a] = all as [Client]
       const before = Date.now() * 1_000
       const { token } = await a.hold(newKey())
       assert.ok(token > before - 5_000_000 && token < before + 60_000_000, `token ${token} at ${before}`)
     })
 
-    it('ends a lease that is not extended, lets the next in, and refuses the old one from then on', 2, async (...all) => {
+    it('expires a lease that is not extended, grants the lock to the next waiter, and refuses the old holder', 2, async (...all) => {
       const [a, b] = all as Two
       const key = newKey()
       const old = await a.hold(key)
@@ -227,7 +227,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       assert.equal((await b.engine.extend(key, id, token, longMs)).held, true)
     })
 
-    it('ends leases that were made shorter when their new time is over', 2, async (...all) => {
+    it('expires shortened leases at their new deadline', 2, async (...all) => {
       const [a, b] = all as Two
       const key = newKey()
       const readers = [await a.hold(key, { permits: 1 }), await a.hold(key, { permits: 1 })]
@@ -238,7 +238,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       assert.ok(performance.now() - start < longMs / 2)
     })
 
-    it('keeps a lease that is extended, under its token only', 2, async (...all) => {
+    it('extends a lease only if both the id and the token match', 2, async (...all) => {
       const [a, b] = all as Two
       const key = newKey()
       const { id, token } = await a.hold(key, { ttlMs: longMs / 2 })
@@ -252,7 +252,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       await a.engine.release(key, id)
     })
 
-    it('extends no lease that is over, also when nobody else has asked for the key', 1, async (...all) => {
+    it('does not extend an expired lease, even if no other client has requested the key', 1, async (...all) => {
       const [a] = all as [Client]
       const [alone, together] = [newKey(), newKey()]
       await a.hold(together, { permits: 1 })
@@ -266,7 +266,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       }
     })
 
-    it('gives a waiter the time that it asked for, not that of the holder before', 2, async (...all) => {
+    it('grants a waiter the lease duration that it requested, not the duration of the previous holder', 2, async (...all) => {
       const [a, b] = all as Two
       const key = newKey()
       const first = await a.hold(key)
@@ -279,7 +279,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       assert.ok(endsInMs > 0 && endsInMs <= longMs / 3, `ends in ${endsInMs} ms of ${longMs / 3}`)
     })
 
-    it('takes a release that is repeated, unknown or not yours as nothing', 2, async (...all) => {
+    it('ignores a release that is repeated, has an unknown id, or does not come from the holder', 2, async (...all) => {
       const [a, b] = all as Two
       const key = newKey()
       assert.equal((await a.engine.release(key, a.id())).held, false)
@@ -290,7 +290,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       assert.equal((await a.engine.release(key, held.id)).held, false)
     })
 
-    it('lets readers in together and a writer alone, and no reader past a waiting writer', 3, async (...all) => {
+    it('admits several readers or a single writer, and does not let a reader overtake a waiting writer', 3, async (...all) => {
       const [a, b, c] = all as Three
       const key = newKey()
       const reader = { permits: 1 }
@@ -309,7 +309,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       assert.notEqual(tokens[0], tokens[1])
     })
 
-    it('never has more permits of a semaphore out than its limit', 3, async (...all) => {
+    it('never grants more permits of a semaphore than its limit', 3, async (...all) => {
       const random = createRandom(seed)
       const [key, limit] = [newKey(), 5]
       const parts = await Promise.all([2, 3].map((permits, index) => (all[index] as Client).hold(key, { permits, limit })))
@@ -338,7 +338,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       }
     })
 
-    it('lets no small request of a semaphore past a large one that waits', 2, async (...all) => {
+    it('does not let a request for few permits overtake a waiting request for many permits', 2, async (...all) => {
       const [a, b] = all as Two
       const key = newKey()
       const held = await a.hold(key, { permits: 2, limit: 3 })
@@ -352,7 +352,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       await a.granted(small)
     })
 
-    it('refuses another limit while a key is in use, and takes it when it is free', 2, async (...all) => {
+    it('refuses a different limit while a key is in use, and accepts that limit once the key is free', 2, async (...all) => {
       const [a, b] = all as Two
       const key = newKey()
       const held = await a.hold(key, { permits: 1, limit: 3 })
@@ -362,7 +362,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       await b.hold(key, { permits: 4, limit: 4 })
     })
 
-    it('skips waiters that died at once, whether they stand first or between', 3, async (...all) => {
+    it('skips crashed waiters without delay, both at the front and in the middle of the queue', 3, async (...all) => {
       const [a, b, c] = all as Three
       const key = newKey()
       const held = await a.hold(key)
@@ -381,7 +381,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       assert.equal((await a.engine.list(10_000)).find((lock) => lock.key === key)?.waiting, 0)
     })
 
-    it('skips a dead writer in front of live readers while other readers hold', 3, async (...all) => {
+    it('skips a crashed writer that is queued ahead of live readers while other readers hold the lock', 3, async (...all) => {
       const [a, b, c] = all as Three
       const key = newKey()
       await a.hold(key, { permits: 1 })
@@ -392,7 +392,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       else assert.equal(result.state, 'granted')
     })
 
-    it('skips waiters past their deadline', 2, async (...all) => {
+    it('skips waiters whose deadline has passed', 2, async (...all) => {
       const [a, b] = all as Two
       const key = newKey()
       const held = await a.hold(key)
@@ -403,7 +403,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       assert.equal(b.pushed.length, 1)
     })
 
-    it('lets a waiter leave, and holds nothing for it', 2, async (...all) => {
+    it('lets a waiter leave the queue, and does not grant the lock to that waiter', 2, async (...all) => {
       const [a, b] = all as Two
       const key = newKey()
       const held = await a.hold(key)
@@ -415,7 +415,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       assert.deepEqual(b.pushed, [])
     })
 
-    it('lets the waiters behind go on when one in front leaves that did not fit', 2, async (...all) => {
+    it('grants the lock to a queued reader when the blocked writer ahead of it leaves the queue', 2, async (...all) => {
       const [a, b] = all as Two
       const key = newKey()
       await a.hold(key, { permits: 1 })
@@ -425,7 +425,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       await b.granted(reader)
     })
 
-    runner.it('bounds the queue of a key', async () => {
+    runner.it('limits the number of waiters for a key to waitersMax', async () => {
       const engine = await harness.open({ waitersMax: 2 })
       try {
         const a = new Client(engine)
@@ -441,7 +441,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       }
     })
 
-    it('keeps keys apart, whatever characters they have', 1, async (...all) => {
+    it('treats different keys as different locks, whatever characters they contain', 1, async (...all) => {
       const [a] = all as [Client]
       const base = newKey()
       const odd = [
@@ -463,7 +463,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       for (const [index, key] of odd.entries()) assert.equal((await a.engine.release(key, (held[index] as { id: string }).id)).held, true)
     })
 
-    it('lists who holds and how many wait', 2, async (...all) => {
+    it('lists the holders of a lock and the number of its waiters', 2, async (...all) => {
       const [a, b] = all as Two
       const key = newKey()
       const held = await a.hold(key, { permits: 2, limit: 3 })
@@ -480,7 +480,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       assert.equal((await b.engine.list(1)).length, 1)
     })
 
-    it('breaks a lock: tells its holder, and lets the next in with a higher token', 2, async (...all) => {
+    it('breaks a lock by force: notifies the holder, and grants the lock to the next waiter with a higher token', 2, async (...all) => {
       const [a, b] = all as Two
       const key = newKey()
       // A client is notified of a broken lock only if it listens for that key. A client listens once it has waited for the key,
@@ -516,7 +516,7 @@ function createLocksConformance(runner: TestRunner, harness: LockHarness): void 
 
   const longTimeouts = { ttlMs: 2 * longMs, waitMs: 2 * longMs }
 
-  it('lets one caller in at a time, whatever number of callers and clients, and everybody in the end', 3, async (engines) => {
+  it('grants a lock to one caller at a time, and eventually to every caller of every client', 3, async (engines) => {
     const locks = engines.map((engine) => createLocks(engine, longTimeouts))
     const key = newKey()
     let inside = 0
@@ -543,7 +543,7 @@ function createLocksConformance(runner: TestRunner, harness: LockHarness): void 
     }
   })
 
-  it('stops waiting in time or when the signal aborts, and leaves nothing in the queue', 2, async (engines) => {
+  it('stops waiting at the timeout or when the signal aborts, and leaves no entry in the queue', 2, async (engines) => {
     const [mine, theirs] = engines.map((engine) => createLocks(engine, longTimeouts)) as [Locks, Locks]
     const key = newKey()
     const held = await theirs.acquire(key)
@@ -564,7 +564,7 @@ function createLocksConformance(runner: TestRunner, harness: LockHarness): void 
     for (const each of [mine, theirs]) await each.close()
   })
 
-  it('extends a lease for as long as it is held', 2, async (engines) => {
+  it('extends a lease automatically for as long as it is held', 2, async (engines) => {
     const [mine, theirs] = engines.map((engine) => createLocks(engine)) as [Locks, Locks]
     const key = newKey()
     // The lease is extended automatically after a third of its duration.
@@ -581,7 +581,7 @@ function createLocksConformance(runner: TestRunner, harness: LockHarness): void 
     for (const each of [mine, theirs]) await each.close()
   })
 
-  it('takes no lease for held that was not extended when another caller gets the lock, and aborts its signal', 2, async (engines) => {
+  it('reports an unextended lease as lost before another caller gets the lock, and aborts its signal', 2, async (engines) => {
     const [mine, theirs] = engines.map((engine) => createLocks(engine, longTimeouts)) as [Locks, Locks]
     const key = newKey()
     const lease = await mine.acquire(key, { ttlMs: shortMs, extend: false })
@@ -596,7 +596,7 @@ function createLocksConformance(runner: TestRunner, harness: LockHarness): void 
     for (const each of [mine, theirs]) await each.close()
   })
 
-  it('takes several keys all or none, in one order, so that nobody waits in a circle', 3, async (engines) => {
+  it('acquires all of several keys or none, in sorted order, so that callers do not deadlock', 3, async (engines) => {
     const locks = engines.map((engine) => createLocks(engine, longTimeouts))
     const [a, b, c] = [newKey(), newKey(), newKey()]
     const orders = [

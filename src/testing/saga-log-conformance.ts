@@ -44,7 +44,7 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
     })
 
   describe(`the saga log ${engine}`, () => {
-    testCase('keeps a run as it was started, and knows it by its id ever after', async (open) => {
+    testCase('stores a new run, and returns the stored run unchanged if its id is started again', async (open) => {
       const [one, other] = [await open(), await open()]
       const run = newRun({ input: '{"text":"ä 𝄞 \\u0000"}' })
       const started = await one.start(run)
@@ -59,14 +59,14 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       assert.equal((await one.start(newRun({ owner: '' }))).run.epoch, 0)
     })
 
-    testCase('lets one of many start an id', async (open) => {
+    testCase('creates only one run if many clients start the same id concurrently', async (open) => {
       const logs = await Promise.all(Array.from({ length: writers }, open))
       const run = newRun()
       const starts = await Promise.all(logs.flatMap((log) => [log.start(run), log.start(run)]))
       assert.equal(starts.filter(({ created }) => created).length, 1)
     })
 
-    testCase('keeps records in order, as a whole, with the end', async (open) => {
+    testCase('stores appended records completely and in order, together with the final status of the run', async (open) => {
       const [one, other] = [await open(), await open()]
       const run = newRun()
       await one.start(run)
@@ -85,29 +85,26 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       })
     })
 
-    testCase(
-      'refuses a writer of another epoch, with another count of records, or after the end, and keeps nothing of it',
-      async (open) => {
-        const [one, other] = [await open(), await open()]
-        const run = newRun()
-        await one.start(run)
-        const write = { id: run.id, epoch: 1, after: 0, records: ['"a"'] }
-        assert.equal(await codeOf(one.append({ ...write, epoch: 2 })), 'saga-taken')
-        assert.equal(await codeOf(one.append({ ...write, after: 1 })), 'saga-taken')
-        const owner = uniqueId('other')
-        const [claimed] = await other.claim({ owner, from: [run.owner], names: [run.name], limit: 5 })
-        assert.equal(claimed?.epoch, 2)
-        assert.equal(claimed?.owner, owner)
-        assert.equal(await codeOf(one.append(write)), 'saga-taken')
-        assert.deepEqual(await one.records(run.id), [])
-        await other.append({ ...write, epoch: 2, end: { status: 'completed', error: null } })
-        assert.equal(await codeOf(other.append({ ...write, epoch: 2, after: 1 })), 'saga-taken')
-        assert.equal(await codeOf(other.append({ ...write, id: uniqueId('nobody') })), 'saga-taken')
-        assert.deepEqual(await one.records(run.id), ['"a"'])
-      },
-    )
+    testCase('refuses an append with the wrong epoch or record count, or after the run has ended, and stores none of it', async (open) => {
+      const [one, other] = [await open(), await open()]
+      const run = newRun()
+      await one.start(run)
+      const write = { id: run.id, epoch: 1, after: 0, records: ['"a"'] }
+      assert.equal(await codeOf(one.append({ ...write, epoch: 2 })), 'saga-taken')
+      assert.equal(await codeOf(one.append({ ...write, after: 1 })), 'saga-taken')
+      const owner = uniqueId('other')
+      const [claimed] = await other.claim({ owner, from: [run.owner], names: [run.name], limit: 5 })
+      assert.equal(claimed?.epoch, 2)
+      assert.equal(claimed?.owner, owner)
+      assert.equal(await codeOf(one.append(write)), 'saga-taken')
+      assert.deepEqual(await one.records(run.id), [])
+      await other.append({ ...write, epoch: 2, end: { status: 'completed', error: null } })
+      assert.equal(await codeOf(other.append({ ...write, epoch: 2, after: 1 })), 'saga-taken')
+      assert.equal(await codeOf(other.append({ ...write, id: uniqueId('nobody') })), 'saga-taken')
+      assert.deepEqual(await one.records(run.id), ['"a"'])
+    })
 
-    testCase('gives a run to one of many who claim it, and only runs that were asked for', async (open) => {
+    testCase('assigns each run to only one of the clients that claim it, and only if the run matches the claim', async (open) => {
       const logs = await Promise.all(Array.from({ length: writers }, open))
       const [first] = logs as [SagaLog]
       const name = newName()
@@ -128,7 +125,7 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       )
     })
 
-    testCase('never lets two write under the same count, however they race', async (open) => {
+    testCase('never accepts two concurrent appends at the same record count', async (open) => {
       const logs = await Promise.all(Array.from({ length: writers }, open))
       const run = newRun()
       await (logs[0] as SagaLog).start(run)
@@ -149,7 +146,7 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       assert.equal((await (logs[0] as SagaLog).read([run.id]))[0]?.records, records.length)
     })
 
-    testCase('takes many writes at once, each for itself', async (open) => {
+    testCase('accepts or refuses each of many concurrent appends independently', async (open) => {
       const log = await open()
       const runs = Array.from({ length: 40 }, () => newRun())
       await Promise.all(runs.map((run) => log.start(run)))
@@ -162,7 +159,7 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       }
     })
 
-    testCase('redrives what is parked, under a higher epoch and nobody, and nothing else', async (open) => {
+    testCase('redrives only a parked run, which gets a higher epoch and no owner', async (open) => {
       const [one, other] = [await open(), await open()]
       const run = newRun()
       await one.start(run)
@@ -175,7 +172,7 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       assert.equal(await other.redrive(uniqueId('nobody'), '1'), false)
     })
 
-    testCase('lists by status and name, page by page', async (open) => {
+    testCase('lists runs by status and name, page by page', async (open) => {
       const log = await open()
       const name = newName()
       const runs = await Promise.all(Array.from({ length: 7 }, () => log.start(newRun({ name })).then(({ run }) => run)))
@@ -196,7 +193,7 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       assert.equal((await log.list({ names: [name], limit: 100 })).length, 7)
     })
 
-    testCase('counts what goes on and what is parked, by name, with the start of the oldest', async (open) => {
+    testCase('counts running and parked runs by name, and reports the start time of the oldest run', async (open) => {
       const [one, other] = [await open(), await open()]
       const [name, unusedName] = [newName(), newName()]
       const runs: StoredRun[] = []
@@ -215,7 +212,7 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       assert.ok(all.some((each) => each.name !== name))
     })
 
-    testCase('counts the beats of owners, and names those that never gave one', async (open) => {
+    testCase('counts the heartbeats of each owner, and also lists owners that never sent a heartbeat', async (open) => {
       const [one, other] = [await open(), await open()]
       const [a, silent] = [uniqueId('a'), uniqueId('silent')]
       await one.start(newRun({ owner: silent }))
@@ -230,7 +227,7 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       await one.leave(b)
     })
 
-    testCase('gives the runs of an owner free who leaves', async (open) => {
+    testCase('releases the runs of an owner that leaves', async (open) => {
       const [one, other] = [await open(), await open()]
       const run = newRun()
       await one.start(run)
@@ -245,7 +242,7 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       assert.equal(claimed?.epoch, 2)
     })
 
-    testCase('prunes what ended before a moment, with its records, and nothing else', async (open) => {
+    testCase('prunes only the runs that finished before the given time, together with their records', async (open) => {
       const log = await open()
       const ends = ['completed', 'undone', 'parked', null] as const
       const runs = await Promise.all(ends.map(() => log.start(newRun()).then(({ run }) => run)))
@@ -262,7 +259,7 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       assert.deepEqual(await log.records(ids[2] as string), ['1'])
     })
 
-    testCase('prunes only runs of the names that it is given', async (open) => {
+    testCase('prunes only the runs with the given names', async (open) => {
       const log = await open()
       const [other, own] = [newRun(), newRun()]
       for (const run of [other, own]) {
@@ -277,7 +274,7 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       )
     })
 
-    testCase('prunes no run that was started anew under the id of an old one, however many prune at once', async (open) => {
+    testCase('does not prune a new run that reuses the id of an old run, even if several clients prune concurrently', async (open) => {
       const [log, ...pruners] = await Promise.all([open(), open(), open(), open()])
       const ids = Array.from({ length: 20 }, () => uniqueId('again'))
       for (let round = 0; round < 10; round += 1) {
@@ -297,7 +294,7 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
       }
     })
 
-    testCase('answers random calls of many clients as one list of runs would', async (open) => {
+    testCase('returns the same results as an in-memory model for random calls from many clients', async (open) => {
       const random = createRandom(seed)
       const logs = await Promise.all(Array.from({ length: 3 }, open))
       const name = newName()

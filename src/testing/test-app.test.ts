@@ -42,7 +42,7 @@ describe('a test app', () => {
   const command = put(notes)
   const app = defineApp({ name: 'notes', commands: [command], events: { topics: { notes: {} } } })
 
-  test('shows rows, events and outcomes by its own clock, also of a command that failed', async () => {
+  test('exposes rows, events and outcomes, including those of a failed command, and uses the given clock', async () => {
     await withTestApp(app, async (test) => {
       await test.submit(command, { id: 'a', does: 'keep' })
       await test.submit(command, { id: 'b', does: 'refuse' })
@@ -54,7 +54,7 @@ describe('a test app', () => {
     })
   })
 
-  test('opens no database after its stop', async () => {
+  test('refuses database access after it has stopped', async () => {
     const test = await createTestApp(app)
     const before = test.database(notes)
     await test.stop()
@@ -62,7 +62,9 @@ describe('a test app', () => {
     await expect(before.sql`select * from note`).rejects.toMatchObject({ code: 'stopping' })
   })
 
-  test('is one of many from the same definition: each begins with nothing, and leaves nothing', async ({ onTestFinished }) => {
+  test('starts empty, shares nothing with other test apps of the same definition, and leaves no files behind', async ({
+    onTestFinished,
+  }) => {
     const folder = temporaryFolder()
     vi.stubEnv('TMPDIR', folder)
     onTestFinished(() => void vi.unstubAllEnvs())
@@ -78,13 +80,13 @@ describe('a test app', () => {
     expect(await app.status()).toMatchObject({ state: 'starting' })
   })
 
-  test('is refused with databases on servers', async () => {
+  test('refuses an app whose databases are on servers', async () => {
     const remote = defineApp({ name: 'remote', commands: [put(postgres('notes', { url: `postgres://${refusingAddress}/notes` }))] })
     expect(await codeOf(createTestApp(remote))).toBe('option-invalid')
   })
 })
 
-test('a test app has SQLite files in the place of several servers, when it is told to', async ({ onTestFinished }) => {
+test('a test app replaces several server databases with SQLite files if onSqlite is set', async ({ onTestFinished }) => {
   const on = (name: string) =>
     postgres(name, { url: `postgres://${refusingAddress}/${name}`, schema: 'create table t (id text primary key not null)' })
   const databases = { a: on('a'), b: on('b') }
@@ -101,7 +103,7 @@ test('a test app has SQLite files in the place of several servers, when it is to
   expect(await app.database(databases.b).sql`select id from t`).toEqual([{ id: 'x' }])
 })
 
-test('a test app runs the tables of a database on a server in SQLite', async () => {
+test('a test app runs a table command for a server database on SQLite', async () => {
   const schema = 'create table post (id text primary key not null, likes integer not null)'
   const server = postgres('social', { url: `postgres://${refusingAddress}/social`, schema })
   const like = command('post.like', {

@@ -265,7 +265,7 @@ interface Rule {
 const alerts = (parse(readFileSync(file, 'utf8')) as { groups: [{ rules: Rule[] }] }).groups[0].rules.filter(({ alert }) => alert)
 const actionOf = (name: string) => alerts.find(({ alert }) => alert === name)?.annotations.action
 
-test('each alert says in one sentence what to do, and is in the table of the manual', () => {
+test('each alert has a one-sentence action, and is listed in the monitoring documentation', () => {
   const page = readFileSync(join(root, 'docs/operate/monitoring.md'), 'utf8')
   for (const { alert, annotations } of alerts) {
     expect(annotations.action, alert).toMatch(/^[A-Z][^.]+\.$/)
@@ -273,12 +273,12 @@ test('each alert says in one sentence what to do, and is in the table of the man
   }
 })
 
-describe.skipIf(missing !== null)(`the rules${skipSuffix(missing)}`, () => {
+describe.skipIf(missing !== null)(`the alert rules${skipSuffix(missing)}`, () => {
   test('are valid', () => {
     expect(promtool('check', 'rules', '--lint-fatal', file)).toBe('')
   })
 
-  test('ring one alert for each trouble within a minute, without a break, and end it; and none for what is no trouble', () => {
+  test('fire one alert per problem within a minute and until it ends, and no alert for harmless events', () => {
     const firing = 'ALERTS{alertstate="firing"}'
     const each = (expr: string): string => `sum without (alertstate, severity, job) (${expr})`
     const samples = (value: number) =>
@@ -345,7 +345,7 @@ describe.skipIf(missing !== null)(`the rules${skipSuffix(missing)}`, () => {
     })
   }
 
-  test('ring a critical alert while a lesser one fires', () => {
+  test('fire a critical alert even while a less severe alert is firing', () => {
     const lesser = {
       RateLimited: { headrace_rate_limited_commands_per_second: 2 },
       Flood: { headrace_refused_commands_per_second: 2 },
@@ -377,7 +377,7 @@ describe.skipIf(missing !== null)(`the rules${skipSuffix(missing)}`, () => {
     ).toBe('')
   })
 
-  test('ring when targets go or change, but not for a node that has left with its target', () => {
+  test('fire when scrape targets vanish or are replaced, but not when a node leaves and its target is removed', () => {
     const two = { a: owner('a', {}, ['a', 'b']), b: standby('b', {}, ['a', 'b']) }
 
     expect(
@@ -390,13 +390,13 @@ describe.skipIf(missing !== null)(`the rules${skipSuffix(missing)}`, () => {
     ).toBe('')
   })
 
-  test.each([15, 5, 1])('ring nothing for a few seconds of failed requests, with a scrape each %i s', (every) => {
+  test.each([15, 5, 1])('fire no alert for a few seconds of failed requests, with a scrape every %i s', (every) => {
     const blip = (seconds: number): Nodes => ({ a: single({ headrace_http_failing_seconds: seconds < 23 ? Math.min(seconds + 1, 8) : 0 }) })
 
     expect(firedAlerts(every, { blip: [{ a: single() }, blip] })).toBe('')
   })
 
-  test('ring for a limit that stays near, also while a new owner has no forecast, and not for a moment', () => {
+  test('fire while usage stays near a limit, even if a new owner has no forecast yet, but not for a brief peak', () => {
     const series = (name: string, labels: string, values: string) => ({ series: `${name}{job="apps",instance="a"${labels}}`, values })
     const firing = (eval_time: string, isFiring: boolean) => ({
       expr: 'sum by (alertname, app_name, limit) (ALERTS{alertstate="firing",limit!=""})',
@@ -420,7 +420,7 @@ describe.skipIf(missing !== null)(`the rules${skipSuffix(missing)}`, () => {
     expect(failures).toBe('')
   })
 
-  test('ring for events that have piled up for five minutes, and for a node that never gets through its start', () => {
+  test('fire for a backlog of events that lasts five minutes, and for a node that never finishes starting', () => {
     const steady = (series: string, value: number) => ({ series, values: `${value}+0x21` })
     const failures = played({
       input_series: [

@@ -33,7 +33,7 @@ describe.skipIf(serverMissing('haproxy') !== null)(['a HAProxy that runs', serve
     return { server, socket }
   }
 
-  it('is followed by its socket, and has its nodes back after a restart', async () => {
+  it('is updated through its socket, and receives the nodes again after a restart', async () => {
     const nodes = await FakeCluster.start(2)
     const { server, socket } = await haproxy(nodes)
     const problems: (string | null)[] = []
@@ -59,7 +59,7 @@ describe.skipIf(serverMissing('haproxy') !== null)(['a HAProxy that runs', serve
     expect((await countResponders(server.url, 20)).size).toBe(2)
   })
 
-  it('says why it refuses its configuration', async () => {
+  it('reports why it rejects its configuration', async () => {
     const nodes = await FakeCluster.start(1)
     const deep = join(temporaryFolder(), 'x'.repeat(120))
     mkdirSync(deep)
@@ -68,7 +68,7 @@ describe.skipIf(serverMissing('haproxy') !== null)(['a HAProxy that runs', serve
     await expect(startBalancer({ program: 'haproxy', nodes: urls(nodes) })).rejects.toThrow(/socket path .* too long/)
   })
 
-  it('leaves requests with the only node when that is too slow for its checks', async () => {
+  it('still routes requests to the only node when that node is too slow for the health checks', async () => {
     const nodes = await FakeCluster.start(1)
     const { url } = await startTestBalancer({ program: 'haproxy', nodes: urls(nodes) })
     const only = nodes.all[0] as FakeCluster['all'][0]
@@ -81,7 +81,7 @@ describe.skipIf(serverMissing('haproxy') !== null)(['a HAProxy that runs', serve
     expect(await responders).toEqual(new Map([[only.address, 1]]))
   })
 
-  it('is left alone when its socket may not change it, or has no such backend, or is none', async () => {
+  it('is not changed if its socket lacks admin level, the backend is missing, or the socket does not exist', async () => {
     const nodes = await FakeCluster.start(1)
     const { server, socket } = await haproxy(nodes, 'operator')
     const follow = (running: { readonly socket: string }, name?: string): Promise<RunningBalancer> =>
@@ -117,7 +117,7 @@ describe.skipIf(serverMissing('nginx') !== null)(['an nginx that runs', serverMi
     return { server, include, more, config: join(server.directory, 'balancer.conf') }
   }
 
-  it('is followed by a file that it includes', async () => {
+  it('is updated through a file that it includes', async () => {
     const nodes = await FakeCluster.start(2)
     const { server, include, config } = await nginx(nodes)
     const starting = startBalancer({ program: 'nginx', nodes: urls(nodes), running: { include, config } })
@@ -133,7 +133,7 @@ describe.skipIf(serverMissing('nginx') !== null)(['an nginx that runs', serverMi
     await next.close()
   })
 
-  it('keeps the last good file while its configuration is broken, and gets the new one when that is mended', async () => {
+  it('keeps the last valid node list while its configuration is broken, and gets the new list after the repair', async () => {
     const nodes = await FakeCluster.start(1)
     const { server, include, config, more } = await nginx(nodes)
     const good = readFileSync(include, 'utf8')
@@ -166,7 +166,7 @@ describe.skipIf(serverMissing('nginx') !== null)(['an nginx that runs', serverMi
     await expect.poll(() => problems).toEqual([problems[0], null])
   })
 
-  it('is told when it does not include the file', async () => {
+  it('causes an error that names the missing include directive if it does not include the node list', async () => {
     const nodes = await FakeCluster.start(1)
     const { include, config } = await nginx(nodes, false)
     await expect(startBalancer({ program: 'nginx', nodes: urls(nodes), running: { include, config } })).rejects.toMatchObject({
@@ -175,11 +175,11 @@ describe.skipIf(serverMissing('nginx') !== null)(['an nginx that runs', serverMi
   })
 })
 
-it('says how to get a program that is missing', async () => {
+it('explains how to install a missing balancer program', async () => {
   expect(() => findProgram('no-such-balancer')).toThrow('apt-get install no-such-balancer')
 })
 
-it('remembers where a node is that does not tell its address for a moment', async () => {
+it('remembers the address of a node that briefly does not report its address', async () => {
   const nodes = await FakeCluster.start(2)
   const followed = new NodeDiscovery(urls(nodes), undefined)
   const before = await followed.list()
@@ -188,8 +188,8 @@ it('remembers where a node is that does not tell its address for a moment', asyn
   expect(await followed.list()).toEqual(before)
 })
 
-describe('without a node that tells the others', () => {
-  it('nothing is started', async () => {
+describe('if no node can provide the node list', () => {
+  it('the balancer is not started', async () => {
     const port = await freePort()
     expect(await codeOf(startBalancer({ program: 'haproxy', nodes: [`http://127.0.0.1:${port}`] }))).toBe('nodes-unreachable')
   })

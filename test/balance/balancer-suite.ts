@@ -41,7 +41,7 @@ export function describeBalancer(program: 'haproxy' | 'nginx'): void {
         await poll(async () => [...(await countResponders(url, 20)).keys()].sort()).toEqual([second.address, third.address].sort())
       })
 
-      it('leaves a node out that dies or is not ready, before the list says so', async () => {
+      it('stops routing to a node that dies or is not ready, before the node list shows the change', async () => {
         const nodes = await FakeCluster.start(3)
         const [first, second, third] = nodes.all as [FakeCluster['all'][0], FakeCluster['all'][0], FakeCluster['all'][0]]
         const { url } = await startTestBalancer({ program, nodes: urls(nodes) })
@@ -53,7 +53,7 @@ export function describeBalancer(program: 'haproxy' | 'nginx'): void {
         await poll(async () => (await countResponders(url, 20)).size).toBe(2)
       })
 
-      it.sequential('gives nodes their weights', async () => {
+      it.sequential('distributes requests according to the weights of the nodes', async () => {
         const nodes = await FakeCluster.start(2)
         const [first, second] = nodes.all as [FakeCluster['all'][0], FakeCluster['all'][0]]
         const { url } = await startTestBalancer({ program, nodes: urls(nodes), algorithm: 'round-robin', weights: { [first.address]: 3 } })
@@ -62,7 +62,7 @@ export function describeBalancer(program: 'haproxy' | 'nginx'): void {
         expect((responders.get(first.address) ?? 0) / (responders.get(second.address) ?? 1)).toBeCloseTo(3, 0)
       })
 
-      it.sequential('leads the same value of a header to the same node, and those without it to all', async () => {
+      it.sequential('routes equal header values to the same node, and requests without the header to all nodes', async () => {
         const nodes = await FakeCluster.start(3)
         const { url } = await startTestBalancer({ program, nodes: urls(nodes), algorithm: 'hash:X-Tenant' })
         // Use the node that handles most of the requests. HAProxy picks another node if the usual node seems to exceed its share
@@ -84,14 +84,14 @@ export function describeBalancer(program: 'haproxy' | 'nginx'): void {
         for (const [tenant, before] of found) expect([before, fourth.address]).toContain(await nodeOf(tenant))
       })
 
-      it('tells nodes who is calling', async () => {
+      it("forwards the client's address to the nodes in X-Forwarded-For", async () => {
         const nodes = await FakeCluster.start(1)
         const { url } = await startTestBalancer({ program, nodes: urls(nodes) })
         await countResponders(url, 1)
         expect(nodes.all[0]?.headers['x-forwarded-for']).toBe('127.0.0.1')
       })
 
-      it.each([undefined, 100_000])('lets header fields through that a node takes, with headerBytesMax %s', async (headerBytesMax) => {
+      it.each([undefined, 100_000])('forwards headers as large as a node accepts, with headerBytesMax %s', async (headerBytesMax) => {
         const nodes = Object.assign(new FakeCluster(), { headerBytesMax })
         const node = await nodes.add()
         const { url } = await startTestBalancer({ program, nodes: [node.url] })
@@ -102,7 +102,7 @@ export function describeBalancer(program: 'haproxy' | 'nginx'): void {
         }
       })
 
-      it('refuses a port that is taken, and says so', async () => {
+      it('reports an error if its port is already in use', async () => {
         const nodes = await FakeCluster.start(1)
         const endpoint = { host: '127.0.0.1', port: await freePort() }
         await startTestBalancer({ program, nodes: urls(nodes), endpoint })
@@ -112,20 +112,23 @@ export function describeBalancer(program: 'haproxy' | 'nginx'): void {
         })
       })
 
-      it.each(['least-connections', 'round-robin', 'hash:X-Tenant'] as const)('takes the printed configuration: %s', async (algorithm) => {
-        const nodes = await FakeCluster.start(2)
-        const text = await configurationOf({ program, nodes: urls(nodes), algorithm }, { host: '127.0.0.1', port: 54_321 })
-        const server = await startBalancerProgram(
-          program,
-          (directory, port) =>
-            (program === 'nginx' ? 'proxy_busy_buffers_size 256k;\n' : '') +
-            text.replace('54321', String(port)).replace('/run/', `${directory}/`),
-        )
-        afterTest(() => server.stop())
-        expect((await countResponders(server.url, 40)).size).toBe(2)
-      })
+      it.each(['least-connections', 'round-robin', 'hash:X-Tenant'] as const)(
+        'accepts the printed configuration: %s',
+        async (algorithm) => {
+          const nodes = await FakeCluster.start(2)
+          const text = await configurationOf({ program, nodes: urls(nodes), algorithm }, { host: '127.0.0.1', port: 54_321 })
+          const server = await startBalancerProgram(
+            program,
+            (directory, port) =>
+              (program === 'nginx' ? 'proxy_busy_buffers_size 256k;\n' : '') +
+              text.replace('54321', String(port)).replace('/run/', `${directory}/`),
+          )
+          afterTest(() => server.stop())
+          expect((await countResponders(server.url, 40)).size).toBe(2)
+        },
+      )
 
-      it('ends with the process that started it, however that ends', async () => {
+      it('exits when the process that started it is killed', async () => {
         const nodes = await FakeCluster.start(1)
         const port = await freePort()
         const running = spawnHeadrace(['balance', '--with', program, '--node', urls(nodes)[0] ?? '', '--port', String(port), '--json'], {

@@ -32,7 +32,7 @@ function listens(port: number): Promise<boolean> {
 }
 
 describe.skipIf(serverMissing('haproxy') !== null)(['HAProxy', serverMissing('haproxy') ?? []].flat().join('; '), () => {
-  it('has ended when it does not take its nodes', async () => {
+  it('is stopped if it cannot accept the initial list of nodes', async () => {
     const port = await freePort()
     const node = await freePort()
     const targets = Array.from({ length: 200 }, () => ({ host, port: node, acceptsRequests: true, weight: 1 }))
@@ -42,7 +42,7 @@ describe.skipIf(serverMissing('haproxy') !== null)(['HAProxy', serverMissing('ha
     expect(await listens(port)).toBe(false)
   })
 
-  it('keeps no port for checks of a node that was in the slot before', async () => {
+  it('does not reuse the health check port of the previous node in the same server slot', async () => {
     const [node, other] = (await FakeCluster.start(2)).all.map(({ url }) => ({ host, port: Number(new URL(url).port) })) as [
       Endpoint,
       Endpoint,
@@ -66,7 +66,7 @@ describe.skipIf(serverMissing('haproxy') !== null)(['HAProxy', serverMissing('ha
     await waitForResponders(2)
   })
 
-  it('checks a node that is listed twice where its living process is', async () => {
+  it('checks the address of the live process if a node is listed twice', async () => {
     const nodes = await FakeCluster.start(1)
     const [{ url }] = nodes.all as [FakeNode]
     const gone = { name: 'old', url, operationsUrl: `http://${host}:1`, ownServer: true, state: 'gone' }
@@ -74,7 +74,7 @@ describe.skipIf(serverMissing('haproxy') !== null)(['HAProxy', serverMissing('ha
     expect(await configurationOf({ program: 'haproxy', nodes: [url] }, { host, port: 8080 })).not.toContain(`addr ${host}`)
   })
 
-  it('has ended when who hears of the first nodes throws', async () => {
+  it('is stopped if the onNodes callback throws for the initial list of nodes', async () => {
     const port = await freePort()
     const onNodes = (): never => {
       throw new Error('no')
@@ -98,7 +98,7 @@ describe.skipIf(serverMissing('nginx') !== null)(['nginx', serverMissing('nginx'
     await expect.poll(() => listens(Number(new URL(url).port))).toBe(false)
   })
 
-  it('keeps connections again when headrace balance is killed during a reload', async () => {
+  it('removes the reload marker, which disables keep-alive, if headrace balance is killed during a reload', async () => {
     const nodes = await FakeCluster.start(1)
     const include = join(temporaryFolder(), 'nodes.conf')
     writeFileSync(include, `upstream headrace { server ${nodes.all[0]?.address}; }\n`)
@@ -114,7 +114,7 @@ describe.skipIf(serverMissing('nginx') !== null)(['nginx', serverMissing('nginx'
   })
 })
 
-it('a signal ends headrace balance while its program does not come up', async () => {
+it('a signal stops headrace balance while the balancer program hangs at startup', async () => {
   const folder = temporaryFolder()
   const started = join(folder, 'started')
   writeFileSync(join(folder, 'haproxy'), `#!/bin/sh\n[ "$1" = -c ] && exit\n: >'${started}'\nexec sleep 600\n`, { mode: 0o755 })
@@ -126,7 +126,7 @@ it('a signal ends headrace balance while its program does not come up', async ()
   expect(await ended).toMatchObject({ code: 130 })
 })
 
-it('a node that answers after another one is not taken for the source of the list', async () => {
+it('a node that responds later than another node does not become the source of the node list', async () => {
   const nodes = await FakeCluster.start(1)
   const slow = createServer().listen(0, host)
   await once(slow, 'listening')
@@ -142,7 +142,7 @@ it('a node that answers after another one is not taken for the source of the lis
   expect(await list.list()).toEqual(first)
 })
 
-it('a node that has lost its database tells the list only while no other one knows better', async () => {
+it('a node list that shows all nodes as gone is used only if every other node reports the same', async () => {
   const [lost, well] = [await FakeCluster.start(1), await FakeCluster.start(1)]
   const other = well.all[0] as FakeNode
   lost.states.set(other, 'ready')

@@ -21,7 +21,7 @@ describe.each(sampled(balancers, 1))('behind $program', ({ program, restarts }) 
   }
 
   it.skipIf(missing !== null)(
-    `${restarts} rolling restarts fail no request, and lose or double no command${skipSuffix(missing)}`,
+    `${restarts} rolling restarts fail no request, and apply every command exactly once${skipSuffix(missing)}`,
     async () => {
       const fleet = await Fleet.open()
       const members = [await fleet.join(), await fleet.join()]
@@ -40,7 +40,7 @@ describe.each(sampled(balancers, 1))('behind $program', ({ program, restarts }) 
   )
 
   it.skipIf(missing !== null)(
-    `nodes that join, die and hang fail no request, and lose or double no command${skipSuffix(missing)}`,
+    `no request fails and every command is applied once while nodes join, crash and hang${skipSuffix(missing)}`,
     async () => {
       const fleet = await Fleet.open()
       const [first, second] = [await fleet.join(), await fleet.join()]

@@ -67,7 +67,7 @@ describe.concurrent.each(['haproxy', 'nginx'] as const)('%s', (program) => {
   const missing = serverMissing(program) ?? serverMissing('postgres')
 
   it.skipIf(missing !== null)(
-    `follows nodes inside Fastify, and checks them on their port for operators${skipSuffix(missing)}`,
+    `discovers nodes inside Fastify, and sends health checks to their operations port${skipSuffix(missing)}`,
     async () => {
       const database = await migrateDatabase(await newDatabase('postgres'))
       const join = async (): Promise<Inside & { app: App }> => {
@@ -99,27 +99,30 @@ describe.concurrent.each(['haproxy', 'nginx'] as const)('%s', (program) => {
     },
   )
 
-  it.skipIf(missing !== null)(`leaves a node out whose port for operators says that it is not ready${skipSuffix(missing)}`, async () => {
-    const [nodes, ports] = [await FakeCluster.start(2), await FakeCluster.start(2)]
-    nodes.pluginPrefix = ''
-    for (const [index, node] of nodes.all.entries()) {
-      node.operationsUrl = ports.all[index]?.url
-      // Health checks on the public port fail, as they do on a server that requires a session.
-      node.ready = false
-    }
-    const [first, second] = nodes.all.map(({ address }) => address)
-    const { url } = await startTestBalancer({ program, nodes: nodes.all.map((node) => node.url) })
-    Object.assign(ports.all[0] ?? {}, { ready: false })
-    await poll(() => listResponders(url)).toEqual([second])
+  it.skipIf(missing !== null)(
+    `excludes a node whose operations port reports that the node is not ready${skipSuffix(missing)}`,
+    async () => {
+      const [nodes, ports] = [await FakeCluster.start(2), await FakeCluster.start(2)]
+      nodes.pluginPrefix = ''
+      for (const [index, node] of nodes.all.entries()) {
+        node.operationsUrl = ports.all[index]?.url
+        // Health checks on the public port fail, as they do on a server that requires a session.
+        node.ready = false
+      }
+      const [first, second] = nodes.all.map(({ address }) => address)
+      const { url } = await startTestBalancer({ program, nodes: nodes.all.map((node) => node.url) })
+      Object.assign(ports.all[0] ?? {}, { ready: false })
+      await poll(() => listResponders(url)).toEqual([second])
 
-    // Simulate that the node has restarted with a different operations port.
-    Object.assign(nodes.all[0] ?? {}, { operationsUrl: (await ports.add()).url })
-    await poll(() => listResponders(url)).toEqual([first, second].sort())
-  })
+      // Simulate that the node has restarted with a different operations port.
+      Object.assign(nodes.all[0] ?? {}, { operationsUrl: (await ports.add()).url })
+      await poll(() => listResponders(url)).toEqual([first, second].sort())
+    },
+  )
 })
 
 it.skipIf(serverMissing('postgres') !== null)(
-  `nodes of our own and nodes inside Fastify on one home get no requests of each other${skipSuffix(serverMissing('postgres'))}`,
+  `standalone nodes and nodes inside Fastify that share a home are balanced separately${skipSuffix(serverMissing('postgres'))}`,
   async () => {
     const database = await migrateDatabase(await newDatabase('postgres'))
     const own = await startNode(notes, temporaryFolder(), [], { environment: { NOTES_URL: database } })
@@ -134,7 +137,7 @@ it.skipIf(serverMissing('postgres') !== null)(
   },
 )
 
-it('a node that comes back under another prefix is followed, also beside a plugin without a port for operators', async () => {
+it('a node that restarts under another prefix is discovered, even if a second plugin has no operations port', async () => {
   const [app, port] = [newApp(), await freePort()]
   await app.start()
   const nodes = new NodeDiscovery([`http://127.0.0.1:${port}`], undefined)
@@ -149,8 +152,8 @@ it('a node that comes back under another prefix is followed, also beside a plugi
   }
 })
 
-describe('a node tells where it listens', () => {
-  it('when the plugin has the file of the app', async () => {
+describe('a node reports its address', () => {
+  it('when the plugin is given the path of the app file', async () => {
     const file = join(temporaryFolder(), 'app.ts')
     writeFileSync(
       file,
@@ -160,7 +163,7 @@ describe('a node tells where it listens', () => {
     await poll(() => listed(node)).toMatchObject([{ url: `${node.url}/notes`, operationsUrl: node.operations }])
   })
 
-  it('when its user makes a server of createServer listen', async () => {
+  it('when the user calls listen on a server from createServer', async () => {
     const app = newApp()
     const server = createServer(app, { logLevel: 'silent' })
     afterTest(() => server.close())
@@ -169,7 +172,7 @@ describe('a node tells where it listens', () => {
     expect(await app.link.operations.nodes()).toMatchObject([{ url }])
   })
 
-  it('by its own server, or else by the first that is still open', async () => {
+  it("using Headrace's server if there is one, and otherwise the first Fastify server that is still open", async () => {
     const app = newApp()
     await app.start()
     const [first, second] = [await inside(app), await inside(app)]
@@ -182,7 +185,7 @@ describe('a node tells where it listens', () => {
     expect(await listed(second)).toMatchObject([{ url: own.url }])
   })
 
-  it('when several edges listen on every address', async () => {
+  it('when several edges listen on all interfaces', async () => {
     const node = await startNode(social, temporaryFolder(), ['--edges', '2', '--host', '0.0.0.0'])
     afterTest(() => node.stop())
     const { port } = new URL(node.url)
@@ -192,10 +195,10 @@ describe('a node tells where it listens', () => {
   })
 })
 
-describe('headrace balance says why', () => {
+describe('headrace balance explains why', () => {
   const missing = serverMissing('haproxy')
 
-  it.skipIf(missing !== null)(`it has no node${skipSuffix(missing)}`, async () => {
+  it.skipIf(missing !== null)(`it has no usable node${skipSuffix(missing)}`, async () => {
     const app = newApp()
     await app.start()
     const { operations } = await inside(app, { path: join(temporaryFolder(), 'server.sock') })

@@ -95,14 +95,14 @@ async function stateFound(): Promise<{ readonly moves: number }> {
 const atCopy = (moves: number): boolean => moves >= before.length && moves < acknowledged.length
 
 describe('headrace restore', () => {
-  test('keeps what is there unless it is told otherwise', async () => {
+  test('refuses to overwrite existing files by default', async () => {
     const refused = await run('restore', backup)
     expect(refused.code).toBe(2)
     expect(onlyDocument(refused)).toMatchObject({ error: { code: 'files-taken', message: expect.stringContaining(environment.BOOK) } })
     expect(await stateFound()).toEqual({ moves: acknowledged.length })
   })
 
-  test('fills empty folders with what was true at one moment of the backup', async () => {
+  test('restores a consistent snapshot from the time of the backup into empty folders', async () => {
     for (const place of [dataDir, join(folder.path, 'elsewhere')]) rmSync(place, { recursive: true })
     expect(await run('restore', backup)).toMatchObject({ code: 0 })
     expect(atCopy((await stateFound()).moves)).toBe(true)
@@ -110,7 +110,7 @@ describe('headrace restore', () => {
 })
 
 describe('headrace backup', () => {
-  test('refuses a folder that has something in it, and a folder without an app', async () => {
+  test('refuses a target folder that is not empty, and a data folder that does not contain exactly one app', async () => {
     expect(onlyDocument(await run('backup', backup))).toMatchObject({ error: { code: 'folder-taken' } })
     const of = (data: string, name: string): ReturnType<typeof headrace> =>
       headrace(['backup', join(folder.path, name), '--data', data, '--json'])

@@ -11,7 +11,7 @@ beforeAll(() => writeFileSync(file, breakingApp))
 afterAll(() => folder.drop())
 
 describe('headrace dlq', () => {
-  it('reads a data directory while no node runs there', async () => {
+  it('reads a data directory while no node is running on it', async () => {
     const other = join(folder.path, 'other')
     const stopped = await startNode(file, other, [], { environment: { SWITCH: join(folder.path, 'never') } })
     await post(stopped.url, 'log.write', 'bad-1', { key: 'a', poison: true })
@@ -29,8 +29,8 @@ describe('headrace dlq', () => {
   })
 })
 
-describe('the routes for operators', () => {
-  it('are reached with the token by the command line', async () => {
+describe('the admin routes', () => {
+  it('are accessible from the command line only with the admin token', async () => {
     const token = 'another-token-of-some-length'
     const guarded = await startNode(file, join(folder.path, 'guarded'), ['--admin-token', token], {
       environment: { SWITCH: join(folder.path, 'never') },

@@ -40,7 +40,7 @@ const poison = async (key: string, id: string): Promise<void> => {
 }
 
 describe('headrace dlq', () => {
-  it('has nothing to list at first, and lists, shows, redrives and drops what failed', async () => {
+  it('lists nothing at first, and then lists, shows, redrives and drops dead letters', async () => {
     expect(await deadLetters()).toEqual([])
     expect((await headrace(['dlq', 'ls', '--url', node.url])).stdout).toContain('No dead letters')
     await poison('a', 'bad-1')
@@ -81,7 +81,7 @@ describe('headrace dlq', () => {
     expect(await deadLetters()).toEqual([])
   })
 
-  it('lists, redrives and drops events that were set aside', async () => {
+  it('lists, redrives and drops dead events', async () => {
     const dataDir = join(folder.path, 'events')
     const file = join(folder.path, 'events.queue')
     const emit = ['a', 'b', 'c'].map((key) => ({ topic: 'old', key, message: 1 }))
@@ -110,7 +110,7 @@ describe('headrace dlq', () => {
     expect(await deadLetters('--events', '--data', dataDir)).toMatchObject([{ position: 2, key: 'b', code: 'topic-unknown' }])
   })
 
-  it('ends with 1 for a dead letter that is not there, and goes on with the others', async () => {
+  it('exits with code 1 for an unknown dead letter, and still processes the remaining positions', async () => {
     const missing = await headrace(['dlq', 'show', '999999', '--url', node.url, '--json'])
     expect(missing.code).toBe(1)
     expect(onlyDocument(missing)).toMatchObject({ error: { code: 'dead-letter-unknown' } })
@@ -119,7 +119,7 @@ describe('headrace dlq', () => {
     expect(stdout.trimEnd().split('\n')).toHaveLength(2)
   })
 
-  it('asks an app inside a server of its user, on the port for operators', async ({ onTestFinished }) => {
+  it("reaches an app inside the user's Fastify server through the operations port", async ({ onTestFinished }) => {
     const fail = command('log.fail', {
       input: z.object({}),
       key: () => 'k',
@@ -142,7 +142,7 @@ describe('headrace dlq', () => {
     expect([elsewhere.code, elsewhere.stderr]).toEqual([1, expect.stringContaining('operations: { port: 9090 }')])
   })
 
-  it('only drops a dead letter whose id was used again since, and says so', async ({ onTestFinished }) => {
+  it('drops a dead letter instead of redriving it if its id has been reused, and reports the drop', async ({ onTestFinished }) => {
     const dataDir = join(folder.path, 'older')
     const home = await openHome({
       app: 'older',
@@ -192,13 +192,13 @@ describe('headrace dlq', () => {
     expect(await older.deadLetters.list()).toEqual([])
   })
 
-  it('ends with 3 when no node answers', async () => {
+  it('exits with code 3 if no node responds', async () => {
     expect((await headrace(['dlq', 'ls', '--url', `http://${refusingAddress}`])).code).toBe(3)
   })
 })
 
 describe('headrace outcomes get', () => {
-  it('shows what became of a command, and ends with 1 for one that failed or is not known', async () => {
+  it('shows the outcome of a command, and exits with code 1 for a failed or unknown command', async () => {
     await post(node.url, 'log.write', 'fine', { key: 'z' })
     const fine = await headrace(['outcomes', 'get', 'log.write', 'fine', '--url', node.url, '--json'])
     expect(fine.code).toBe(0)

@@ -68,7 +68,7 @@ const noPostgres = serverMissing('postgres')
 const noMariadb = serverMissing('mariadb')
 
 describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${skipSuffix(noPostgres)}`, () => {
-  test('a standby names the one session that holds the row, the log tells the beginning and the end, and a dead node is named', async (t) => {
+  test('a standby names the session that locks a row, the owner logs start and end, and a dead node is reported', async (t) => {
     const url = await migrated('postgres')
     const owner = await started(t, url)
     const standby = await started(t, url)
@@ -98,7 +98,7 @@ describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${skipSuffix(noPos
     await Promise.all([owner.line(/Problem ended \(held-row\)/), owner.line(/Problem began \(nodes\)/)])
   })
 
-  test("a standby reports the owner's time and round trips by command, and the owner has them as metrics", async (t) => {
+  test("a standby reports the owner's time and round trips per command, and the owner exports them as metrics", async (t) => {
     const url = await migrated('postgres')
     const owner = await started(t, url)
     const standby = await started(t, url)
@@ -113,7 +113,7 @@ describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${skipSuffix(noPos
     )
   })
 
-  test('names who locks a whole table, a database that is silent, and a process that stands still', async (t) => {
+  test('reports the session that locks a whole table, an unresponsive database, and a paused owner process', async (t) => {
     const url = await migrated('postgres')
     const proxy = await TcpProxy.to(Number(new URL(url).port))
     t.onTestFinished(() => proxy.close())
@@ -137,7 +137,7 @@ describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${skipSuffix(noPos
     await cause(node, 'database', /^'shop' does not respond/)
   })
 
-  test('answers when the pool of the user has no connection left', async (t) => {
+  test("still responds when the user's pool has no free connection", async (t) => {
     const node = await started(t, await migrated('postgres'), { OWN_POOL: '1' })
     post(node.url, 'pool.drain', 'drain', {}).catch(() => undefined)
     await cause(node, 'database', /no free connection/)
@@ -145,7 +145,7 @@ describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${skipSuffix(noPos
 })
 
 describe.skipIf(noMariadb !== null).concurrent(`on MariaDB${skipSuffix(noMariadb)}`, () => {
-  test('names the session that may hold the row, or the right that it takes', async (t) => {
+  test('names the session that may hold a row lock, or the privilege that is needed to find the session', async (t) => {
     const url = await migrated('mariadb')
     const root = await createConnection(url)
     t.onTestFinished(() => root.end())
@@ -166,7 +166,7 @@ describe.skipIf(noMariadb !== null).concurrent(`on MariaDB${skipSuffix(noMariadb
   })
 })
 
-test.concurrent('a node without the route is examined by those that it has, and is not called well', async (t) => {
+test.concurrent('a node without the doctor route is examined through its other routes, and is not reported as healthy', async (t) => {
   const node = await started(t, '', {}, social)
   let lacks = /^\/admin\/doctor/
   const older = createServer(({ url = '' }, response) => {

@@ -10,7 +10,7 @@ beforeAll(async () => {
 afterAll(() => sale.close())
 
 describe('headrace load', () => {
-  it('fills a stock over NDJSON from an expression, then sells it out, and counts every answer', async () => {
+  it('fills the stock over NDJSON from an input expression, sells it out, and counts every response', async () => {
     const stocked = await sale.load('stock.put', '-n', '5', '--bulk', '--input', '{ sku: "sku-" + i, price: 100, remaining: 50 }')
     expect(stocked.code).toBe(0)
     expect(onlyDocument<Summary>(stocked).answers.committed).toBe(5)
@@ -45,7 +45,7 @@ describe('headrace load', () => {
     expect(await get(`${sale.url}/queries/stock.left?sku=sku-0`)).toMatchObject({ body: { remaining: 0 } })
   })
 
-  it('shows a person what was answered, with a histogram', async () => {
+  it('prints a human-readable summary of the responses, with a histogram', async () => {
     const { code, stdout } = await headrace([
       'load',
       'order.buy',

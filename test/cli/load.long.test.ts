@@ -33,7 +33,7 @@ beforeAll(async () => {
 afterAll(() => sale.close())
 
 describe('headrace load', () => {
-  it('ends with its report when the process that started it is gone', async () => {
+  it('prints its report and exits when its parent process is gone', async () => {
     const args = ['stock.put', '--url', sale.url, '--input', '{ sku: "gone", price: 1, remaining: 1 }', '--rate', '10']
     const running = spawnHeadrace(['load', ...args, '--duration', '20s', '--json'], {}, true)
     await once(running.child.stderr as Readable, 'data')
@@ -43,7 +43,7 @@ describe('headrace load', () => {
     expect(onlyDocument(ended)).toHaveProperty('answers')
   })
 
-  it('asks queries beside the commands, of keys drawn alike, and puts the model beside what the node measured', async () => {
+  it('mixes queries with commands over the same key distribution, and compares predictions with measurements', async () => {
     expect((await sale.load('stock.put', '-n', '20', '--bulk', '--input', '{ sku: "hot-" + i, price: 1, remaining: 1000000 }')).code).toBe(
       0,
     )
@@ -71,7 +71,7 @@ describe('headrace load', () => {
     expect(queue.why === null).toBe(queue.predicted !== null)
   })
 
-  it('says what does not fit instead of a number: a rate that the connections cannot hold', async () => {
+  it('gives a reason instead of a prediction if the connections cannot sustain the requested rate', async () => {
     const rate = onlyDocument<NodeSummary>(
       await sale.load('order.buy', '-n', '1000', '-c', '1', '--rate', '10000', '--input', '{"sku":"none","buyer":"b0","quantity":1}'),
     )
@@ -81,7 +81,7 @@ describe('headrace load', () => {
     })
   })
 
-  it('refuses a mix that makes no sense, before it sends', async () => {
+  it('refuses an invalid combination of commands and queries before sending any load', async () => {
     const input = ['--input', '{"sku":"a"}']
     for (const [args, code, words] of [
       [[], 'usage', 'No command or query was specified.'],
@@ -97,7 +97,7 @@ describe('headrace load', () => {
     }
   })
 
-  it('keeps to a rate and a duration', async () => {
+  it('sends at the given rate for the given duration', async () => {
     const { commands, loop } = onlyDocument<Summary>(
       await sale.load('order.buy', '--duration', '1s', '--rate', '100', '--input', '{"sku":"none","buyer":"b0","quantity":1}'),
     )
@@ -105,7 +105,7 @@ describe('headrace load', () => {
     expect(commands).toBe(100)
   })
 
-  it('takes lines of a file and of standard input, and names a line that is wrong by its problem', async () => {
+  it('reads inputs from a file and from standard input, and reports an invalid line by its error code', async () => {
     const file = join(sale.folder, 'stock.ndjson')
     writeFileSync(file, Array.from({ length: 30 }, (_, i) => JSON.stringify({ sku: `file-${i}`, price: 1, remaining: i })).join('\n'))
     expect(onlyDocument<Summary>(await sale.load('stock.put', '--from', file)).answers.committed).toBe(30)
@@ -116,7 +116,7 @@ describe('headrace load', () => {
     expect(onlyDocument<Summary>(piped).answers).toMatchObject({ committed: 2, problem: { 'input-invalid': 1 } })
   })
 
-  it('takes inputs from a generator in TypeScript, until it ends', async () => {
+  it('reads inputs from a TypeScript generator until the generator returns null', async () => {
     const file = join(sale.folder, 'generator.ts')
     writeFileSync(
       file,
@@ -129,7 +129,7 @@ describe('headrace load', () => {
     expect(onlyDocument<Summary>(await sale.load('stock.put', '--generator', file)).answers).toMatchObject({ committed: 40 })
   })
 
-  it('sends the same inputs for the same seed, and others for another', async () => {
+  it('sends the same inputs for the same seed, and different inputs for a different seed', async () => {
     const draw = async (seed: string): Promise<object> => {
       const input = '{ buyer: "seeded", balance: random.int(1000000000) }'
       expect((await sale.load('wallet.put', '-n', '1', '--seed', seed, '--input', input)).code).toBe(0)
@@ -140,7 +140,7 @@ describe('headrace load', () => {
     expect(await draw('9')).toEqual(nine)
   })
 
-  it('refuses before it sends: an unknown command, a wrong expression, a node that is not there', async () => {
+  it('fails before sending any load if the command is unknown, the expression invalid, or the node unreachable', async () => {
     const unknown = await sale.load('order.bye', '--input', '{}')
     expect(unknown.code).toBe(2)
     expect(onlyDocument(unknown)).toMatchObject({
@@ -153,7 +153,7 @@ describe('headrace load', () => {
     expect(onlyDocument(nobody)).toMatchObject({ error: { code: 'node-unreachable' } })
   })
 
-  it('asks queries alone, at a rate, and shows a person the hit ratio with the predicted one', async () => {
+  it('sends only queries at a given rate, and prints the measured and the predicted hit ratio', async () => {
     const args = [
       'load',
       '--query',

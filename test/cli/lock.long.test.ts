@@ -49,7 +49,7 @@ describe.skipIf(missing !== null)(`headrace lock${missing === null ? '' : ` (${m
   }
 
   for (const [name, { url, open }] of Object.entries(engines)) {
-    it(`lists, shows and breaks locks on ${name}: the holder hears of it, the next has a higher token`, async () => {
+    it(`lists, shows and breaks locks on ${name}: the holder is notified, and the next holder gets a higher token`, async () => {
       const [holder, next] = [createLocks(open(url())), createLocks(open(url()))]
       try {
         // A lock client subscribes to notifications only after it has had to wait for a lock, so make `holder` wait once.
@@ -103,7 +103,7 @@ describe.skipIf(missing !== null)(`headrace lock${missing === null ? '' : ` (${m
     })
   }
 
-  it('makes nothing where it only looks: no file, no table', async () => {
+  it('creates no file and no table when it only reads', async () => {
     const nowhere = join(folder.path, 'nowhere.sqlite')
     expect((await lock(['ls'], nowhere)).code).toBe(2)
     expect(existsSync(nowhere)).toBe(false)
@@ -117,7 +117,7 @@ describe.skipIf(missing !== null)(`headrace lock${missing === null ? '' : ` (${m
     expect(await onPostgres(empty, "select from pg_class where relname like 'headrace%'")).toEqual([])
   })
 
-  it('never prints a password, and ends with 3 when it is wrong', async () => {
+  it('never prints a password, and exits with code 3 if the password is wrong', async () => {
     await onPostgres(databaseUrl, roleWithPassword('lock_user', 'right'))
     for (const url of [redis.url.replace(secret, 'wr0ng'), withAccount(databaseUrl, 'lock_user', 'wr0ng')]) {
       for (const args of [['ls'], ['ls', '--json'], ['break', 'a', '--yes']]) {
@@ -130,7 +130,7 @@ describe.skipIf(missing !== null)(`headrace lock${missing === null ? '' : ` (${m
     expect((await headrace(['lock', 'ls', '--help'], { environment: { HEADRACE_LOCK_URL: redis.url } })).stdout).not.toContain(secret)
   })
 
-  it('ends in bounded time with 3 when nothing answers, be it gone or paused', async () => {
+  it('exits with code 3 in bounded time if the server refuses connections or does not respond', async () => {
     const startedAt = performance.now()
     const all = await Promise.all([
       ...[`redis://${refusingAddress}`, `postgres://u@${refusingAddress}/x`, `etcd://${refusingAddress}`].map((url) => lock(['ls'], url)),
@@ -145,7 +145,7 @@ describe.skipIf(missing !== null)(`headrace lock${missing === null ? '' : ` (${m
     [['ls', '--url', `mysql://root:geh3im@${refusingAddress}/x`], "'mysql:' is not supported for locks"],
     [['ls', '--url', `redis://${refusingAddress}`, '--prefix', 'a b'], 'prefix'],
     [['show', '--url', `redis://${refusingAddress}`], 'missing required argument'],
-  ])('ends with 2 for %j', async (args, words) => {
+  ])('exits with code 2 for %j', async (args, words) => {
     const ended = await headrace(['lock', ...args])
     expect(ended.code).toBe(2)
     expect(ended.stderr).toContain(words)

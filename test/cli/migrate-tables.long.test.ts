@@ -27,7 +27,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     expect(await onPostgres(stage.databaseUrl, "select from pg_tables where tablename like 'headrace%'")).toEqual([])
   })
 
-  it('says what is missing, makes it, and a second time changes nothing', async () => {
+  it('reports missing tables, creates them, and changes nothing on a second run', async () => {
     const before = await stage.migrate(['--check', '--json'])
     expect(before.code).toBe(1)
     const found = onlyDocument<Migration>(before)
@@ -59,7 +59,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     expect(person.stdout).toContain('No problems found.')
   })
 
-  it('goes on with the others when one is away, and ends in bounded time with 3', async () => {
+  it('migrates the other databases if one is unavailable, and exits with code 3 in bounded time', async () => {
     const startedAt = performance.now()
     stage.maria.pause()
     const ended = await stage.migrate(['--json'])

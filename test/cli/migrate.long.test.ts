@@ -35,7 +35,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
   })
   afterAll(() => stage?.close())
 
-  it('never prints a password: not a wrong one, not one in a wrong place', async () => {
+  it('never prints a password, even if the password is wrong or is passed in the wrong argument', async () => {
     await onPostgres(stage.databaseUrl, roleWithPassword('migrate_user', 'right'))
     await onMysql(stage.maria.url, `create user locked@'%' identified by 'right'`)
     const wrong = {
@@ -68,7 +68,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     expect((await headrace(['tx', url])).stderr).not.toContain(secret)
   })
 
-  it('takes passwords, or whole urls, from the environment', async () => {
+  it('reads passwords or complete URLs from environment variables', async () => {
     await onPostgres(stage.databaseUrl, roleWithPassword('migrate_env', secret))
     await onMysql(stage.maria.url, `create user from_env@'%' identified by '${secret}'`, `grant select on *.* to from_env@'%'`)
     const [stock, wallet] = [withAccount(stage.databaseUrl, 'migrate_env', ''), withAccount(stage.maria.url, 'from_env', '')]
@@ -81,7 +81,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     expect(unset).toMatchObject({ code: 2, stderr: expect.stringContaining('NOT_SET') })
   })
 
-  it('lets an account with the documented rights do all but migrate', async () => {
+  it('lets an account with the documented privileges do everything except migrate', async () => {
     const owner = await newDatabase('postgres')
     await onMysql(stage.maria.url, 'create database shop')
     const root = stage.maria.url.replace(/[^/]+$/, 'shop')
@@ -126,7 +126,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     }
   })
 
-  it('releases databases whose home is gone, and not while that left something prepared', async () => {
+  it('releases databases whose home is lost, but refuses while that home has left a prepared transaction', async () => {
     expect((await stage.migrate([])).code).toBe(0)
     const [first, second] = [join(stage.folder, 'first'), join(stage.folder, 'second')]
     const node = await startNode(stage.file, first, [], { environment: stage.environment })
@@ -157,7 +157,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     expect((await other.stop()).code).toBe(0)
   })
 
-  it('makes with --print and a client of SQL what it makes itself', async () => {
+  it('prints SQL with --print that creates the same tables when it is run in a SQL client', async () => {
     await onMysql(stage.maria.url, 'create database printed')
     const urls = { STOCK_URL: await newDatabase('postgres'), WALLET_URL: stage.maria.url.replace(/[^/]+$/, 'printed') }
     const { databases } = onlyDocument<{ databases: { sql: string }[] }>(await stage.migrate(['--print', '--json'], urls))
@@ -166,7 +166,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     expect((await stage.migrate(['--check'], urls)).code).toBe(0)
   })
 
-  it('takes the url of an account that may create tables, and the schema from the app', async () => {
+  it('uses --url for an account that may create tables, and reads the schema from the app', async () => {
     const other = await newDatabase('postgres')
     const ended = await stage.migrate(['--url', `stock=${other}`, '--only', 'stock'], { STOCK_URL: `postgres://u@${refusingAddress}/x` })
     expect(ended.code, ended.stderr).toBe(0)
@@ -175,7 +175,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     expect(onlyDocument<Migration>(alone)).toMatchObject({ ok: true, databases: [{ name: 'a' }, { name: 'b' }] })
   })
 
-  it('moves the queue and the locks with --schema, and the tables in MySQL to the database of the option', async () => {
+  it('moves the queue and lock tables with --schema, and the MySQL tables to the headraceSchema database', async () => {
     const [stock, wallet] = [await newDatabase('postgres'), await newDatabase('mariadb')]
     const own = `${new URL(wallet).pathname.slice(1)}_own`
     await onPostgres(stock, postgresQueueSql() + postgresLocksSql())
@@ -191,7 +191,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     expect(await onPostgres(stock, "select 1 from pg_class where relnamespace = 'public'::regnamespace")).toEqual([])
   })
 
-  it('moves the tables by --schema, where a url alone finds them', async () => {
+  it('moves the tables with --schema, and other subcommands then find them from the URL alone', async () => {
     const url = await newDatabase('postgres')
     const exported = join(stage.folder, 'named.ts')
     writeFileSync(
@@ -204,7 +204,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     expect((await headrace(['tx', 'ls', '--url', `stock=${url}`])).code).toBe(0)
   })
 
-  it('takes a file that exports databases and no app', async () => {
+  it('accepts a file that exports databases but no app', async () => {
     const exported = join(stage.folder, 'exported.ts')
     writeFileSync(
       exported,
@@ -214,7 +214,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     expect(onlyDocument<Migration>(ended)).toMatchObject({ ok: true, databases: [{ name: 'stock', migrated: true }] })
   })
 
-  it('has nothing to do for an app on SQLite files, and says so', async () => {
+  it('reports that there is nothing to migrate for an app that uses only SQLite files', async () => {
     const ended = await headrace(['migrate', flashSale, '--check'])
     expect(ended.code).toBe(0)
     expect(ended.stdout).toContain('stock  SQLite: skipped')
@@ -233,7 +233,7 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     [['--release', '--check', '--yes'], 'cannot be used with'],
     [['--schema', 'ops', '--check'], 'cannot be used with'],
     [['--release', '--print', '--yes'], 'cannot be used with'],
-  ])('ends with 2 for %j', async (args, words) => {
+  ])('exits with code 2 for %j', async (args, words) => {
     const ended = await headrace(['migrate', ...args])
     expect(ended.code, ended.stderr).toBe(2)
     expect(ended.stderr).toContain(words)

@@ -19,8 +19,8 @@ const statusOf = async (url: string, headers = {}): Promise<number> => (await fe
 
 const missing = serverMissing('nginx') ?? serverMissing('haproxy')
 
-describe.skipIf(missing !== null)(`behind a proxy on its machine that adds no header${skipSuffix(missing)}`, () => {
-  it('a node refuses strangers and other users, and `headrace dlq` of its own user goes on working', async () => {
+describe.skipIf(missing !== null)(`behind a local proxy that adds no forwarding header${skipSuffix(missing)}`, () => {
+  it('a node refuses unauthenticated clients and other users, but accepts `headrace dlq` from its own user', async () => {
     const { url } = await started()
     const proxies = await Promise.all([
       startBalancerProgram('nginx', (_folder, port) => `server { listen 127.0.0.1:${port}; location / { proxy_pass ${url}; } }`),
@@ -48,26 +48,29 @@ describe.skipIf(missing !== null)(`behind a proxy on its machine that adds no he
   })
 })
 
-it.each(['1', '2'])('--operations-port takes all but the routes of callers off the public port (--edges %s)', async (edges) => {
-  const node = await started(['--operations-port', '0', '--edges', edges])
-  const operators = String(node.ready['operationsUrl'])
-  const key = { authorization: `Bearer ${readFileSync(keyFileOf(operators), 'utf8').trim()}` }
-  for (const path of ['/livez', '/readyz', '/metrics', '/openapi.json', '/admin/status'])
-    expect([await statusOf(node.url + path, key), await statusOf(operators + path, key)], path).toEqual([404, 200])
-  // Every edge process must accept the admin key.
-  const pids = new Set<unknown>()
-  while (pids.size < Number(edges)) {
-    const responses = await Promise.all(
-      Array.from({ length: 8 }, () => fetch(`${operators}/admin/status`, { headers: { ...key, connection: 'close' } })),
-    )
-    expect(responses.filter(({ ok }) => !ok)).toEqual([])
-    for (const response of responses) pids.add(((await response.json()) as { pid: number }).pid)
-  }
-  // A balancer sends requests to the public port, and health checks to the operations port.
-  const placeOf = (url: string) => ({ host: '127.0.0.1', port: Number(new URL(url).port) })
-  await expect
-    .poll(() => new NodeDiscovery([operators], undefined).list())
-    .toMatchObject({ nodes: [{ ...placeOf(node.url), check: placeOf(operators) }], problem: null })
-  expect((await node.stop()).code).toBe(0)
-  if (edges === '1') expect(existsSync(keyFileOf(operators))).toBe(false)
-})
+it.each(['1', '2'])(
+  '--operations-port moves the health, metrics, OpenAPI and admin routes off the public port (--edges %s)',
+  async (edges) => {
+    const node = await started(['--operations-port', '0', '--edges', edges])
+    const operators = String(node.ready['operationsUrl'])
+    const key = { authorization: `Bearer ${readFileSync(keyFileOf(operators), 'utf8').trim()}` }
+    for (const path of ['/livez', '/readyz', '/metrics', '/openapi.json', '/admin/status'])
+      expect([await statusOf(node.url + path, key), await statusOf(operators + path, key)], path).toEqual([404, 200])
+    // Every edge process must accept the admin key.
+    const pids = new Set<unknown>()
+    while (pids.size < Number(edges)) {
+      const responses = await Promise.all(
+        Array.from({ length: 8 }, () => fetch(`${operators}/admin/status`, { headers: { ...key, connection: 'close' } })),
+      )
+      expect(responses.filter(({ ok }) => !ok)).toEqual([])
+      for (const response of responses) pids.add(((await response.json()) as { pid: number }).pid)
+    }
+    // A balancer sends requests to the public port, and health checks to the operations port.
+    const placeOf = (url: string) => ({ host: '127.0.0.1', port: Number(new URL(url).port) })
+    await expect
+      .poll(() => new NodeDiscovery([operators], undefined).list())
+      .toMatchObject({ nodes: [{ ...placeOf(node.url), check: placeOf(operators) }], problem: null })
+    expect((await node.stop()).code).toBe(0)
+    if (edges === '1') expect(existsSync(keyFileOf(operators))).toBe(false)
+  },
+)

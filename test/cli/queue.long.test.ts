@@ -73,7 +73,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
     await consumption.close()
   }
 
-  it('watches no longer than somebody reads', async () => {
+  it('stops --watch when its standard output is closed', async () => {
     const watched = join(folder.path, 'watched.sqlite')
     await withQueue(
       () => sqliteQueue({ file: watched }),
@@ -85,7 +85,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
     expect(await running.ended).toMatchObject({ code: 0 })
   })
 
-  it('finds the dead letters of a partition behind those of others', () => {
+  it('finds the dead letters of one partition even if dead letters of other partitions come first', () => {
     const own = join(folder.path, 'dead.sqlite')
     return withQueue(
       () => sqliteQueue({ file: own }),
@@ -216,7 +216,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
   }
 
   for (const [name, { url, open }] of Object.entries(engines).filter(([each]) => each !== 'RabbitMQ')) {
-    it(`pauses and resumes a group on ${name}, whichever process consumes it, and tells rates`, () =>
+    it(`pauses and resumes a group on ${name} that another process consumes, and reports message rates`, () =>
       withQueue(open, async (queue) => {
         await queue.declare('steady', { partitions: 2, groups: ['slow', 'fast'] })
         await queue.declare('another', { partitions: 1 })
@@ -270,7 +270,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
       }))
   }
 
-  it('shows, moves and cancels what is delayed', () =>
+  it('shows, reschedules and cancels delayed messages', () =>
     withQueue(
       () => sqliteQueue({ file }),
       async (queue) => {
@@ -288,7 +288,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
       },
     ))
 
-  it('publishes a message, waits for its end, and tells how it stands', () =>
+  it('publishes a message, waits for its result, and reports its status', () =>
     withQueue(
       () => sqliteQueue({ file }),
       async (queue) => {
@@ -318,7 +318,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
       },
     ))
 
-  it('upgrades the queues of an earlier release on RabbitMQ, when it is told to, and once', async () => {
+  it('upgrades the RabbitMQ queues of an earlier release only after confirmation, and only once', async () => {
     await declareOldQueues(rabbitUrl, 'old')
     await withQueue(
       () => rabbitmqQueue({ url: rabbitUrl }),
@@ -336,7 +336,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
     expect((await run(args, databaseUrl)).stderr).toContain('Only RabbitMQ')
   })
 
-  it('says of RabbitMQ what to give, what it cannot show, and makes nothing there', () =>
+  it('explains the required arguments and the limitations on RabbitMQ, and creates no queues there', () =>
     withQueue(
       () => rabbitmqQueue({ url: rabbitUrl }),
       async (queue) => {
@@ -389,7 +389,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
       },
     ))
 
-  it('makes nothing where it only looks: no file, no table', async () => {
+  it('creates no file and no table when it only reads', async () => {
     const nowhere = join(folder.path, 'nowhere.sqlite')
     for (const url of [nowhere, `sqlite:${nowhere}`, `file://${nowhere}`]) expect((await run(['ls'], url)).code).toBe(2)
     expect(existsSync(nowhere)).toBe(false)
@@ -406,7 +406,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
     expect([unknown.code, onlyDocument(unknown)]).toMatchObject([1, { error: { code: 'topic-unknown' } }])
   })
 
-  it('never prints a password, and ends with 3 when it is wrong', async () => {
+  it('never prints a password, and exits with code 3 if the password is wrong', async () => {
     await onPostgres(databaseUrl, roleWithPassword('queue_user', 'right'))
     for (const url of [withAccount(databaseUrl, 'queue_user', 'wr0ng'), withAccount(rabbitUrl, 'guest', 'wr0ng')]) {
       for (const args of [
@@ -432,7 +432,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
     expect(placed.code, placed.stderr).toBe(0)
   })
 
-  it('ends in bounded time with 3 when nothing answers, be it gone or paused', async () => {
+  it('exits with code 3 in bounded time if the server refuses connections or does not respond', async () => {
     const startedAt = performance.now()
     const all = await Promise.all([
       ...[`postgres://u@${refusingAddress}/x`, `amqp://${refusingAddress}`].map((url) => run(['ls', 'orders'], url)),
@@ -451,7 +451,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
     [['redrive', 'orders', '--url', 'x.sqlite'], 'No dead letters were specified.'],
     [['redrive', 'orders', '--url', 'x.sqlite', '--id', '1', '--all'], 'cannot be combined'],
     [['purge', 'orders', '--url', 'x.sqlite', '--id', '1'], '--id specifies dead letters, so it needs --dead'],
-  ])('ends with 2 for %j', async (args, words) => {
+  ])('exits with code 2 for %j', async (args, words) => {
     const ended = await headrace(['queue', ...args])
     expect(ended.code).toBe(2)
     expect(ended.stderr).toContain(words)

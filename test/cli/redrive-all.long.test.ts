@@ -92,7 +92,7 @@ async function run(url: string, filter = {}, stalledMsMax = 60_000) {
 }
 
 describe('headrace dlq ls', () => {
-  it('groups by error, and leaves the table and the JSON lines to scripts', async () => {
+  it('groups dead letters by error, and keeps the summary out of the table and the JSON lines', async () => {
     const { dlq, n } = await served(120)
     await n.app.submit(n.batch, { key: 'k', value: 0.5 })
     const [piped, each, groups, json] = await Promise.all([
@@ -113,7 +113,7 @@ describe('headrace dlq ls', () => {
     expect(json.stdout.match(/^\{.*"position".*\}$/gm)).toHaveLength(100)
   })
 
-  it('keeps its filter in its hints, and offers to go on only where there is more', async () => {
+  it('repeats its filter in the suggested commands, and suggests a next page only if there is one', async () => {
     const { dlq } = await served(4)
     const [cut, whole, groups] = await Promise.all(
       [['--limit', '1'], ['--limit', '2'], ['--by-error']].map((words) => dlq('ls', '--command', 'note.run', ...words)),
@@ -123,7 +123,7 @@ describe('headrace dlq ls', () => {
     expect(groups?.stdout).toContain('redrive --all --command note.run\n')
   })
 
-  it('asks for pages of a bounded number of bytes', async () => {
+  it('can request pages that are limited to a number of bytes', async () => {
     const { url } = await served(3)
     const response = await fetchAdmin(`${url}/admin/dead-letters?bytes=1`, { method: 'GET', token })
     expect(await response.json()).toMatchObject({ deadLetters: [{ position: 1 }], more: true })
@@ -131,7 +131,7 @@ describe('headrace dlq ls', () => {
 })
 
 describe('headrace dlq redrive --all', () => {
-  it('takes what its filters match, and says when they match nothing or are of no use', async () => {
+  it('redrives the dead letters that match its filters, and reports no matches and invalid filters', async () => {
     const { dlq, applied } = await served(40)
     const refused = [['--command', 'note.run'], ['--all', '7'], ['--all', '--error', ''], ['--all', '--events'], []]
     const [none, ...usages] = await Promise.all([['--all', '--error', 'x y'], ...refused].map((words) => dlq('redrive', ...words)))
@@ -142,7 +142,7 @@ describe('headrace dlq redrive --all', () => {
     await applied(upTo(20).map((half) => half * 2))
   })
 
-  it('tries each letter once although all fail again, two runs meet, and answers are lost', async () => {
+  it('retries each dead letter once, even if all fail again, two runs overlap, and responses are lost', async () => {
     const { n, state, url } = await served(60)
     state.fails = () => true
     const losing = await startProxy(url, (nth) => (nth % 2 === 1 ? 'lost' : 'answered'))
@@ -163,7 +163,7 @@ describe('headrace dlq redrive --all', () => {
     expect(state.tries.toSorted((a, b) => a - b)).toEqual(upTo(30).map((half) => half * 2))
   })
 
-  it('keeps the order of keys within small limits, and refuses no live caller', async () => {
+  it('preserves the order within each key under small limits, and causes no new command to be refused', async () => {
     const { url, send, n } = await served(150, { waitingCommandsMax: 200, keyParkedMax: 6, batchCommandsMax: 16 })
     let isOver = false
     const running = run(url).finally(() => (isOver = true))
@@ -175,7 +175,7 @@ describe('headrace dlq redrive --all', () => {
       expect(values.filter((value) => value < 1_000 && value % 3 === key)).toEqual(upTo(50).map((third) => third * 3 + key))
   })
 
-  it('frees a key whose commands fill home, although its first letters do not block it', async () => {
+  it('unblocks a key whose parked commands fill home, even if its first dead letters are not the blocking ones', async () => {
     const before = await served(4)
     await before.n.app.stop()
     const { n, url, state, send, applied } = await served(0, { dataDir: before.n.dataDir, onDeadLetter: 'block', waitingCommandsMax: 2 })
@@ -187,20 +187,20 @@ describe('headrace dlq redrive --all', () => {
     await applied([0, 1, 2, 3, 6, 9, 12])
   })
 
-  it('tries again when a balancer has no node, and is in no doubt about a step that was refused', async () => {
+  it('retries if a balancer has no node, and does not count a refused request as having an unknown result', async () => {
     const { url } = await served(2)
     expect(await run(await startProxy(url, () => 'answered', [503, 502]))).toMatchObject({ end: 0, tally: { redriven: 2 } })
     const other = await served(2)
     expect((await run(await startProxy(other.url, () => 'answered', [403]))).tally).toMatchObject({ unknown: 0, left: 2 })
   })
 
-  it('gives up when the owner has no room, and says why and what is left', async () => {
+  it('gives up if the owner has no capacity, and reports the reason and the number of dead letters left', async () => {
     const { url, send } = await served(4, { outcomesMax: 1_000 })
     await Promise.all(upTo(996).map((half) => send(half * 2 + 1)))
     expect(await run(url, {}, 50)).toMatchObject({ end: expect.stringContaining('outcomesMax is 1000'), tally: { redriven: 0, left: 4 } })
   })
 
-  it.each(['node', 'owner'])('goes one at a time, with its filter, where the %s is of an earlier release', async (old) => {
+  it.each(['node', 'owner'])('redrives the matching dead letters one at a time if the %s runs an earlier release', async (old) => {
     const { n, url, applied } = await served(8)
     const refuses: Link['operations']['redriveMany'] = () => Promise.reject(protocolError('a request for "redriveMany"'))
     if (old === 'owner') Object.assign(n.app.link.operations, { redriveMany: refuses })
@@ -209,7 +209,7 @@ describe('headrace dlq redrive --all', () => {
     await applied([1, 3, 5, 7])
   })
 
-  it('says at Ctrl-C how far it came, and the next run takes the rest', async () => {
+  it('reports its progress on Ctrl-C, and the next run redrives the rest', async () => {
     const { n, url, applied } = await served(100)
     const proxyUrl = await startProxy(url, (nth) => {
       if (nth === 2) running.child.kill('SIGINT')
@@ -224,7 +224,7 @@ describe('headrace dlq redrive --all', () => {
     await applied(upTo(100))
   })
 
-  it('refuses a step that is not a list of letters in order', async () => {
+  it('refuses a redrive request whose body is not an ordered list of dead letters', async () => {
     const { url } = await served(0)
     const codeOf = async (body?: string) =>
       ((await (await fetchAdmin(`${url}/admin/dead-letters/redrive`, { method: 'POST', token, body })).json()) as { code: string }).code
@@ -259,7 +259,7 @@ describe('headrace dlq redrive --all', () => {
 
   for (const home of ['SQLite', 'PostgreSQL']) {
     const skipped = home === 'PostgreSQL' ? missing : null
-    it.skipIf(skipped !== null)(`outlives a kill of the owner on ${home}${skipped === null ? '' : ` (skipped: ${skipped})`}`, async () => {
+    it.skipIf(skipped !== null)(`survives a kill of the owner on ${home}${skipped === null ? '' : ` (skipped: ${skipped})`}`, async () => {
       const folder = temporaryFolder()
       const file = join(folder, 'app.mjs')
       writeFileSync(file, app)

@@ -93,7 +93,7 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
   }
 
   for (const [name, { url, log: open }] of Object.entries(engines)) {
-    it(`lists and shows what is parked on ${name}, and lets the process that works on it go on`, async () => {
+    it(`lists and shows parked runs on ${name}, and redrives them so that the orchestrator resumes them`, async () => {
       const { saga, calls, state } = world()
       const log = await open()
       closers.push(() => log.close())
@@ -170,7 +170,7 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
     })
   }
 
-  it('leaves a redriven run to whoever comes, and says that it was not picked up yet', async () => {
+  it('leaves a redriven run for the next orchestrator, and reports that the run has not been picked up yet', async () => {
     const { saga, state } = world()
     const place = join(folder.path, 'alone.sqlite')
     const log = sqliteSagaLog({ file: place })
@@ -188,7 +188,7 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
     expect(await next.wait(saga, 'trip-9')).toMatchObject({ status: 'undone' })
   })
 
-  it('makes nothing where there is no log, and says what is wrong with a place', async () => {
+  it('creates nothing if the saga log does not exist, and explains invalid locations and arguments', async () => {
     const nothing = join(folder.path, 'nothing.sqlite')
     const none = await run(['ls', '--json'], nothing)
     expect(none.code).toBe(2)
@@ -213,7 +213,7 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
     expect(onlyDocument(await run(['show', 'nobody', '--json'], file))).toMatchObject({ error: { code: 'saga-unknown' } })
   })
 
-  it('takes its place from the environment, and never shows a password', async () => {
+  it('reads its URL from the environment, and never prints a password', async () => {
     await onPostgres(postgresUrl, roleWithPassword('saga_user', secret), 'grant select on saga_run, saga_record to saga_user')
     const good = withAccount(postgresUrl, 'saga_user', secret)
     expect((await headrace(['saga', 'ls'], { environment: { HEADRACE_SAGA_URL: good } })).stdout).toBe('No run is parked or running.\n')

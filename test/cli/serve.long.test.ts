@@ -51,7 +51,7 @@ function stderrLine(child: ChildProcess, words: string): Promise<void> {
 }
 
 describe('headrace start', () => {
-  it('serves a TypeScript app, says where, and what to try', async () => {
+  it('serves a TypeScript app, and prints its URL and a working curl example', async () => {
     const running = spawnHeadrace(['start', flashSale, '--port', '0', '--data', data()])
     await running.line(/Ctrl-C/)
     const listening = await running.line(/listening/)
@@ -65,7 +65,7 @@ describe('headrace start', () => {
     expect((await running.ended).code).toBe(0)
   })
 
-  it('answers within a second or so, data directory and all', async () => {
+  it('is ready within a few seconds, including the creation of the data directory', async () => {
     const requestedAt = performance.now()
     await headrace(['--help'])
     const helpMs = performance.now() - requestedAt
@@ -75,7 +75,7 @@ describe('headrace start', () => {
     expect((await node.stop()).code).toBe(0)
   })
 
-  it('gives an app the very modules that it runs on itself, wherever the file lies', async () => {
+  it("resolves the app's imports of headrace to the node's own modules, wherever the app file is", async () => {
     const own = fileURLToPath(new URL('../../dist/bundle/index.js', import.meta.url))
     const file = app(`
       import * as imported from 'headrace'
@@ -88,7 +88,7 @@ describe('headrace start', () => {
     expect((await node.stop()).stderr).toContain('same: true')
   })
 
-  it('takes an export named app as well', async () => {
+  it('also accepts an export named app', async () => {
     const node = await startNode(app(slowApp(0).replace('export default', 'export const app =')), data())
     expect((await node.stop()).code).toBe(0)
   })
@@ -104,13 +104,16 @@ describe('headrace start', () => {
     expect(onlyDocument(ended)).toMatchObject({ error: { code } })
   })
 
-  it.each(['not-a-package', '@nobody/not-a-package'])('says how to get the package %s, which an app needs', async (name) => {
-    const ended = await headrace(['start', app(`import '${name}/sub.js'`), '--json', '--data', data()])
-    expect(ended.code).toBe(2)
-    expect(onlyDocument(ended)).toMatchObject({ error: { message: expect.stringContaining(`npm install ${name}`) as string } })
-  })
+  it.each(['not-a-package', '@nobody/not-a-package'])(
+    'explains how to install the missing package %s, which the app imports',
+    async (name) => {
+      const ended = await headrace(['start', app(`import '${name}/sub.js'`), '--json', '--data', data()])
+      expect(ended.code).toBe(2)
+      expect(onlyDocument(ended)).toMatchObject({ error: { message: expect.stringContaining(`npm install ${name}`) as string } })
+    },
+  )
 
-  it('sets limits by flag, and refuses a flag that the app overrules', async () => {
+  it('sets limits from flags, and refuses a flag for an option that the app also sets', async () => {
     const node = await startNode(app(slowApp(0)), data(), ['--input-bytes-max', '64', '--body-bytes-max', '1000'])
     expect(await post(node.url, 'note.add', 'a', { text: 'x'.repeat(100) })).toMatchObject({
       body: { code: expect.stringMatching(/^(input|body)-/) as string },
@@ -124,7 +127,7 @@ describe('headrace start', () => {
     })
   })
 
-  it('finishes on SIGTERM what is in flight, and ends with 0', async () => {
+  it('finishes in-flight commands on SIGTERM, and exits with code 0', async () => {
     const node = await startNode(app(slowApp(200)), data())
     const handling = stderrLine(node.child, 'handling a')
     const response = post(node.url, 'note.add', 'a', {})
@@ -135,14 +138,14 @@ describe('headrace start', () => {
     expect((await ended).stdout).toContain('"graceful":true')
   })
 
-  it('applies commands whose handlers print when nobody reads any more', async () => {
+  it('applies commands whose handlers print, even after stdout and stderr have been closed', async () => {
     const node = await startNode(app(slowApp(1)), data())
     for (const stream of [node.child.stdout, node.child.stderr]) stream?.destroy()
     for (const id of ['a', 'b', 'c']) expect((await post(node.url, 'note.add', id, {})).status).toBe(200)
     await node.stop()
   })
 
-  it('ends at once on a second signal', async () => {
+  it('exits immediately on a second signal', async () => {
     const node = await startNode(app(slowApp(60_000, 'handlerTimeoutMs: 90_000, stopTimeoutMs: 90_000')), data(), [], outsideNpm)
     const handling = stderrLine(node.child, 'handling a')
     post(node.url, 'note.add', 'a', {}).catch(() => {})

@@ -11,7 +11,7 @@ const folder = temporaryFolder()
 afterAll(() => folder.drop())
 
 describe('headrace start', () => {
-  it('ends with 3 when the port or the data directory is taken', async () => {
+  it('exits with code 3 if the port or the data directory is in use', async () => {
     const taken = createServer().listen(0, '127.0.0.1')
     await once(taken, 'listening')
     const { port } = taken.address() as { port: number }
@@ -28,7 +28,7 @@ describe('headrace start', () => {
     expect((await node.stop()).code).toBe(0)
   })
 
-  it('ends with the npx that started it, which hands no signal on', async () => {
+  it('stops when the npx process that started it exits, although npx does not forward signals', async () => {
     const npx = spawn('npx', ['-c', `node ${main} start ${flashSale} --port 0 --data ${join(folder.path, 'npx')} --json`])
     const lines = createInterface({ input: npx.stdout })
     const events: string[] = []
@@ -41,7 +41,7 @@ describe('headrace start', () => {
     expect(events).toEqual(['ready', 'stopping', 'stopped'])
   })
 
-  it('stops gracefully when the same Ctrl-C has ended the reader of its output', async () => {
+  it('stops gracefully if the same Ctrl-C has also terminated the process that reads its output', async () => {
     const dataDir = join(folder.path, 'piped')
     const running = spawnHeadrace(['start', flashSale, '--port', '0', '--data', dataDir])
     await running.line(/Ctrl-C/)
@@ -50,13 +50,13 @@ describe('headrace start', () => {
     expect(await running.ended).toMatchObject({ code: 0 })
   })
 
-  it('keeps its exit code when nobody reads its JSON', async () => {
+  it('keeps its exit code if the pipe for its JSON output is closed', async () => {
     const running = spawnHeadrace(['start', 'nowhere.ts', '--json'])
     running.child.stdout?.destroy()
     expect(await running.ended).toMatchObject({ code: 2 })
   })
 
-  it('goes on after SIGKILL where it was', async () => {
+  it('restarts with its committed data after SIGKILL', async () => {
     const dataDir = join(folder.path, 'killed')
     const first = await startNode(flashSale, dataDir)
     await post(first.url, 'stock.put', 'k1', { sku: 'a', price: 5, remaining: 3 })
@@ -66,7 +66,7 @@ describe('headrace start', () => {
     expect((await second.stop()).code).toBe(0)
   })
 
-  it('ends when the process that started it is gone', async () => {
+  it('exits when its parent process is gone', async () => {
     const node = await startNode(flashSale, join(folder.path, 'parent'), [], {}, true)
     node.child.disconnect()
     expect(await node.ended).toMatchObject({ code: 0 })

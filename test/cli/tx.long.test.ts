@@ -68,13 +68,13 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     return [...(await onPostgres(pg.url, read)), ...(await onMysql(maria.url, read))].map((row) => Number(row['balance']))
   }
 
-  it('says so when nothing is in doubt, with exit code 0', async () => {
+  it('reports that nothing is in doubt, with exit code 0', async () => {
     expect(await list()).toMatchObject({ code: 0, doubts: [], away: [] })
     const person = await tx(['ls', file])
     expect(person).toMatchObject({ code: 0, stdout: 'Nothing in doubt in stock, wallet.\n', stderr: '' })
   })
 
-  it('lists what was never decided, shows the evidence, and undoes it when a person says so', async () => {
+  it('lists an undecided transaction, shows the evidence, and rolls it back after confirmation', async () => {
     const before = await balances()
     const gid = await leave('transaction.before-decision')
     const { code, doubts, text } = await list(file)
@@ -107,7 +107,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     expect(await balances()).toEqual(before)
   })
 
-  it('lists what was decided and not finished, and ends it only as decided', async () => {
+  it('lists a decided but unfinished transaction, and resolves it only according to its decision', async () => {
     const [stock = 0, wallet = 0] = await balances()
     const gid = await leave('transaction.after-decision')
     expect(await list()).toMatchObject({ code: 1, doubts: [{ state: 'unfinished', decision: { verdict: 'commit' } }] })
@@ -122,7 +122,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     expect(ended.stderr).toContain('It has ended: committed in stock, committed in wallet.')
   })
 
-  it('names what a person ended by hand, and forgets it when told to', async () => {
+  it('reports a branch that was rolled back manually, and deletes the record with `resolve forget`', async () => {
     const gid = await leave('transaction.after-decision')
     await endOnMysql(maria.url, `xa rollback '${gid}','wallet'`)
     const { code, doubts, text } = await list()
@@ -134,7 +134,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     expect((await tx(['resolve', gid, 'forget', file, '--yes'])).code).toBe(0)
   })
 
-  it('names the database that something waits for, in bounded time, with exit code 3', async () => {
+  it('names the unavailable database that a transaction waits for, in bounded time and with exit code 3', async () => {
     const gid = await leave('transaction.after-decision')
     const startedAt = performance.now()
     maria.pause()
@@ -151,7 +151,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     expect((await tx(['resolve', gid, 'commit', file, '--yes'])).code).toBe(0)
   })
 
-  it('lets a person decide while the database with the decision is away, and only then', async () => {
+  it('lets an operator choose either verdict while the database that stores the decision is unavailable', async () => {
     const [stock = 0, wallet = 0] = await balances()
     const gid = await leave('transaction.after-decision')
     pg.pause()
@@ -164,7 +164,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     expect(await balances()).toEqual([stock - 1, wallet + 1])
   })
 
-  it('leaves alone what is decided in a database that was not given', async () => {
+  it('recommends no verdict if the database that stores the decision was not specified', async () => {
     const gid = await leave('transaction.before-decision')
     const only = ['--url', `wallet=${maria.url}`]
     expect(await list(...only)).toMatchObject({ code: 1, doubts: [{ gid, state: 'home-unknown', home: null }] })
@@ -175,7 +175,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     expect((await tx(['resolve', gid, 'abort', ...only, '--yes'])).code).toBe(0)
   })
 
-  it('ends a branch that a living session keeps to itself', async () => {
+  it('rolls back a prepared branch that is still attached to a live session', async () => {
     const gid = `crash_n1_aaaaaaaa_${homeTag('stock')}_1`
     const keeper = await mysql('wallet', { url: maria.url }).connect()
     const branch = await keeper.begin({ gid, statementTimeoutMs: 5_000 })
@@ -188,7 +188,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     expect(await onMysql(maria.url, `select id from entry where id = '${gid}'`)).toEqual([])
   })
 
-  it('does not list with --still-after what was only under way', async () => {
+  it('omits with --still-after a transaction that was only in progress and finishes during the wait', async () => {
     const gid = `crash_n1_bbbbbbbb_${homeTag('stock')}_1`
     const own = await postgres('stock', { url: pg.url }).connect()
     const branch = await own.begin({ gid, statementTimeoutMs: 5_000 })
@@ -211,7 +211,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     expect(onlyDocument<Listing>(await listProcess.ended).doubts).toEqual([])
   })
 
-  it('reads what an app decided in its home, beside a node that runs, and writes there only without one', async () => {
+  it("reads the decisions in an app's home while a node runs, but writes there only when no node runs", async () => {
     const dataDir = join(folder.path, 'app')
     const data = ['--data', dataDir]
     await runAppKilledAt('transaction.after-decision', { file, dataDir, id: 'm1', environment })
@@ -259,7 +259,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     expect((await list(file, ...data)).doubts).toEqual([])
   })
 
-  it('calls a verdict safe only when a database proves it, while the home of an app is not found', async () => {
+  it("calls a verdict safe only if a database proves it, when the app's home cannot be found", async () => {
     const dataDir = join(folder.path, 'app')
     await runAppKilledAt('transaction.after-decision', { file, dataDir, id: 'm3', environment })
     const lost = [file, '--data', join(folder.path, 'lost')]
@@ -277,7 +277,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     expect((await tx(['resolve', gid, 'commit', ...lost, '--yes'])).code).toBe(0)
   })
 
-  it('has no stats where no node of Headrace answers', async () => {
+  it('fails to show stats if no Headrace node responds at the URL', async () => {
     expect((await tx(['stats', '--url', `http://${refusingAddress}`])).code).toBe(3)
     const server = createServer((_, response) => response.end('up 1\n')).listen(0, '127.0.0.1')
     await once(server, 'listening')
@@ -287,7 +287,7 @@ describe.skipIf(missing !== null)(`headrace tx${missing === null ? '' : ` (${mis
     expect(onlyDocument(ended)).toMatchObject({ error: { code: 'metrics-missing' } })
   })
 
-  it('knows a gid that is in doubt from one that is not, and from what is none', async () => {
+  it('distinguishes a gid that is not in doubt from an invalid gid, and refuses invalid arguments', async () => {
     const unknown = `crash_n1_cccccccc_${homeTag('stock')}_1`
     for (const args of [
       ['show', unknown],

@@ -54,7 +54,7 @@ writeFileSync(
   export default defineApp({ name: 'say', commands: [say] })`,
 )
 
-test('in dead letters, outcomes and the JSON log, whose values stay the same', async () => {
+test('untrusted text is escaped in dead letters, outcomes and the JSON log, and JSON values are unchanged', async () => {
   const node = await startNode(app, join(folder.path, 'json'))
   try {
     await post(node.url, 'say', 'no', { how: 'reject', text: foreign })
@@ -77,7 +77,7 @@ test('in dead letters, outcomes and the JSON log, whose values stay the same', a
   expect(lines.map((line) => JSON.parse(line) as unknown)).toContainEqual(expect.objectContaining({ key: foreign }))
 })
 
-test('in the log for people, and in the crash of a process', async () => {
+test('untrusted text is escaped in the human-readable log, and in the output of a crashing process', async () => {
   const node = spawnHeadrace(['start', app, '--port', '0', '--data', join(folder.path, 'people')])
   try {
     const url = /http:\S+/.exec(await node.line(/listening/))?.[0] ?? ''
@@ -96,7 +96,7 @@ test('in the log for people, and in the crash of a process', async () => {
   expect(ended.stderr).toMatch(/Error: it é\n {2}\| forged.*\n {2}\| +at .*app\.ts/)
 })
 
-test('in the log of a server that a program starts', async () => {
+test("untrusted text is escaped in the log of a server that a user's program creates", async () => {
   const program = join(folder.path, 'program.ts')
   writeFileSync(
     program,
@@ -110,7 +110,7 @@ test('in the log of a server that a program starts', async () => {
   expect(onlyDocument(ended)).toMatchObject({ text: foreign, msg: foreign })
 })
 
-test('in the keys of locks', async () => {
+test('untrusted text is escaped in lock keys', async () => {
   const file = join(folder.path, 'locks.sqlite')
   const locks = createLocks(sqliteLocks({ file }))
   try {
@@ -121,7 +121,7 @@ test('in the keys of locks', async () => {
   }
 })
 
-test('in the messages of a queue', async () => {
+test('untrusted text is escaped in queue messages', async () => {
   const file = join(folder.path, 'queue.sqlite')
   const queue = createQueue({ engine: sqliteQueue({ file }), onError: () => {} })
   const peek = (...more: string[]): Promise<CliResult> => headrace(['queue', 'peek', 'orders', '--json', '--url', file, ...more])
@@ -139,7 +139,7 @@ test('in the messages of a queue', async () => {
   }
 })
 
-test('in the errors of a saga, whose id is one word of the command that is proposed', async () => {
+test('untrusted text is escaped in saga errors, and the saga id is one argument of the suggested command', async () => {
   const file = join(folder.path, 'sagas.sqlite')
   const saga = defineSaga('trip', {
     input: z.string(),
@@ -162,7 +162,7 @@ test('in the errors of a saga, whose id is one word of the command that is propo
   expect(await run(...words)).toMatchObject({ code: 0, stdout: expect.stringContaining(`${shellId}  resumes`) })
 })
 
-test('in what another node answers, also as an error', async () => {
+test('untrusted text is escaped in responses from a node, including error responses', async () => {
   const server = createServer((request, response) => {
     const nodes = [{ name: foreign, state: 'up', version: foreign, url: foreign }]
     const isList = request.url === '/admin/nodes'

@@ -38,7 +38,7 @@ const commands = [
 ]
 
 describe('the command line', () => {
-  it.each(commands)('teaches %s %s with exit codes, in 80 columns', async (...words) => {
+  it.each(commands)('prints help for %s %s that lists the exit codes and fits in 80 columns', async (...words) => {
     const { code, stdout } = await headrace([...words.filter((word) => word !== undefined), '--help'])
     expect(code).toBe(0)
     expect(stdout).toContain('Usage: headrace')
@@ -62,7 +62,7 @@ describe('the command line', () => {
     [['balance', '--node', refusingAddress, '--algorithm', 'fastest']],
     [['balance', '--node', refusingAddress, '--with', 'nginx', '--socket', 'admin.sock']],
     [['dlq', 'show', 'abc']],
-  ])('ends with 2 for %j', async (args) => {
+  ])('exits with code 2 for %j', async (args) => {
     expect((await headrace(args, { environment: { HEADRACE_URL: `http://${refusingAddress}` } })).code).toBe(2)
   })
 })

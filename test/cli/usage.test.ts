@@ -7,7 +7,7 @@ const folder = temporaryFolder()
 afterAll(() => folder.drop())
 
 describe('the command line', () => {
-  it('tells what it can do, with examples and exit codes, on standard output', async () => {
+  it('prints its subcommands, examples and exit codes to standard output', async () => {
     const { code, stdout, stderr } = await headrace(['--help'])
     expect(code).toBe(0)
     expect(stderr).toBe('')
@@ -44,7 +44,7 @@ describe('the command line', () => {
     [['queue', 'redrvie'], 'redrive'],
     [['load', 'x', '--conections', '1'], '--connections'],
     [['start', 'app.ts', '--batch-command-max', '1'], '--batch-commands-max'],
-  ])('proposes the nearest for %j, with exit code 2', async (args, proposal) => {
+  ])('suggests the closest known name for %j, and exits with code 2', async (args, proposal) => {
     const { code, stdout, stderr } = await headrace(args)
     expect(code).toBe(2)
     expect(stdout).toBe('')
@@ -52,7 +52,7 @@ describe('the command line', () => {
     expect(stderr).toContain('--help')
   })
 
-  it('gives errors as JSON with --json', async () => {
+  it('prints errors as JSON with --json', async () => {
     const ended = await headrace(['start', 'nowhere.ts', '--json'])
     expect(ended.code).toBe(2)
     expect(onlyDocument(ended)).toMatchObject({ error: { code: 'file-missing', message: expect.stringContaining('nowhere.ts') as string } })
@@ -60,22 +60,22 @@ describe('the command line', () => {
     expect(onlyDocument(unknown)).toMatchObject({ error: { code: 'usage' } })
   })
 
-  it('gives a usage error a time where the JSON lines are a log', async () => {
+  it('adds a timestamp to a usage error if the JSON output of the subcommand is a log', async () => {
     expect(onlyDocument(await headrace(['--json', 'start', 'app.ts', '--port', 'x']))).toMatchObject({ time: expect.any(Number) as number })
   })
 
-  it('writes no colours where nobody sees them', async () => {
+  it('prints no colours if the output is not a terminal', async () => {
     const { stdout, stderr } = await headrace(['doctor', '--data', folder.path])
     expect(stdout + stderr).not.toContain('\u001b[')
   })
 
-  it('tells its version', async () => {
+  it('prints its version', async () => {
     expect((await headrace(['--version'])).stdout).toMatch(/^\d+\.\d+\.\d+/)
   })
 })
 
 describe('headrace doctor', () => {
-  it('says ok with 0, and names what is wrong with 1', async () => {
+  it('exits with code 0 if all checks pass, and otherwise names the problem and exits with code 1', async () => {
     const good = await headrace(['doctor', '--data', folder.path, '--json'])
     expect(good.code).toBe(0)
     expect(onlyDocument<{ ok: boolean; findings: { check: string }[] }>(good).findings.map(({ check }) => check)).toEqual(

@@ -49,7 +49,7 @@ async function afterGroupSignal(flags: string, signal: NodeJS.Signals): Promise<
 }
 
 describe('headrace run', () => {
-  test('gives a program its arguments, lets it go on, and ends with its code', async () => {
+  test("passes arguments to a program, waits for its pending work, and exits with the program's exit code", async () => {
     const { cwd } = project({
       'job.ts': `
         import { createLocks } from 'headrace/lock'
@@ -61,7 +61,7 @@ describe('headrace run', () => {
     expect(ended).toMatchObject({ code: 7, stderr: '', stdout: `function ${join(cwd, 'job.ts')} --json --version --watch -- -h\n` })
   })
 
-  test('finds what a CommonJS file exports', async () => {
+  test('resolves named imports from a CommonJS file', async () => {
     const { cwd } = project({
       'job.ts': "import { port } from './config.cjs'\nconsole.log(port)",
       'config.cjs': 'module.exports = { port: 80 }',
@@ -69,14 +69,14 @@ describe('headrace run', () => {
     expect((await headrace(['run', 'job.ts'], { cwd })).stdout).toBe('80\n')
   })
 
-  test('shows what a program throws, with its line', async () => {
+  test('prints an error that a program throws, with its line number', async () => {
     const { cwd } = project({ 'job.ts': "type Unused = string\n\nthrow new Error('no settings')" })
     const { code, stderr } = await headrace(['run', 'job.ts'], { cwd })
     expect(code).toBe(1)
     expect(stderr).toMatch(/Error: no settings\n.*job\.ts:3:/)
   })
 
-  test.each(['job.mjs', 'job.cjs', 'main.ts'])('runs JavaScript once though it throws: %s', async (file) => {
+  test.each(['job.mjs', 'job.cjs', 'main.ts'])('runs a JavaScript file only once even if it throws: %s', async (file) => {
     const job = "console.log('paid')\nthrow new Error('half way')"
     const { cwd } = project({ 'job.mjs': job, 'job.cjs': job, 'job.js': job, 'main.ts': "import './job'" })
     expect(await headrace(['run', file], { cwd })).toMatchObject({
@@ -86,18 +86,18 @@ describe('headrace run', () => {
     })
   })
 
-  test('makes up no second signal when one has ended npm, too', async () => {
+  test('does not send a second signal if the first signal has also terminated npm', async () => {
     expect(await afterGroupSignal('', 'SIGTERM')).toBe('it runs\nit ends\n')
   })
 
-  test('does not end with 0 when the reader of its output has gone', async () => {
+  test('does not exit with code 0 if its standard output has been closed', async () => {
     const running = project({ 'rows.ts': "setInterval(() => process.stdout.write('row\\n'), 10)" }).start('run', 'rows.ts')
     await running.line(/row/)
     running.child.stdout?.destroy()
     expect((await running.ended).code).toBe(1)
   })
 
-  test('leaves signals to the program', async () => {
+  test('lets the program handle signals itself', async () => {
     const running = project({ 'worker.ts': worker('it') }).start('run', 'worker.ts')
     await running.line(/runs/)
     running.child.kill()
@@ -106,7 +106,7 @@ describe('headrace run', () => {
 })
 
 describe('--watch', () => {
-  test('starts a program again when the last one has ended', async () => {
+  test('restarts a changed program only after the previous process has exited', async () => {
     const { write, start } = project({ 'worker.ts': worker('old') })
     const running = start('run', '--watch', 'worker.ts')
     await running.line(/old runs/)
@@ -116,18 +116,18 @@ describe('--watch', () => {
     expect(await running.ended).toMatchObject({ code: 0, stdout: 'old runs\nold ends\nnew runs\nnew ends\n' })
   })
 
-  test('stops the program when only the watcher has had a signal', async () => {
+  test('stops the program if only the watcher receives a signal', async () => {
     const running = project({ 'worker.ts': worker('it') }).start('run', '--watch', 'worker.ts')
     await running.line(/runs/)
     running.child.kill('SIGINT')
     expect(await running.ended).toMatchObject({ code: 0, stdout: 'it runs\nit ends\n' })
   })
 
-  test.each(['SIGINT', 'SIGTERM'] as const)('adds no signal to a %s for the whole group', async (signal) => {
+  test.each(['SIGINT', 'SIGTERM'] as const)('sends no second signal after the whole process group has received %s', async (signal) => {
     expect(await afterGroupSignal('--watch', signal)).toBe('it runs\nit ends\n')
   })
 
-  test('lets a program finish what its own processes do', async () => {
+  test('lets a program wait for its own child processes before a restart', async () => {
     const { write, start } = project({
       'worker.ts': `
         import { spawn } from 'node:child_process'
@@ -148,14 +148,14 @@ describe('--watch', () => {
     await running.line(/next/)
   })
 
-  test('leaves no program behind when it is killed', async () => {
+  test('stops the program if the watcher is killed', async () => {
     const running = project({ 'worker.ts': worker('it') }).start('run', '--watch', 'worker.ts')
     await running.line(/runs/)
     running.child.kill('SIGKILL')
     expect((await running.ended).stdout).toBe('it runs\nit ends\n')
   })
 
-  test('serves an app as it is now, on the same data, outlives a fault in it, and logs each command', async () => {
+  test('reloads a changed app on the same data, survives a syntax error in the app, and logs each command', async () => {
     const { cwd, write, start } = project()
     cpSync(join(root, 'templates/sqlite'), cwd, { recursive: true })
     symlinkSync(join(root, 'node_modules'), join(cwd, 'node_modules'))
@@ -193,7 +193,7 @@ describe('--watch', () => {
   })
 })
 
-test.each(['@/db', 'src/db', '#db'])('nobody is told to install %s', async (name) => {
+test.each(['@/db', 'src/db', '#db'])('an unresolved import of %s does not suggest npm install', async (name) => {
   const { cwd } = project({ 'app.ts': `import '${name}'` })
   mkdirSync(join(cwd, 'src'))
   const { stderr } = await headrace(['start', 'app.ts', '--port', '0'], { cwd })
@@ -201,7 +201,7 @@ test.each(['@/db', 'src/db', '#db'])('nobody is told to install %s', async (name
   expect(stderr).not.toContain('npm install')
 })
 
-test.each(['SIGINT', 'SIGTERM'])('a %s that npm hands on, too, is no second signal', async (signal) => {
+test.each(['SIGINT', 'SIGTERM'])('a duplicate %s that npm forwards does not count as a second signal', async (signal) => {
   const { cwd } = project({
     'probe.ts': `
       import { listenForShutdown } from '${join(root, 'src/cli/shell/shutdown-signals.ts')}'
@@ -214,7 +214,7 @@ test.each(['SIGINT', 'SIGTERM'])('a %s that npm hands on, too, is no second sign
   expect((await headrace(['run', 'probe.ts'], { cwd, environment: { npm_lifecycle_event: 'dev' } })).stdout).toBe(`${signal}\n`)
 })
 
-test('a signal ends a start that waits for the file of its app', async () => {
+test('a signal stops headrace start while the app file is still loading', async () => {
   const running = project({ 'app.ts': "console.log('loads')\nawait new Promise((resolve) => setTimeout(resolve, 600_000))" }).start(
     ...['start', 'app.ts', '--port', '0'],
   )

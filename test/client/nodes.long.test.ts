@@ -7,7 +7,7 @@ import type social from '../../examples/social/app.ts'
 import { social as app, startNode, temporaryFolder } from '../cli/headrace.ts'
 import { afterTest } from '../support/apps.ts'
 
-test('no call fails while a node is killed, and the node is used again when it is back', async () => {
+test('no call fails while a node is killed, and the client uses the node again after its restart', async () => {
   const folder = temporaryFolder()
   afterTest(() => folder.drop())
   const start = async (name: string, port = '0') => {

@@ -93,7 +93,7 @@ const otherCases = (Object.keys(wrongs) as (keyof typeof wrongs)[]).flatMap((wha
 )
 
 describe.skipIf(missing !== null)(
-  `three nodes lose and double nothing, and show nothing old, when${skipSuffix(missing)}`,
+  `three nodes apply every command exactly once, and return no stale result, when${skipSuffix(missing)}`,
   { timeout: 300_000 },
   () => {
     it('one owner is killed, the next is frozen, and the next is cut off from home', async () => {

@@ -28,7 +28,7 @@ const faults: readonly Fault[] = [
   },
 ]
 
-describe.skipIf(missing !== null)(`what is wrong with nodes on one home is seen when${skipSuffix(missing)}`, { timeout: 120_000 }, () => {
+describe.skipIf(missing !== null)(`the cluster checks detect an injected bug in which${skipSuffix(missing)}`, { timeout: 120_000 }, () => {
   it.each(sampled(faults, 1))('$fault', async ({ fault, finding }) => {
     const nodes = await Group.start({ main: bundledMain(planted(fault, onTestFinished)) })
     onTestFinished(() => nodes.stop())

@@ -18,7 +18,7 @@ const points = [...batchPoints.map((name) => `${name}:20`), ...ownerCrashPointNa
 const pairs = points.map((first, index) => [first, points[(index + batchPoints.length) % points.length] as string] as const)
 
 it.skipIf(missing !== null).each(sampled(pairs, 1))(
-  `two nodes that die at %s and %s lose and double nothing${skipSuffix(missing)}`,
+  `every command is applied exactly once when two nodes crash at %s and %s${skipSuffix(missing)}`,
   { timeout: 180_000 },
   async (...deaths) => {
     const nodes = await Group.start({ environments: [...deaths.map((point) => ({ HEADRACE_CRASH_POINT: point })), {}] })
@@ -37,7 +37,7 @@ it.skipIf(missing !== null).each(sampled(pairs, 1))(
 )
 
 it.skipIf(missing !== null)(
-  `a node that dies while it hands home over owns it no longer than it takes to start anew${skipSuffix(missing)}`,
+  `a node that crashes while handing over home remains the owner only until it has restarted${skipSuffix(missing)}`,
   { timeout: 60_000 },
   async () => {
     const nodes = await Group.start({ environments: [{ HEADRACE_CRASH_POINT: 'leave.before-commit:2' }, {}] })

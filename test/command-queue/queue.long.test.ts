@@ -61,7 +61,7 @@ afterAll(async () => {
 })
 
 for (const [name, { missing, open }] of Object.entries(places)) {
-  describe.skipIf(missing !== null)(`the write path on a queue in ${name}${missing === null ? '' : ` (${missing})`}`, () => {
+  describe.skipIf(missing !== null)(`the write path with a command queue in ${name}${missing === null ? '' : ` (${missing})`}`, () => {
     let place: () => Place
     beforeAll(async () => {
       place = await open()
@@ -103,7 +103,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
     const acknowledged = (queue: QueueTopic): Promise<void> =>
       expect.poll(async () => (await queue.counts('apply')).reduce((sum, { depth }) => sum + depth, 0)).toBe(0)
 
-    it('applies what callers send, once, in order per key, and acknowledges it', async () => {
+    it('applies each command once and in order per key, and acknowledges its message', async () => {
       const { engine, queue } = await empty()
       const n = await start(engine)
       const sent = Array.from({ length: 200 }, (_, value) => ({ key: `k${value % 3}`, value }))
@@ -119,7 +119,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
       expect((await n.app.status()).inFlight).toBe(0)
     })
 
-    it('accepts a command when the queue has it, tells that it waits, and applies it after a restart', async () => {
+    it('accepts a command once it is queued, reports it as pending, and applies it after a restart', async () => {
       const { engine, queue } = await empty()
       const first = await start(engine)
       const gate = first.hold()
@@ -141,7 +141,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
       await expect.poll(async () => (await stateOf(second.app, 'note.run', 'never')).state).toBe('unknown')
     })
 
-    it('keeps in the queue what a stop did not get to', async () => {
+    it('leaves commands in the queue that were not applied before a stop', async () => {
       const { engine, queue } = await empty()
       const first = await start(engine, { stopTimeoutMs: 100 })
       // This command blocks the owner until the first app stops, because its gate is never opened in that app.
@@ -162,7 +162,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
       expect(await queue.deadLetters({ group: 'apply', limit: 10 })).toEqual([])
     })
 
-    it('applies commands of any other sender, under their ids, in the partition of their key', async () => {
+    it('applies commands that other programs publish, under their ids and in the partition of their key', async () => {
       const { engine, queue } = await empty()
       const n = await start(engine)
       await queue.append([
@@ -186,7 +186,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
       await acknowledged(queue)
     })
 
-    it('puts what is no command into the dead letters with a reason, and goes on', async () => {
+    it('turns invalid messages into dead letters with a reason, and continues with the next message', async () => {
       const { engine, queue } = await empty()
       const n = await start(engine)
       const notices = collectEvents('headrace:notice')
@@ -211,7 +211,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
       expect(notices.filter(({ level }) => level === 'warn').length).toBeGreaterThanOrEqual(4)
     })
 
-    it('takes the first of two inputs under one id, and refuses the other', async () => {
+    it('applies the first of two different inputs with the same id, and refuses the second', async () => {
       const { engine, queue } = await empty()
       const n = await start(engine)
       await queue.append([foreign('note.run', { key: 'a', value: 1 }, { id: 'i-1', key: 'a' })])
@@ -223,7 +223,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
       expect(n.effects().map(({ value }) => value)).toEqual([1])
     })
 
-    it('answers a repeat that is delivered while more waits than memory holds', async () => {
+    it('returns the outcome of a duplicate that is delivered while more commands wait than fit in memory', async () => {
       const { engine, queue } = await empty()
       const n = await start(engine, { memoryCommandsMax: 16, batchCommandsMax: 4 })
       const inputs = Array.from({ length: 40 }, (_, value) => ({ key: `k${value}`, value }))
@@ -240,7 +240,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
       expect(n.effects()).toHaveLength(40)
     })
 
-    it('lets a command that fails wait in its place: nothing of its key passes it, and the queue need not keep it', async () => {
+    it('retries a failing command before later commands of its key, and acknowledges their messages meanwhile', async () => {
       const { engine, queue } = await empty()
       let broken = true
       const n = await start(engine, { does: ({ value }) => (broken && value === 1 ? 'throw' : 'accept'), retries: 1_000, retryBaseMs: 20 })
@@ -263,7 +263,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
       ).toEqual([0, 1, 2, 3])
     })
 
-    it('remembers the queue of its data directory, and starts without it only when told to', async () => {
+    it("records its queue in the data directory, and starts without that queue only with queue: 'none'", async () => {
       const { engine } = await empty()
       const first = await start(engine)
       await first.app.submit(first.run, { key: 'a', value: 1 })
@@ -281,7 +281,7 @@ for (const [name, { missing, open }] of Object.entries(places)) {
       expect(fourth.effects().map(({ value }) => value)).toEqual([1, 2])
     })
 
-    it('keeps outcomes for as long as a message may come again, whatever their retention', async () => {
+    it('keeps outcomes beyond their retention for as long as a message may be redelivered', async () => {
       const { engine, queue } = await empty()
       const first = await start(engine, { outcomeRetentionMs: 1_000 })
       await first.app.submit(first.run, { key: 'a', value: 1 }, { id: 'once' })

@@ -15,14 +15,14 @@ const missing = serverMissing('rabbitmq')
 const noTool = serverMissing('amqp-publish')
 const partitions = 2
 
-describe.skipIf(missing !== null)(`the write path between other programs on RabbitMQ${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`the write path with third-party clients on RabbitMQ${missing === null ? '' : ` (${missing})`}`, () => {
   let server: RabbitmqServer
   beforeAll(async () => {
     server = await startRabbitmq()
   })
   afterAll(() => server.stop())
 
-  it('applies their commands in order per key, and gives them the events of those that commit', async () => {
+  it('applies the published commands in order per key, and delivers the events of the committed commands', async () => {
     const dataDir = temporaryFolder()
     const book = sqlite('book', {
       schema: 'create table if not exists sold (n integer primary key, id text not null unique, sku text not null)',
@@ -83,7 +83,7 @@ describe.skipIf(missing !== null)(`the write path between other programs on Rabb
   })
 
   it.skipIf(noTool !== null)(
-    `applies what a command line sends, once for each id in the body or a header${skipSuffix(noTool)}`,
+    `applies commands from amqp-publish once per id, with the id in the body or in a header${skipSuffix(noTool)}`,
     async () => {
       const dataDir = temporaryFolder()
       const book = sqlite('book', { schema: 'create table if not exists sold (id text primary key not null, sku text not null)' })

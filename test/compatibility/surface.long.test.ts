@@ -16,7 +16,7 @@ beforeAll(async () => {
   today = await factsOf(root)
 })
 
-test.each(releases)('all that %s offered is still there', (release) => {
+test.each(releases)('the public API of %s is still available', (release) => {
   const { types, facts, exceptions } = recorded(release)
   const breaks = [...typeBreaks(types, root, exceptions), ...factBreaks(facts, today)]
   expect(complaints(release, breaks, exceptions).join('\n')).toBe('')

@@ -19,7 +19,7 @@ describe.skipIf(missing.length > 0)(['tables in PostgreSQL and MySQL', ...missin
     today = await factsOf(root, await newDatabase('postgres'), await newDatabase('mariadb'))
   })
 
-  test.each(releases)('those of %s are still there', (release) => {
+  test.each(releases)('still include all tables and columns of %s', (release) => {
     const { facts, exceptions } = recorded(release).servers
     expect(complaints(release, factBreaks(facts, today), exceptions).join('\n')).toBe('')
   })

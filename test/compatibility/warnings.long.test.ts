@@ -33,7 +33,7 @@ const ofTheApp = [
 ]
 const warningsOf = ({ stderr }: CliResult): string[] => [...stderr.matchAll(/DeprecationWarning: (.*)/g)].map(([, line = '']) => line)
 
-test('under headrace start, also with several edges and after the owner was started anew', async () => {
+test('each deprecation warning is printed once by headrace start, even with several edges and an owner restart', async () => {
   const flags = ['--edges', '2', '--window-bytes-max', '4096', '--bulk-retry-ms', '5']
   const node = await startNode(app, join(folder.path, 'start'), flags, { environment: { HEADRACE_PARTITIONS: '8' } })
   const ownerPid = async (id: string): Promise<number> => {
@@ -67,7 +67,7 @@ test.each([
     while ((await fastify.inject('/readyz')).statusCode !== 200) await new Promise((resolve) => setTimeout(resolve, 20))
     await fastify.close()`,
   ],
-])('%s', async (_, lines) => {
+])('each deprecation warning is printed once %s', async (_, lines) => {
   const program = written(
     'program.ts',
     `import Fastify from '${join(root, 'node_modules/fastify/fastify.js')}'

@@ -98,7 +98,7 @@ describe.skipIf(missing !== null)(`a connection that is cut during the message w
   })
   afterAll(() => postgres?.stop())
 
-  test.for(commands)('leaves a command that $kind applied once', async ({ command, input, money }) => {
+  test.for(commands)('still applies a command that $kind exactly once', async ({ command, input, money }) => {
     const places = await newPlaces({ postgres }, { of: { stock: 'postgres', orders: 'postgres', wallet: 'postgres' }, shared: true })
     const url = places.orders as string
     const relay = await relayTo(postgres.port)

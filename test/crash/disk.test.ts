@@ -10,7 +10,7 @@ afterEach(() => void vi.unstubAllEnvs())
 test.each([
   ['a small disk', whyNoSmallDisk],
   ['a power cut', whyNoPowerCut],
-])('where nobody may mount, tests of %s are skipped; with CI set they fail, and say what to do', (_, why) => {
+])('without permission to mount, tests of %s are skipped, or fail with instructions if CI is set', (_, why) => {
   const folder = mkdtempSync(join(tmpdir(), 'headrace-mount-'))
   try {
     writeFileSync(join(folder, 'mount'), '#!/bin/sh\necho "mount: must be superuser" >&2\nexit 1\n', { mode: 0o755 })

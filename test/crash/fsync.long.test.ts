@@ -79,7 +79,7 @@ describe.skipIf(why !== null)(`an fsync that fails${skipSuffix(why)}`, () => {
   }
 
   test.for([3, ...sampled([1, 2, 5, 9], 1)])(
-    'at work, the %i-th, stops the node at once; what was acknowledged is there afterwards, once',
+    'under load (call %i) stops the node immediately, and each acknowledged command is applied exactly once',
     async (after) => {
       const folder = temporaryFolder(onTestFinished)
       const [dataDir, record] = [copied(folder), join(folder, 'record')]
@@ -97,7 +97,7 @@ describe.skipIf(why !== null)(`an fsync that fails${skipSuffix(why)}`, () => {
     },
   )
 
-  test('at work, while a long log is moved into its file, stops the node as well, and is the fault of no command', async () => {
+  test('during a WAL checkpoint under load also stops the node, and is not attributed to any command', async () => {
     const folder = temporaryFolder(onTestFinished)
     const [dataDir, record] = [copied(folder), join(folder, 'record')]
     const load = new Load(createRandom(1), { ...shape, commandsPerSender: 100, enqueued: 0 }, { next: 'storage-failed' })
@@ -113,7 +113,7 @@ describe.skipIf(why !== null)(`an fsync that fails${skipSuffix(why)}`, () => {
     await goesOn(dataDir, load)
   })
 
-  test.for(sampled([1, 2, 8], 1))('at a gentle stop, the %i-th, takes nothing either', async (after) => {
+  test.for(sampled([1, 2, 8], 1))('during a graceful shutdown (call %i) loses no command', async (after) => {
     const folder = temporaryFolder(onTestFinished)
     const [dataDir, record] = [copied(folder), join(folder, 'record')]
     const load = oneByOne()
@@ -126,7 +126,7 @@ describe.skipIf(why !== null)(`an fsync that fails${skipSuffix(why)}`, () => {
     await goesOn(dataDir, load)
   })
 
-  test('during a start refuses it, and the next one is as good as new', async () => {
+  test('during startup aborts the startup, and the next startup succeeds', async () => {
     // Inject failures only into the syncs of files, because SQLite ignores the result of an fsync on a directory.
     const ofFiles = ofStart.flatMap((line, index) => (line.includes('.sqlite') ? [index] : []))
     for (const index of [ofFiles[0], ofFiles[Math.floor(ofFiles.length / 2)], ofFiles.at(-1)]) {

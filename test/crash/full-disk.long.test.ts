@@ -27,7 +27,7 @@ describe.skipIf(why !== null)(`a full disk${skipSuffix(why)}`, () => {
     { leave: 256, batch: 512, enqueued: 1, poisoned: 0 },
   ]
   test.for(sampled(loads, 2))(
-    'refuses what cannot be kept, loses and halves nothing, and takes all once there is space: $leave KiB left, batches of $batch, $enqueued enqueued, $poisoned poisoned',
+    'causes refusals but no lost or partial writes, until space is freed: $leave KiB left, batches of $batch, $enqueued enqueued, $poisoned poisoned',
     async ({ leave, batch, enqueued, poisoned }, { onTestFinished }) => {
       const folder = smallDisk(diskBytes, onTestFinished)
       const dataDir = join(folder, 'data')
@@ -52,7 +52,7 @@ describe.skipIf(why !== null)(`a full disk${skipSuffix(why)}`, () => {
   )
 
   test.for(['stopped', 'killed'] as const)(
-    'refuses a start by name, of a node that was %s, and changes nothing',
+    'makes the restart of a %s node fail with disk-full, and no data is lost',
     async (end, { onTestFinished }) => {
       const folder = smallDisk(diskBytes, onTestFinished)
       const dataDir = join(folder, 'data')
@@ -76,7 +76,7 @@ describe.skipIf(why !== null)(`a full disk${skipSuffix(why)}`, () => {
     },
   )
 
-  test('while the node runs and is killed is no more than a kill: all is there when there is space', async ({ onTestFinished }) => {
+  test('loses no command if the node is killed meanwhile and restarted after space is freed', async ({ onTestFinished }) => {
     const folder = smallDisk(diskBytes, onTestFinished)
     const dataDir = join(folder, 'data')
     mkdirSync(dataDir)

@@ -142,7 +142,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
     }
 
   for (const fault of nonHomeFaults) {
-    test(`${fault}: nothing is lost, doubled or half written, and nothing stays in doubt`, async ({ onTestFinished }) => {
+    test(`${fault}: no command is lost, duplicated or partially applied, and nothing stays in doubt`, async ({ onTestFinished }) => {
       const seed = faultNames.indexOf(fault) + 1
       const places = await newPlaces(servers, sets['stock and orders in PostgreSQL, wallet in MariaDB'])
       const schedule: ScheduledFault[] = [
@@ -165,7 +165,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
   }
 
   for (const fault of homeFaults) {
-    test(`which is home, ${fault}: nothing is lost, doubled or half written`, async ({ onTestFinished }) => {
+    test(`that is home, ${fault}: no command is lost, duplicated or partially applied`, async ({ onTestFinished }) => {
       const places = await newPlaces(servers, { of: { stock: 'postgres', orders: 'postgres', wallet: 'postgres' }, shared: true })
       const schedule: ScheduledFault[] = [20, 60].map((after) => ({ after, engine: 'postgres', fault }))
       const processes = [{ injectFaults: faultInjector(places, schedule, createRandom(faultNames.indexOf(fault) + 1)) }]
@@ -177,7 +177,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
     })
   }
 
-  test('which is home, and is away for longer than anybody waits: the node goes on by itself when it is back', async ({
+  test('that is home and is unavailable for longer than the timeouts: the node resumes automatically afterwards', async ({
     onTestFinished,
   }) => {
     const places = await newPlaces(servers, { of: { stock: 'postgres', orders: 'postgres', wallet: 'postgres' }, shared: true })
@@ -204,7 +204,9 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
     )
   })
 
-  test('that is away for long: callers are refused, with nothing kept, and served again when it is back', async ({ onTestFinished }) => {
+  test('that has a long outage: commands are refused without being stored, and are accepted again afterwards', async ({
+    onTestFinished,
+  }) => {
     const places = await newPlaces(servers, sets['stock and orders in PostgreSQL, wallet in MariaDB'])
     const injectFaults: ProcessPlan['injectFaults'] = async (process, load) => {
       await process.until(() => load.acknowledged >= 20)
@@ -230,7 +232,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
     expect(result.load.refused).toBeGreaterThanOrEqual(10)
   })
 
-  describe('at the start', () => {
+  describe('at startup', () => {
     const buy = (id: string): Submission => ({
       command: 'order.buy',
       id,
@@ -238,7 +240,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
     })
     const limits = { HEADRACE_DATABASE_WAIT_MS: 700 }
 
-    test('that is away is waited for, and the node begins when it is back', async ({ onTestFinished }) => {
+    test('that is unavailable delays the startup until it is available again', async ({ onTestFinished }) => {
       const places = await newPlaces(servers, sets['one in PostgreSQL, one a file, one in MariaDB'])
       await servers.postgres.kill('SIGKILL')
       const node = new AppProcess({ dataDir: temporaryFolder(onTestFinished), places })
@@ -251,7 +253,9 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
     })
 
     for (const engine of ['postgres', 'mariadb'] as const) {
-      test(`that stays away is named, within a bound, and its password is never said: ${engine}`, async ({ onTestFinished }) => {
+      test(`that stays unavailable fails the startup in bounded time, with its name but not its password: ${engine}`, async ({
+        onTestFinished,
+      }) => {
         const places = await newPlaces(servers, sets['one in PostgreSQL, one a file, one in MariaDB'])
         const name = engine === 'postgres' ? 'stock' : 'wallet'
         const url = new URL(places[name] as string)
@@ -268,7 +272,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
       })
     }
 
-    test('that has no tables of Headrace is refused, and the command that makes them is named', async ({ onTestFinished }) => {
+    test("that lacks Headrace's tables is refused with an error that suggests headrace migrate", async ({ onTestFinished }) => {
       const name = `bare_${process.pid}`
       for (const engine of ['postgres', 'mariadb'] as const) {
         const { url } = servers[engine]
@@ -291,7 +295,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
 
   for (const [nth, [title, set]] of sampled(Object.entries(sets), 1).entries()) {
     const seed = testSeed + nth
-    test(`in trouble at random times: ${title}`, async ({ onTestFinished }) => {
+    test(`that fails at random times violates no invariant: ${title}`, async ({ onTestFinished }) => {
       const random = createRandom(seed)
       const places = await newPlaces(servers, set)
       const engines = [...new Set(Object.values(set.of))]

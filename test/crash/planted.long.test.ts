@@ -67,21 +67,24 @@ const faults: readonly Fault[] = [
   },
 ]
 
-describe('the verdict names the fault when', () => {
-  test.for(sampled(faults, 3))('$fault', async ({ fault, finding, shape, limits = {}, crashAt }, { onTestFinished }) => {
-    const dist = planted(fault, onTestFinished)
-    const { broken } = await runScenario({
-      dataDir: temporaryFolder(onTestFinished),
-      dist,
-      seed: 1,
-      shape,
-      limits,
-      processes: [{ crashAt }],
-    })
-    expect(broken).toContainEqual(expect.stringMatching(finding))
-  })
+describe('the invariant checks', () => {
+  test.for(sampled(faults, 3))(
+    'detect a planted bug: $fault',
+    async ({ fault, finding, shape, limits = {}, crashAt }, { onTestFinished }) => {
+      const dist = planted(fault, onTestFinished)
+      const { broken } = await runScenario({
+        dataDir: temporaryFolder(onTestFinished),
+        dist,
+        seed: 1,
+        shape,
+        limits,
+        processes: [{ crashAt }],
+      })
+      expect(broken).toContainEqual(expect.stringMatching(finding))
+    },
+  )
 
-  test('nothing is planted, of nothing', async ({ onTestFinished }) => {
+  test('report nothing when no bug is planted', async ({ onTestFinished }) => {
     const dist = planted(null, onTestFinished)
     for (const { shape, limits = {}, crashAt } of faults.slice(0, 2)) {
       const { broken } = await runScenario({
@@ -101,8 +104,8 @@ function buy(id: string): Submission {
   return { command: 'order.buy', id, input: { sku: 'sku0', buyer: 'buyer0', units: 1, sender: id, number: 0 } }
 }
 
-describe('two owners are seen when', () => {
-  test('the lock of the owner is ignored', async () => {
+describe('the tests detect two concurrent owners when', () => {
+  test('the owner lock is ignored', async () => {
     const dist = planted('the lock of the owner is ignored', onTestFinished)
     const dataDir = temporaryFolder(onTestFinished)
     const first = await AppProcess.ready({ dataDir, dist })
@@ -110,7 +113,7 @@ describe('two owners are seen when', () => {
     await expect(AppProcess.refused({ dataDir, dist })).rejects.toThrow('was to be refused')
   })
 
-  test('the epoch is not checked: the older one commits beside the newer', async () => {
+  test('the epoch is not checked, so the old owner commits after the new owner has started', async () => {
     const [dist, dataDir] = [planted('the epoch is not checked', onTestFinished), temporaryFolder(onTestFinished)]
     const older = await AppProcess.ready({ dataDir, dist })
     onTestFinished(async () => void (await older.kill()))
@@ -125,7 +128,7 @@ describe('two owners are seen when', () => {
 })
 
 const why = whyNoPowerCut()
-describe.skipIf(why !== null)(`a power cut shows${skipSuffix(why)}`, () => {
+describe.skipIf(why !== null)(`a simulated power cut exposes${skipSuffix(why)}`, () => {
   test('a home that commits without fsync', async ({ onTestFinished }) => {
     const dist = planted('home commits without fsync', onTestFinished)
     const shape = { senders: 16, commandsPerSender: 60, enqueued: 0.5, poisoned: 0 }

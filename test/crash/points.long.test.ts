@@ -67,7 +67,7 @@ const cases = crashPointNames.flatMap((name) =>
   Object.entries(places[name]).flatMap(([mode, visits]) => visits.map((visit) => ({ name, visit, mode: mode as ModeName }))),
 )
 
-test('every crash point has its place here', () => {
+test('every crash point has at least one test case', () => {
   for (const name of crashPointNames) expect(cases.filter((each) => each.name === name).length, name).toBeGreaterThan(0)
 })
 
@@ -78,7 +78,7 @@ const othersAt = (point: CrashPointName) => cases.filter((each) => each.name ===
 /** The sample includes at least one case for every crash point. */
 const selectedCases = [...fixed, ...crashPointNames.flatMap((point) => sampled(othersAt(point), 1))]
 
-describe.concurrent('a process killed at a crash point loses, doubles and halves nothing', () => {
+describe.concurrent('no command is lost, duplicated or partially applied when the process is killed at a crash point', () => {
   test.for(selectedCases)('$name, visit $visit, $mode', async ({ name, visit, mode }, { onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
     assertInvariants(await runScenario({ dataDir, seed: visit, ...modes[mode], processes: plansToReach(name, visit) }))

@@ -23,20 +23,17 @@ const why = whyNoPowerCut()
 describe.skipIf(why !== null)(`a power cut${skipSuffix(why)}`, () => {
   const seeds = Array.from({ length: stories }, (_, index) => testSeed + index)
 
-  test.for(seeds)(
-    'takes nothing that was acknowledged, and leaves no file ahead of another (seed %i)',
-    async (seed, { onTestFinished }) => {
-      const random = createRandom(seed)
-      const cuts = Array.from({ length: cutsPerStory }, (_, index) =>
-        index === 0 ? { startingMs: random.int(startingMsMax) } : { killAtAcknowledged: 1 + random.int(acknowledgedMax) },
-      )
-      const result = await runScenario({
-        ...powerCuts(seed, new Disk(onTestFinished), cuts),
-        shape: { senders: random.between(8, 32), commandsPerSender: 40, enqueued: random.next(), poisoned: random.pick([0, 0, 0.03]) },
-        limits: { HEADRACE_BATCH_COMMANDS_MAX: random.pick([1, 4, 512]) },
-      })
-      assertInvariants(result)
-      expect(result.ends.filter(({ signal }) => signal === 'SIGKILL').length).toBeGreaterThan(0)
-    },
-  )
+  test.for(seeds)('loses no acknowledged command, and leaves no file ahead of another (seed %i)', async (seed, { onTestFinished }) => {
+    const random = createRandom(seed)
+    const cuts = Array.from({ length: cutsPerStory }, (_, index) =>
+      index === 0 ? { startingMs: random.int(startingMsMax) } : { killAtAcknowledged: 1 + random.int(acknowledgedMax) },
+    )
+    const result = await runScenario({
+      ...powerCuts(seed, new Disk(onTestFinished), cuts),
+      shape: { senders: random.between(8, 32), commandsPerSender: 40, enqueued: random.next(), poisoned: random.pick([0, 0, 0.03]) },
+      limits: { HEADRACE_BATCH_COMMANDS_MAX: random.pick([1, 4, 512]) },
+    })
+    assertInvariants(result)
+    expect(result.ends.filter(({ signal }) => signal === 'SIGKILL').length).toBeGreaterThan(0)
+  })
 })

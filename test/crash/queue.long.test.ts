@@ -50,11 +50,11 @@ const scenario = (mode: ModeName, deaths: readonly CrashPlace[]) => ({
 
 let stories = 0
 
-describe.concurrent('a process killed at a crash point loses, doubles and halves nothing of what came through a queue', () => {
+describe.concurrent('no command from a queue is lost, duplicated or partially applied when the process is killed at a crash point', () => {
   const inFile = points.flatMap((name, index) =>
     modeNames.filter((_, at) => at !== index % modeNames.length).map((mode) => ({ name, mode })),
   )
-  test.for(sampled(inFile, 4))('in a file, killed at $name, $mode', async ({ name, mode }, { onTestFinished }) => {
+  test.for(sampled(inFile, 4))('in a SQLite file, killed at $name, $mode', async ({ name, mode }, { onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
     const deaths = [
       { name, visit: 1 },
@@ -106,7 +106,7 @@ const faults: readonly {
   },
 ]
 
-describe.concurrent('the verdict names the fault when', () => {
+describe.concurrent('the invariant checks detect a planted bug:', () => {
   test.for(faults)('$fault', async ({ fault, crashAt, finding }, { onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
     const dist = planted(fault, onTestFinished)

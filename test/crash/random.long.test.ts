@@ -25,7 +25,9 @@ const visitsMax = 60
 const soakSeconds = Number(process.env['HEADRACE_SOAK_SECONDS'] ?? 0)
 const marginMs = stories * 120_000
 
-test('killed at random times, a node loses, doubles and halves nothing', { timeout: soakSeconds * 1000 + marginMs }, async () => {
+test('no command is lost, duplicated or partially applied when a node is killed at random times', {
+  timeout: soakSeconds * 1000 + marginMs,
+}, async () => {
   const until = performance.now() + soakSeconds * 1000
   let deaths = 0
   for (let index = 0; index < stories || performance.now() < until; index++) {

@@ -5,7 +5,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { runScenario } from './scenario.ts'
 import { temporaryFolder } from './world.ts'
 
-test('a start that loses its disk, and ends before it is killed, need not have raised the epoch', async () => {
+test('a process that loses its disk during startup and exits before it is killed need not have raised the epoch', async () => {
   const dataDir = join(temporaryFolder(onTestFinished), 'data')
   // Put a file at this path, so that the data directory cannot be created.
   writeFileSync(dataDir, '')

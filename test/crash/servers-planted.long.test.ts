@@ -53,38 +53,41 @@ const faults: readonly Fault[] = [
 
 const shape = { senders: 6, commandsPerSender: 6, enqueued: 0, poisoned: 0 }
 
-describe.skipIf(serversMissing !== null)(`the verdict names the fault when${serversMissing === null ? '' : ` (${serversMissing})`}`, () => {
-  let servers: Servers
-  beforeAll(async () => {
-    servers = await startServers()
-  })
-  afterAll(() => stopServers(servers))
+describe.skipIf(serversMissing !== null)(
+  `the invariant checks on database servers${serversMissing === null ? '' : ` (${serversMissing})`}`,
+  () => {
+    let servers: Servers
+    beforeAll(async () => {
+      servers = await startServers()
+    })
+    afterAll(() => stopServers(servers))
 
-  const findViolations = async (
-    dist: string,
-    crashAt: CrashPlace,
-    onTestFinished: (clean: () => void) => void,
-  ): Promise<readonly string[]> => {
-    const places = await newPlaces(servers, { of: { stock: 'postgres', orders: 'postgres', wallet: 'mariadb' }, shared: true })
-    return (
-      await runScenario({
-        dataDir: temporaryFolder(onTestFinished),
-        places,
-        dist,
-        seed: 1,
-        shape,
-        processes: [{ crashAt, maySurvive: true }],
-      })
-    ).broken
-  }
+    const findViolations = async (
+      dist: string,
+      crashAt: CrashPlace,
+      onTestFinished: (clean: () => void) => void,
+    ): Promise<readonly string[]> => {
+      const places = await newPlaces(servers, { of: { stock: 'postgres', orders: 'postgres', wallet: 'mariadb' }, shared: true })
+      return (
+        await runScenario({
+          dataDir: temporaryFolder(onTestFinished),
+          places,
+          dist,
+          seed: 1,
+          shape,
+          processes: [{ crashAt, maySurvive: true }],
+        })
+      ).broken
+    }
 
-  test.for(sampled(faults, 2))('$fault', async ({ fault, crashAt, finding }, { onTestFinished }) => {
-    expect(await findViolations(planted(fault, onTestFinished), crashAt, onTestFinished)).toContainEqual(expect.stringMatching(finding))
-  })
+    test.for(sampled(faults, 2))('detect a planted bug: $fault', async ({ fault, crashAt, finding }, { onTestFinished }) => {
+      expect(await findViolations(planted(fault, onTestFinished), crashAt, onTestFinished)).toContainEqual(expect.stringMatching(finding))
+    })
 
-  test('nothing is planted, of nothing', async ({ onTestFinished }) => {
-    expect(await findViolations(planted(null, onTestFinished), { name: 'transaction.after-decision', visit: 1 }, onTestFinished)).toEqual(
-      [],
-    )
-  })
-})
+    test('report nothing when no bug is planted', async ({ onTestFinished }) => {
+      expect(await findViolations(planted(null, onTestFinished), { name: 'transaction.after-decision', visit: 1 }, onTestFinished)).toEqual(
+        [],
+      )
+    })
+  },
+)

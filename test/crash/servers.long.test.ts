@@ -137,7 +137,7 @@ describe.skipIf(serversMissing !== null)(`databases on servers${serversMissing =
   })
   afterAll(() => stopServers(servers))
 
-  describe.concurrent('a process killed at a crash point loses, doubles and halves nothing, and leaves nothing in doubt', () => {
+  describe.concurrent('a process killed at a crash point leaves no command lost, duplicated, partially applied or in doubt', () => {
     for (const { title, set, mode, deaths } of cases) {
       test(title, async ({ onTestFinished }) => {
         const places = await newPlaces(servers, sets[set])
@@ -151,7 +151,7 @@ describe.skipIf(serversMissing !== null)(`databases on servers${serversMissing =
   })
 
   const sampleOnly = cases.length < allCases.length ? 'skipped: a sample of the cases ran' : null
-  test.skipIf(sampleOnly !== null)(`every point of transactions and their recovery was visited${skipSuffix(sampleOnly)}`, () => {
+  test.skipIf(sampleOnly !== null)(`every crash point of transactions and recovery was reached${skipSuffix(sampleOnly)}`, () => {
     expect([...visited].filter((name) => /^(transaction|recovery)\./.test(name)).sort()).toEqual([...transactionCrashPointNames].sort())
   })
 })

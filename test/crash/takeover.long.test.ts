@@ -28,7 +28,7 @@ const statusOf = (reply: Reply): unknown =>
   reply !== 'lost' && 'outcome' in reply ? (JSON.parse(reply.outcome) as { status: string }).status : reply
 
 describe('a data directory in use', () => {
-  test('is refused to a second process, by name, while the first goes on', async () => {
+  test('is refused to a second process with an error that names the owner, and the owner keeps working', async () => {
     const dataDir = temporaryFolder(onTestFinished)
     const first = await ready({ dataDir })
     const { refused, message } = await AppProcess.refused({ dataDir })
@@ -38,7 +38,7 @@ describe('a data directory in use', () => {
     expect(statusOf(await first.submit(buy('a')))).toBe('committed')
   })
 
-  test('is refused while its owner stands still, however long', async () => {
+  test('is refused to a second process while its owner is paused', async () => {
     const dataDir = temporaryFolder(onTestFinished)
     const first = await ready({ dataDir })
     first.signal('SIGSTOP')
@@ -47,7 +47,7 @@ describe('a data directory in use', () => {
     expect(statusOf(await first.submit(buy('a')))).toBe('committed')
   })
 
-  test('is taken over at once when its owner was killed, under a higher epoch each time', async () => {
+  test('is taken over immediately after its owner is killed, with a higher epoch each time', async () => {
     const dataDir = temporaryFolder(onTestFinished)
     const epochs: number[] = []
     for (const id of ['a', 'b', 'c']) {
@@ -85,7 +85,7 @@ describe('an owner that lost its lock without knowing it', () => {
     },
   ]
 
-  test.each(writeCases)('cannot commit $what, and takes nothing more', async ({ act }) => {
+  test.each(writeCases)('cannot commit $what, and refuses all further commands', async ({ act }) => {
     const { dataDir, older, newer } = await twoOwners()
     expect(await act(older)).toMatchObject({
       error: expect.stringMatching(/^(fenced|storage-failed)$/),

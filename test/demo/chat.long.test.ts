@@ -22,8 +22,8 @@ interface Message {
   readonly text: string
 }
 
-describe.each(placesOf('chat'))('the chat on $engine, with $nodes node(s)$because', (place) => {
-  it.skipIf(place.because !== '')('keeps all messages in order, and counts what nobody has read', async () => {
+describe.each(placesOf('chat'))('the chat example on $engine, with $nodes node(s)$because', (place) => {
+  it.skipIf(place.because !== '')("stores all messages in order, and counts each user's unread messages", async () => {
     const chat = await startExample('chat', 'chat', place)
     expect(await chat.send('ann', 'message.post', 'early', { room: 'roof', text: 'hi' })).toMatchObject({ code: 'not-a-member' })
     for (const room of rooms)

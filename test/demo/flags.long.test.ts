@@ -40,7 +40,7 @@ describe.skipIf(missing !== null)(`the flash sale on the user's database${skipSu
     expect(onlyDocument(again)).toMatchObject({ error: { code: 'data-not-empty' } })
   })
 
-  it('refuses to kill the server', async () => {
+  it("refuses to kill the user's database server", async () => {
     const ended = await sell('--databases', await newDatabase('postgres'), '--kill-databases', '1')
     expect(ended.code).toBe(2)
     expect(onlyDocument(ended)).toMatchObject({ error: { code: 'usage' } })

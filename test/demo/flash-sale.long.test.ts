@@ -28,7 +28,7 @@ function brokenApp(name: string, from: string, to: string): string {
 }
 
 describe('headrace demo flash-sale', () => {
-  it('keeps the databases of a folder that it is given, and refuses one with something in it', async () => {
+  it('leaves its databases in the --data folder, and refuses a folder that is not empty', async () => {
     const data = join(folder.path, 'kept')
     expect((await sell('--kill', '0', '--orders', '50', '--data', data)).code).toBe(0)
     for (const name of ['stock', 'orders', 'wallet']) expect(existsSync(join(data, `${name}.sqlite`)), name).toBe(true)
@@ -37,7 +37,7 @@ describe('headrace demo flash-sale', () => {
     expect(onlyDocument(again)).toMatchObject({ error: { code: 'data-not-empty' } })
   })
 
-  it('stops in the middle on Ctrl-C, and takes its server with it', async () => {
+  it('stops during the sale on Ctrl-C, and also stops its server', async () => {
     const running = spawnHeadrace(['demo', 'flash-sale', '--orders', '2000000', '--kill', '0', '--buyers', '10'])
     let stderr = ''
     const started = new Promise<string>((resolve) => {
@@ -68,7 +68,7 @@ describe('headrace demo flash-sale', () => {
       ],
       1,
     ),
-  )('says no, with exit code 1, of an app that %s', async (_name, from, to, figure) => {
+  )('reports a failure with exit code 1 for an app that %s', async (_name, from, to, figure) => {
     const ended = await sell('--kill', '0', '--data', join(folder.path, figure), '--app', brokenApp(figure, from, to))
     expect(ended.code).toBe(1)
     const sale = onlyDocument<Sale & Record<string, number>>(ended)
@@ -76,7 +76,7 @@ describe('headrace demo flash-sale', () => {
     expect(sale[figure]).toBeGreaterThan(0)
   })
 
-  it('ends when the process that started it is gone', async () => {
+  it('exits when its parent process disconnects', async () => {
     const args = ['demo', 'flash-sale', '--orders', '5', '--buyers', '2', '--kill', '0', '--connections', '1']
     const running = spawnHeadrace(args, { timeoutMs: 40_000 }, true)
     await running.line(/Ctrl-C stops the server/)
@@ -84,7 +84,7 @@ describe('headrace demo flash-sale', () => {
     expect(await running.ended).toMatchObject({ code: 0 })
   })
 
-  it('leaves the server up without --once, with lines that can be copied, and stops it on Ctrl-C', async () => {
+  it('leaves the server running without --once, prints working curl commands, and stops the server on Ctrl-C', async () => {
     const running = spawnHeadrace(['demo', 'flash-sale', '--orders', '200', '--kill', '1', '--seed', '5'])
     await running.line(/speed +[\d,]+ orders\/s between the kills$/)
     await running.line(/Verdict: it all adds up/)

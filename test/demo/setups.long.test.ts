@@ -71,7 +71,7 @@ const others: readonly Setup[] = [
 ]
 
 // Use a long timeout, because a killed server restarts slowly on a busy machine.
-describe('the flash sale adds up', { timeout: 300_000 }, () => {
+describe('the flash sale passes its consistency checks', { timeout: 300_000 }, () => {
   for (const { title, flags, needs, figures, check } of [fixed, ...sampled(others, 1)]) {
     const missing = needs.map(serverMissing).find((why) => why !== null) ?? null
     it.skipIf(missing !== null)(title + skipSuffix(missing), async () => {

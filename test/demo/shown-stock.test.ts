@@ -88,17 +88,17 @@ async function sell(app: App, order: typeof buy, seed: number): Promise<Seen> {
   return { reads, tooMuch, ends }
 }
 
-describe('the stock that the sale shows', () => {
+describe('the stock that the flash sale shows', () => {
   const again = `again: HEADRACE_SEED=${seed} npx vitest run test/demo/shown-stock.test.ts`
 
-  it('is never more than was left at the last acknowledged order', async () => {
+  it('never exceeds the stock that was left after the last acknowledged order', async () => {
     const { reads, tooMuch, ends } = await sell(await openSale(buy), buy, seed)
     expect(tooMuch, again).toEqual([])
     for (const [displayed, left] of ends) expect(displayed, again).toBe(left)
     expect(reads).toBeGreaterThan(orders)
   })
 
-  it('would be more, were the cached answers not to fall with each order', async () => {
+  it('is stale if orders do not invalidate the cached query results', async () => {
     const forgetful = Object.freeze({ ...buy, options: Object.freeze({ ...buy.options, invalidates: () => [] }) })
     const { tooMuch } = await sell(await openSale(forgetful), forgetful, seed)
     expect(tooMuch.length, again).toBeGreaterThan(0)

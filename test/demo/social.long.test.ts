@@ -20,8 +20,8 @@ const send = async (command: string, input: unknown): Promise<Record<string, unk
   (await post(node.url, command, `id-${++ids}`, input)).body
 const stats = async (post: string): Promise<Record<string, unknown>> => (await get(`${node.url}/queries/post.stats?post=${post}`)).body
 
-describe('likes and comments', () => {
-  it('count a like once per user, and take it back once', async () => {
+describe('the social example', () => {
+  it('counts a like once per user, and removes it only once', async () => {
     expect(await send('post.like', { post: 'p1', user: 'ann' })).toMatchObject({ status: 'committed', result: { liked: true } })
     expect(await send('post.like', { post: 'p1', user: 'ann' })).toMatchObject({ status: 'committed', result: { liked: false } })
     expect(await send('post.like', { post: 'p1', user: 'bob' })).toMatchObject({ result: { liked: true } })
@@ -31,7 +31,7 @@ describe('likes and comments', () => {
     expect(await stats('p1')).toMatchObject({ likes: 1 })
   })
 
-  it('show comments newest first, and refuse links', async () => {
+  it('shows comments newest first, and rejects comments with links', async () => {
     for (const text of ['one', 'two'])
       expect(await send('post.comment', { post: 'p2', user: 'ann', text })).toMatchObject({ status: 'committed' })
     expect(await send('post.comment', { post: 'p2', user: 'ann', text: 'see http://x' })).toMatchObject({
@@ -50,7 +50,7 @@ describe('likes and comments', () => {
     })
   })
 
-  it('keep the counters equal to what was said, when many do all of it at once on a post that goes viral', async () => {
+  it('keeps its counters correct when many users like, unlike and comment on one post concurrently', async () => {
     const random = createRandom(seed)
     const users = Array.from({ length: 20 }, (_, n) => `user-${n}`)
     // Each user waits for a response before sending the next command, so the test knows whether the user currently likes the post.

@@ -29,7 +29,7 @@ afterAll(async () => {
 const as = (user: string): { authorization: string } => ({ authorization: `Bearer ${tokenFor(user)}` })
 const left = async (user: string): Promise<unknown> => (await fetch(`${node.url}/queries/money.left`, { headers: as(user) })).json()
 
-it('lets everybody spend their own money, and nobody that of others', async () => {
+it('lets each user spend only their own money', async () => {
   for (const [id, to] of ['ann', 'bob'].entries())
     expect(await post(node.url, 'money.pay-in', `in-${id}`, { to, cents: 500 }, as('bank'))).toMatchObject({ status: 200 })
   // All three requests use the same id. Ids are scoped to the caller, so only Ann's second request counts as a reused id.
@@ -42,20 +42,20 @@ it('lets everybody spend their own money, and nobody that of others', async () =
   expect(await Promise.all([left('ann'), left('bob')])).toEqual([{ cents: 550 }, { cents: 450 }])
 })
 
-it.each(['', 'short'])('does not start with the secret %j, and says how to make one', async (secret) => {
+it.each(['', 'short'])('refuses to start with the secret %j, and explains how to generate a secret', async (secret) => {
   const words = ['start', wallet, '--port', '0', '--data', join(folder.path, 'unused')]
   const ended = await headrace(words, { environment: { SECRET: secret }, timeoutMs: 20_000 })
   expect(ended).toMatchObject({ code: 2, stderr: expect.stringContaining('openssl rand') })
 })
 
-it('refuses whoever has no token, a forged one, or no right', async () => {
+it('refuses a caller with no token, with a forged token, or without permission', async () => {
   const pay = (headers: Record<string, string>): Promise<unknown> => post(node.url, 'money.pay-in', 'x', { to: 'eve', cents: 1 }, headers)
   expect(await pay({})).toMatchObject({ status: 401, body: { code: 'caller-unknown' } })
   expect(await pay({ authorization: `Bearer ${tokenFor('eve').replace('eve', 'bank')}` })).toMatchObject({ status: 401 })
   expect(await pay(as('eve'))).toMatchObject({ status: 403, body: { code: 'caller-refused' } })
 })
 
-it('is reached by the command line with the same header', async () => {
+it('accepts the same Authorization header from the command line', async () => {
   const header = ['--url', node.url, '--json', '-H', `Authorization: ${as('bank').authorization}`]
   const load = await headrace(['load', 'money.pay-in', '-n', '20', '--input', '{ to: "carl", cents: 1 }', ...header])
   expect(load).toMatchObject({ code: 0 })

@@ -108,21 +108,21 @@ describe.skipIf(missing !== null)(`the shop with Prisma ${missing ?? ''}`.trim()
     temporary.drop()
   })
 
-  test('has no error of types', async () => {
+  test('has no type errors', async () => {
     expect(await sh(`'${path.join(root, 'node_modules/typescript-7/bin/tsc')}'`)).toBe('')
   })
 
-  test('leaves the schema public to Prisma', async () => {
+  test('creates no Headrace tables in the schema public, which Prisma manages', async () => {
     const { rows } = await database.query(`select tablename from pg_tables where schemaname = 'public' order by 1`)
     expect(rows.map(({ tablename }) => tablename)).toEqual(['Customer', 'Order', 'Product'])
   })
 
-  test('answers as printed', async () => {
+  test('returns the responses that the README shows', async () => {
     const output = await sh(requests.replaceAll('127.0.0.1:3000', old.url).replaceAll('127.0.0.1:3001', moved.url))
     expect(/^(\{"orderId":"[\w-]+"\})\1(.*)$/.exec(output)?.[2]).toBe(/^# (.*)$/m.exec(requests)?.[1] ?? '')
   })
 
-  test('refuses alike in the old code and the new', async () => {
+  test('rejects invalid orders with the same responses in the old code and the new code', async () => {
     await addProduct('gone', 0)
     for (const shop of [old, moved]) {
       const responses = await Promise.all([order(shop, 'a', 'gone'), order(shop, 'b', 'none'), order(shop, 'c', 'tea', 'nobody')])
@@ -130,7 +130,7 @@ describe.skipIf(missing !== null)(`the shop with Prisma ${missing ?? ''}`.trim()
     }
   })
 
-  test('sells each unit once while both sell, and each request goes to both', async () => {
+  test('sells each unit once when every request is sent to both the old code and the new code', async () => {
     await addProduct('hot', 100)
     const keys = Array.from({ length: 130 }, (_, n) => `hot-${n}`)
     const sold: string[] = []
@@ -149,7 +149,7 @@ describe.skipIf(missing !== null)(`the shop with Prisma ${missing ?? ''}`.trim()
     expect(await booksOf('hot')).toEqual({ stock: 0, orders: sold.toSorted() })
   })
 
-  test('applies what waits after the switch back, once', async () => {
+  test('applies each waiting command once after the switch back to the old code', async () => {
     const waiting = async (): Promise<unknown> => (await database.query(waitingSql)).rows[0]
     await addProduct('held', 10)
     const holder = await database.connect()
@@ -170,13 +170,13 @@ describe.skipIf(missing !== null)(`the shop with Prisma ${missing ?? ''}`.trim()
     expect(await booksOf('held')).toEqual(books)
   })
 
-  test('ends by itself after SIGTERM', async () => {
+  test('exits with code 0 after SIGTERM', async () => {
     old.child.kill()
     expect(await old.ended).toMatchObject({ code: 0 })
   })
 
   // This test is in this file because it needs the Prisma installation from the setup above.
-  test('publishes in transactions of Prisma, TypeORM, Sequelize and Knex, and refuses their clients outside of one', async () => {
+  test('publishes in Prisma, TypeORM, Sequelize and Knex transactions, and refuses clients outside a transaction', async () => {
     const odd = 'it\'s $1 $$ ? \\? :name "x" \n 😀'
     environment['ODD'] = odd
     await database.query('create schema orms')

@@ -12,7 +12,7 @@ const dockerfile = read('Dockerfile')
 const drainDelayMs = Number(/HEADRACE_DRAIN_DELAY_MS=(\d+)/.exec(dockerfile)?.[1])
 const port = serverTable.port.default
 
-test('the Dockerfile names the port of a node', () => {
+test('the Dockerfile exposes the default port of a node', () => {
   expect(dockerfile).toContain(`\nEXPOSE ${port}\n`)
 })
 
@@ -36,7 +36,7 @@ describe('kubernetes.yaml', () => {
   const [deployment, service, budget] = manifests as [Manifest, Manifest, Manifest]
   const pod = deployment.spec.template.spec
 
-  test('leads to the nodes, and asks them what they answer', () => {
+  test("selects the nodes' pods, and probes their readiness and liveness routes", () => {
     const { labels } = deployment.spec.template.metadata
     expect(manifests.map(({ kind }) => kind)).toEqual(['Deployment', 'Service', 'PodDisruptionBudget'])
     expect(service.spec.selector).toEqual(labels)
@@ -51,7 +51,7 @@ describe('kubernetes.yaml', () => {
     ])
   })
 
-  test('gives a node the time that it takes to leave', () => {
+  test("allows enough time for a node's graceful shutdown", () => {
     expect(pod.terminationGracePeriodSeconds * 1000).toBeGreaterThan(drainDelayMs + 2 * limitTable.stopTimeoutMs.default)
   })
 })
@@ -68,20 +68,20 @@ describe('aws.yaml', () => {
     ),
   )
 
-  test('asks each node whether it is ready', () => {
+  test('uses /readyz as the health check of each target group', () => {
     const groups = resources.filter(({ Type }) => Type.endsWith('::TargetGroup'))
     expect(groups).toHaveLength(2)
     for (const { Properties } of groups) expect(Properties).toMatchObject({ Port: port, HealthCheckPath: '/readyz' })
   })
 
-  test('waits longer than a client, and shorter than a node', () => {
+  test('has an idle timeout above the longest wait of a request, and below the idle timeout of a node', () => {
     const idleMs = (attributes['idle_timeout.timeout_seconds'] ?? 0) * 1000
     expect(idleMs).toBeGreaterThan(edgeTable.waitMsMax.default)
     expect(idleMs).toBeLessThan(serverTable.idleTimeoutMs.default)
   })
 })
 
-test('envoy.yaml leads to the port of the nodes, and asks whether they are ready', () => {
+test('envoy.yaml routes to the default port of the nodes, and uses /readyz as the health check', () => {
   const text = read('envoy.yaml')
   expect(parse(text)).toHaveProperty('static_resources.clusters.0.health_checks.0.http_health_check.path', '/readyz')
   expect(text).toContain(`port_value: ${port} `)

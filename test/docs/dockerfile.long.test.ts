@@ -23,7 +23,7 @@ afterAll(() => folder.drop())
 const timeoutMs = 600_000
 
 test(
-  'the image has an app that answers, and ends in order when it is told to stop',
+  'the app in the image becomes ready, and shuts down gracefully on SIGTERM',
   async () => {
     const [author, image] = [path.join(folder.path, 'author'), path.join(folder.path, 'image')]
     for (const made of [author, image]) mkdirSync(made)

@@ -26,9 +26,10 @@ describe('the first app of the README', () => {
     expect(installed.installOutput).not.toContain('EBADENGINE')
   })
 
-  test('answers as printed, in TypeScript and JavaScript; the demo and each part run beside it', () => installed.expectAllToRun())
+  test('returns the documented responses in TypeScript and JavaScript, and the demo and each component also run', () =>
+    installed.expectAllToRun())
 
-  test('has no fault for the compiler: nodenext, bundler, and CommonJS with node16', async () => {
+  test('compiles without errors under nodenext, bundler, and CommonJS with node16', async () => {
     expect(await installed.shell(checkTypes)).toContain('tsconfig.json')
     expect(await installed.tsc('--noEmit', '--module', 'esnext', '--moduleResolution', 'bundler')).toBe('')
     installed.write('app.cts', app)
@@ -42,7 +43,7 @@ describe('the first app of the README', () => {
       `Type '"query"' is not assignable to type '"command"'`,
     ],
     ['a command without a key', app.replace(/^ +key: .*$/m, ''), "Property 'key' is missing"],
-  ])('gets a plain answer from the compiler for %s', async (_, wrong, expectedMessage) => {
+  ])('gets a clear compiler error for %s', async (_, wrong, expectedMessage) => {
     installed.write('wrong.ts', wrong)
     const output = await installed.tsc('--ignoreConfig', '--noEmit', '--strict', '--skipLibCheck', '--module', 'nodenext', 'wrong.ts')
     const [, last] = /((?:^ .*\n)+)/m.exec(output) ?? []
@@ -50,7 +51,7 @@ describe('the first app of the README', () => {
     expect(output).not.toContain('No overload')
   })
 
-  test('has its documents with it', () => {
+  test('is installed with all documents that the README links to', () => {
     const links = [...readme.matchAll(/\]\(([^)#:]+)/g)].map((match) =>
       path.join(installed.folder, 'node_modules/headrace', match[1] as string),
     )
@@ -58,16 +59,19 @@ describe('the first app of the README', () => {
     for (const link of links) expect(() => readFileSync(link)).not.toThrow()
   })
 
-  test.skipIf(missing !== null)(`answers the same on PostgreSQL, with its commands as they are${skipSuffix(missing)}`, async () => {
-    const url = await newDatabase('postgres')
-    const moved = app.replace(/import \{ sqlite \}.*/, "import { postgres } from 'headrace/postgres'")
-    installed.write('moved.ts', moved.replace("sqlite('social', {", `postgres('social', { url: '${url}',`))
-    symlinkSync(path.join(root, 'node_modules/pg'), path.join(installed.folder, 'node_modules/pg'))
-    expect(await installed.shell('npx headrace migrate moved.ts')).toContain('No problems found.')
-    await installed.expectResponses('moved.ts')
-  })
+  test.skipIf(missing !== null)(
+    `returns the same responses on PostgreSQL without changes to its commands${skipSuffix(missing)}`,
+    async () => {
+      const url = await newDatabase('postgres')
+      const moved = app.replace(/import \{ sqlite \}.*/, "import { postgres } from 'headrace/postgres'")
+      installed.write('moved.ts', moved.replace("sqlite('social', {", `postgres('social', { url: '${url}',`))
+      symlinkSync(path.join(root, 'node_modules/pg'), path.join(installed.folder, 'node_modules/pg'))
+      expect(await installed.shell('npx headrace migrate moved.ts')).toContain('No problems found.')
+      await installed.expectResponses('moved.ts')
+    },
+  )
 
-  test('has a place in a server that is as old as Fastify 5', async () => {
+  test('can use the Fastify plugin with Fastify 5.0.0', async () => {
     await installed.shell('npm install fastify@5.0.0')
     symlinkSync(path.join(root, 'node_modules/@types'), path.join(installed.folder, 'node_modules/@types'))
     const page = programsOf(readFileSync(path.join(root, 'docs/integrate/fastify.md'), 'utf8'))

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { fromGit, InstalledApp, installMsMax } from './installed-app.ts'
 
 test(
-  'installed from git as the README says, it runs the first app, the demo and each part',
+  'the package installed from git as the README describes runs the first app, the demo and each component',
   async ({ onTestFinished }) => {
     const installed = await InstalledApp.open(`npm init -y\nnpm pkg set type=module\nexport npm_config_allow_git=root\n${fromGit}`)
     onTestFinished(() => installed.drop())

@@ -19,7 +19,7 @@ interface Panel {
 
 const { panels } = JSON.parse(readFileSync(path.join(root, 'docs/grafana.json'), 'utf8')) as { readonly panels: readonly Panel[] }
 
-test('every metric of the dashboard is at /metrics, with the labels by which it is drawn', async () => {
+test('every metric in the dashboard is exposed at /metrics, with the labels that its panel uses', async () => {
   const input = z.object({})
   const app = defineApp({
     name: 'drawn',
@@ -57,7 +57,7 @@ test('every metric of the dashboard is at /metrics, with the labels by which it 
 
 const why = serverMissing('prometheus')
 
-test.skipIf(why !== null)(`the dashboard says no while a node is dead, and only then${skipSuffix(why)}`, () => {
+test.skipIf(why !== null)(`the panel "Accepts commands" shows 0 exactly when a node is down or not ready${skipSuffix(why)}`, () => {
   const expr = panels.find(({ title }) => title === 'Accepts commands')?.targets[0]?.expr.replaceAll('$instance', '.*')
   // Each series has one value per minute. Node b is down in the second minute, and not ready in the fourth. In the last minute,
   // Prometheus has no data for any node.

@@ -111,20 +111,20 @@ beforeAll(async () => {
 }, 5 * stepMsMax)
 afterAll(() => temporary.drop())
 
-describe('a project of the Nest CLI', { timeout: 2 * stepMsMax }, () => {
+describe('a project created by the Nest CLI', { timeout: 2 * stepMsMax }, () => {
   test.each([
     ['npm test', 3],
     ['npm run test:e2e', 1],
-  ])('passes %s, and Jest ends by itself', async (command, files) => {
+  ])('passes %s, and Jest exits by itself', async (command, files) => {
     expect(tests.split('\n')).toContain(command)
     // Run Jest in one process. Jest would kill a worker process that does not exit, which would hide an open handle.
     const output = await sh(`exec ${command} -- --runInBand --no-colors --testTimeout ${stepMsMax}`)
     expect(output).toContain(`Test Suites: ${files} passed, ${files} total`)
   })
 
-  test('answers as printed', () => expectResponses(serve.replace(/^node /, '')))
+  test('returns the responses that the page shows', () => expectResponses(serve.replace(/^node /, '')))
 
-  test('answers the same on Fastify, beside the routes of Headrace', async () => {
+  test("returns the same responses on Fastify, and also serves Headrace's routes", async () => {
     await expectResponses('dist/on-fastify.js', async (url) => {
       const { body } = await post(`${url}/polls`, 'poll.vote', 'ballot-2', { voter: 'ann', choice: 'coffee' })
       expect(body['code']).toBe('voted-already')

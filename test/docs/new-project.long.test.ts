@@ -42,7 +42,7 @@ async function expectToRun(folder: string, environment: Readonly<Record<string, 
   expect((await dev.ended).stderr).toContain('committed  command=order.buy id=1 key=pen')
 }
 
-test('a project on SQLite passes its checks and serves, and its test can fail', async () => {
+test('a SQLite project passes its checks and serves requests, and its test fails when the app has a bug', async () => {
   const folder = siblingPath('shop')
   await expectToRun(folder)
   expect(readFileSync(path.join(folder, 'README.md'), 'utf8').trimEnd().split('\n').length).toBeLessThanOrEqual(10)
@@ -53,7 +53,7 @@ test('a project on SQLite passes its checks and serves, and its test can fail', 
 })
 
 test.skipIf(missing !== null)(
-  `so does one on PostgreSQL, made by a Headrace that is installed${skipSuffix(missing)}`,
+  `a PostgreSQL project created by an installed Headrace passes its checks and serves requests${skipSuffix(missing)}`,
   async () => {
     await place.shell('npx headrace new "../Shop № 2" --database postgres', siblingPath('shop'))
     await expectToRun(siblingPath('Shop № 2'), { DATABASE_URL: await newDatabase('postgres') })
@@ -61,13 +61,13 @@ test.skipIf(missing !== null)(
   installMsMax,
 )
 
-test('the packed copy has nothing that was left in the folders of the examples', async () => {
+test('the packed tarball excludes data files and .env files that were left in the example folders', async () => {
   const files = await place.shell('tar -tf headrace-*.tgz', siblingPath('shop'))
   expect(files).toContain('examples/wallet/app.ts')
   expect(files).not.toMatch(/wallet\.sqlite|\.env/)
 })
 
-test('a published Headrace makes a project that depends on its version', async () => {
+test('a published Headrace creates a project that depends on the published version', async () => {
   expect(readFileSync(path.join(root, '.github/workflows/publish.yml'), 'utf8')).toContain('npm pkg set --json published=true')
   const copy = siblingPath('published')
   await place.shell(
@@ -87,7 +87,7 @@ test('a published Headrace makes a project that depends on its version', async (
 test.each([
   ['shop', 'is not empty: it has app.ts'],
   ['shop/app.ts', 'is a file'],
-])('nothing is written over in %s', async (target, why) => {
+])('headrace new refuses to overwrite %s', async (target, why) => {
   const cwd = temporaryFolder()
   mkdirSync(path.join(cwd, 'shop'))
   writeFileSync(path.join(cwd, 'shop/app.ts'), 'mine')

@@ -24,7 +24,7 @@ console.log(one + b(c)) // 3
 \`\`\`
 `
 
-test('the blocks of a page are one program, whose lines keep their numbers', () => {
+test("the code blocks of a page form one program that preserves the page's line numbers", () => {
   const [whole] = programsOf(page)
   expect(whole?.text.split('\n').flatMap((line, at) => (line === '' ? [] : [`${at + 1} ${line}`]))).toEqual([
     "4 import { a, b } from 'headrace'",
@@ -36,7 +36,7 @@ test('the blocks of a page are one program, whose lines keep their numbers', () 
   expect(whole?.prints).toEqual(['1', '3'])
 })
 
-test('a block that names a file is a file of its own', () => {
+test('a code block that starts with a file name becomes a separate file', () => {
   expect(programsOf(page).map(({ file }) => file)).toEqual(['page.ts', 'app.ts'])
   expect(programsOf(page)[1]?.text).toContain("import { a } from 'headrace'")
 })

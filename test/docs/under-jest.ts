@@ -64,31 +64,31 @@ afterEach(async () => {
   rmSync(folder, { recursive: true })
 })
 
-test('loads every entry of the package', () => {
+test('loads every entry point of the package', () => {
   const { exports } = require('headrace/package.json') as { readonly exports: object }
   for (const subpath of Object.keys(exports)) expect(Object.keys(require(`headrace${subpath.slice(1)}`) as object)).not.toEqual([])
 })
 
-test('commits a command, rejects another, and answers a query', async () => {
+test('commits a command, rejects another, and runs a query', async () => {
   expect(await app.submit(book, { id: 'a', price: 5 })).toMatchObject({ status: 'committed', result: { id: 'a' } })
   expect(await app.submit(book, { id: 'a', price: 5 })).toMatchObject({ status: 'rejected', code: 'taken' })
   expect(await app.query(seats, {})).toStrictEqual([{ id: 'a', price: 5 }])
 })
 
-test('fails the command that violates a constraint, and no other of its batch', async () => {
+test('fails only the command that violates a constraint, and commits the rest of its batch', async () => {
   const outcomes = await Promise.all([app.submit(book, { id: 'a', price: 0 }), app.submit(book, { id: 'b', price: 5 })])
   expect(outcomes).toMatchObject([{ status: 'failed' }, { status: 'committed' }])
   expect(JSON.stringify(await app.deadLetters.list())).toContain('CHECK constraint failed')
 })
 
-test('writes and reads bytes, big integers, and a date that Node has made', async () => {
+test("writes and reads bytes, big integers, and a Date that Node.js created outside Jest's realm", async () => {
   const database = app.database(hall)
   const row = { id: 'a', price: 2n ** 60n, photo: new Uint8Array([1, 2]) }
   await database.insertMany('seat', [{ ...row, sold: structuredClone(new Date(0)) }])
   expect(await database.selectIn('seat', 'photo', [row.photo])).toStrictEqual([{ ...row, sold: '1970-01-01T00:00:00.000Z' }])
 })
 
-test('gives a code to a commit that SQLite refuses', async () => {
+test('reports a HeadraceError with a code when SQLite refuses a commit', async () => {
   const own = sqliteTransactions({
     file: join(folder, 'own.sqlite'),
     schema: 'create table node (id integer primary key, parent integer references node deferrable initially deferred)',
@@ -99,7 +99,7 @@ test('gives a code to a commit that SQLite refuses', async () => {
   expect(refused).toMatchObject({ name: 'HeadraceError', code: 'sql-failed' })
 })
 
-test('delivers a message, and takes a schedule', async () => {
+test('delivers a message, and accepts a schedule', async () => {
   const queue = closedAfter(createQueue({ engine: sqliteQueue({ file: join(folder, 'queue.sqlite') }) }))
   await queue.declare('mails')
   await queue.schedule('nightly', { cron: '0 3 1 1 *', topic: 'mails', message: 'report' })
@@ -108,14 +108,14 @@ test('delivers a message, and takes a schedule', async () => {
   expect(delivered).toBe('hello')
 })
 
-test('refuses a lock while another holds it', async () => {
+test('refuses a lock that is already held', async () => {
   const locks = closedAfter(createLocks(sqliteLocks({ file: join(folder, 'locks.sqlite') })))
   const lease = await locks.acquire('seat')
   expect(await locks.tryAcquire('seat')).toBeNull()
   await lease.release()
 })
 
-test('keeps a frozen value in a cache until it is invalidated', async () => {
+test('caches a frozen value until it is invalidated', async () => {
   const cache = closedAfter(createCache({ ttlMs: 3_600_000 }))
   const first = await cache.get('seat', () => structuredClone({ price: 5 }))
   const cached = await cache.get('seat', () => ({ price: 6 }))
@@ -125,7 +125,7 @@ test('keeps a frozen value in a cache until it is invalidated', async () => {
   expect(Object.isFrozen(cached)).toBe(true)
 })
 
-test('answers a client through the Fastify plugin', async () => {
+test('responds to a client through the Fastify plugin', async () => {
   const server = closedAfter(Fastify())
   await server.register(headrace, { app })
   const client = createClient<typeof theatre>({ urls: await server.listen({ host: '127.0.0.1', port: 0 }) })

@@ -38,73 +38,76 @@ function meetingFolder(pid: number | undefined): string {
   return dirname(readlinkSync(file as string))
 }
 
-describe('whatever Headrace makes', () => {
-  it.each(['000', '022'])('is private under umask %s: a running node, a backup, a restore and the parts', async (umask) => {
-    const [root, temporary, app] = [temporaryFolder(), temporaryFolder(), appFile()]
-    const at = (...names: string[]): string => join(root, ...names)
-    const options = { cwd: root, environment: { TMPDIR: temporary } }
-    useUmask(Number.parseInt(umask, 8))
+describe('every file and folder that Headrace creates', () => {
+  it.each(['000', '022'])(
+    'is private under umask %s: for a running node, a backup, a restore and the standalone components',
+    async (umask) => {
+      const [root, temporary, app] = [temporaryFolder(), temporaryFolder(), appFile()]
+      const at = (...names: string[]): string => join(root, ...names)
+      const options = { cwd: root, environment: { TMPDIR: temporary } }
+      useUmask(Number.parseInt(umask, 8))
 
-    const node = await startNode(app, at('var', 'data'), ['--queue', at('var', 'data', 'queue.sqlite')], options)
-    afterTest(() => node.stop())
-    expect(await post(node.url, 'buy', 'one', {})).toMatchObject({ status: 200 })
-    expect(await headrace(['backup', at('backups', 'monday'), '--data', at('var', 'data')], options)).toMatchObject({
-      code: 0,
-      stderr: expect.not.stringContaining('chmod'),
-    })
-    // Simulate a backup file that other users can read, as created by an earlier version or unpacked from an archive.
-    const copy = at('backups', 'monday', 'stock.sqlite')
-    expect(modeOf(copy)).toBe('600')
-    chmodSync(copy, 0o644)
-    const killed = (point: string) => ({ ...options, environment: { ...options.environment, HEADRACE_CRASH_POINT: `${point}:1` } })
-    await Promise.all([
-      headrace(['restore', at('backups', 'monday'), '--data', at('restored')], options),
-      headrace(['restore', at('backups', 'monday'), '--data', at('killed')], killed('restore.before-decision')),
-      headrace(['backup', at('backups', 'killed'), '--data', at('var', 'data')], killed('backup.between-files')),
-    ])
-    chmodSync(copy, 0o600)
-
-    const participant = await sqlite('part', { file: at('parts', 'part.sqlite') }).connect()
-    const locks = createLocks(sqliteLocks({ file: at('parts', 'locks.sqlite') }))
-    const parts = [
-      participant,
-      locks,
-      sqliteSagaLog({ file: at('parts', 'sagas.sqlite') }),
-      sqliteTransactions({ file: at('parts', 'inbox.sqlite'), schema: 'create table a (b)' }),
-    ]
-    for (const part of parts) afterTest(() => part.close())
-    await locks.acquire('key', { waitMs: 1_000 })
-
-    const made = Object.keys(modesIn(root)).map((name) => name.replace(/(?<=unfinished-)\w+|[\w-]+(?=\.sock)/, '*'))
-    expect(made).toEqual(
-      expect.arrayContaining([
-        ...['home.sqlite-wal', 'home.sqlite-shm', 'home.sqlite.lock', 'stock.sqlite-wal', 'queue.sqlite-wal'].map(
-          (name) => `var/data/${name}`,
-        ),
-        ...['backups/monday/SHA256SUMS', 'backups/killed.unfinished-*/home.sqlite', 'restored/stock.sqlite'],
-        ...['killed/stock.sqlite.restored', 'killed/home.sqlite.restore.new'],
-        ...['part.sqlite-wal', 'sagas.sqlite-wal', 'inbox.sqlite-wal', 'locks.sqlite-wake/*.sock'].map((name) => `parts/${name}`),
-      ]),
-    )
-    expect(notPrivateIn(root)).toEqual([])
-    if (existsSync('/proc')) {
-      const folder = meetingFolder(node.child.pid)
-      expect([modeOf(folder), modesIn(folder)]).toEqual([
-        '700',
-        { owner: '600', reader: '600', batch: '600', check: '600', queries: '600' },
+      const node = await startNode(app, at('var', 'data'), ['--queue', at('var', 'data', 'queue.sqlite')], options)
+      afterTest(() => node.stop())
+      expect(await post(node.url, 'buy', 'one', {})).toMatchObject({ status: 200 })
+      expect(await headrace(['backup', at('backups', 'monday'), '--data', at('var', 'data')], options)).toMatchObject({
+        code: 0,
+        stderr: expect.not.stringContaining('chmod'),
+      })
+      // Simulate a backup file that other users can read, as created by an earlier version or unpacked from an archive.
+      const copy = at('backups', 'monday', 'stock.sqlite')
+      expect(modeOf(copy)).toBe('600')
+      chmodSync(copy, 0o644)
+      const killed = (point: string) => ({ ...options, environment: { ...options.environment, HEADRACE_CRASH_POINT: `${point}:1` } })
+      await Promise.all([
+        headrace(['restore', at('backups', 'monday'), '--data', at('restored')], options),
+        headrace(['restore', at('backups', 'monday'), '--data', at('killed')], killed('restore.before-decision')),
+        headrace(['backup', at('backups', 'killed'), '--data', at('var', 'data')], killed('backup.between-files')),
       ])
-    }
-    // jiti sets its own file modes on the compiled code, so only the mode of the folder keeps that code private.
-    const cache = `headrace-compiled-${process.geteuid?.()}`
-    expect([readdirSync(temporary), modeOf(join(temporary, cache))]).toEqual([[cache], '700'])
-    expect(readdirSync(join(temporary, cache))).toHaveLength(1)
-    expect((await node.stop()).stderr).not.toContain('chmod')
-  })
+      chmodSync(copy, 0o600)
+
+      const participant = await sqlite('part', { file: at('parts', 'part.sqlite') }).connect()
+      const locks = createLocks(sqliteLocks({ file: at('parts', 'locks.sqlite') }))
+      const parts = [
+        participant,
+        locks,
+        sqliteSagaLog({ file: at('parts', 'sagas.sqlite') }),
+        sqliteTransactions({ file: at('parts', 'inbox.sqlite'), schema: 'create table a (b)' }),
+      ]
+      for (const part of parts) afterTest(() => part.close())
+      await locks.acquire('key', { waitMs: 1_000 })
+
+      const made = Object.keys(modesIn(root)).map((name) => name.replace(/(?<=unfinished-)\w+|[\w-]+(?=\.sock)/, '*'))
+      expect(made).toEqual(
+        expect.arrayContaining([
+          ...['home.sqlite-wal', 'home.sqlite-shm', 'home.sqlite.lock', 'stock.sqlite-wal', 'queue.sqlite-wal'].map(
+            (name) => `var/data/${name}`,
+          ),
+          ...['backups/monday/SHA256SUMS', 'backups/killed.unfinished-*/home.sqlite', 'restored/stock.sqlite'],
+          ...['killed/stock.sqlite.restored', 'killed/home.sqlite.restore.new'],
+          ...['part.sqlite-wal', 'sagas.sqlite-wal', 'inbox.sqlite-wal', 'locks.sqlite-wake/*.sock'].map((name) => `parts/${name}`),
+        ]),
+      )
+      expect(notPrivateIn(root)).toEqual([])
+      if (existsSync('/proc')) {
+        const folder = meetingFolder(node.child.pid)
+        expect([modeOf(folder), modesIn(folder)]).toEqual([
+          '700',
+          { owner: '600', reader: '600', batch: '600', check: '600', queries: '600' },
+        ])
+      }
+      // jiti sets its own file modes on the compiled code, so only the mode of the folder keeps that code private.
+      const cache = `headrace-compiled-${process.geteuid?.()}`
+      expect([readdirSync(temporary), modeOf(join(temporary, cache))]).toEqual([[cache], '700'])
+      expect(readdirSync(join(temporary, cache))).toHaveLength(1)
+      expect((await node.stop()).stderr).not.toContain('chmod')
+    },
+  )
 
   for (const program of ['haproxy', 'nginx'] as const) {
     const missing = serverMissing(program)
     it.skipIf(missing !== null)(
-      `is private for ${program}, whose workers still take a large body${missing === null ? '' : ` ${missing}`}`,
+      `is private for ${program}, whose workers can still accept a large request body${missing === null ? '' : ` ${missing}`}`,
       async () => {
         const temporary = temporaryFolder()
         chmodSync(temporary, 0o711)
@@ -142,7 +145,7 @@ describe('the operator', () => {
     expect(runProgram()).toBe(`data-unreadable This user may not read ${join(data, 'shop.sqlite')}.\n`)
   })
 
-  it('hears once of each open file from headrace start, whichever processes open it, and from headrace doctor', async () => {
+  it('is warned once per non-private file by headrace start, across its processes, and also by headrace doctor', async () => {
     const [data, queue] = [join(temporaryFolder(), 'data'), join(temporaryFolder(), 'queue.sqlite')]
     useUmask(0o022)
     mkdirSync(data)

@@ -72,8 +72,8 @@ async function waiting(file: string): Promise<void> {
   await locks.acquire(randomUUID(), { waitMs: 30_000 })
 }
 
-describe('a start on what an earlier version left open', () => {
-  it('closes the default data directory with its files, and says nothing', async () => {
+describe('a startup on files that an earlier version left readable to other users', () => {
+  it('makes the default data directory and its files private, without a warning', async () => {
     const folder = inNewFolder()
     await leftOpen(join(folder, 'data'))
     const warnings = captureWarnings(openFiles)
@@ -85,7 +85,7 @@ describe('a start on what an earlier version left open', () => {
   it.each([
     ['holds something else', (data: string) => writeFileSync(join(data, 'logo.png'), '')],
     ['holds a file that is shared', (data: string) => chmodSync(join(data, 'stock.sqlite'), 0o664)],
-  ])('leaves the mode of a default data directory that %s', async (_, change) => {
+  ])('does not change the mode of a default data directory that %s', async (_, change) => {
     const data = await leftOpen(join(inNewFolder(), 'data'))
     change(data)
     const warnings = captureWarnings(openFiles)
@@ -94,7 +94,7 @@ describe('a start on what an earlier version left open', () => {
     expect(warnings).toEqual([expect.stringContaining(`chmod go= ${data} `)])
   })
 
-  it('closes its own files, leaves what the user named, and warns once with a chmod that works', async () => {
+  it("makes only Headrace's own files private, and warns once about the user's paths with a working chmod command", async () => {
     const data = await leftOpen(join(temporaryFolder(), "the shop's data"))
     const warnings = captureWarnings(openFiles)
     await run(data)
@@ -110,7 +110,7 @@ describe('a start on what an earlier version left open', () => {
     expect(checkPrivacy(data, readContents(data)).level).toBe('ok')
   })
 
-  it('leaves a folder that is named like the default', async () => {
+  it('does not change an explicitly configured data directory, even if it has the default name', async () => {
     const data = await leftOpen(join(inNewFolder(), 'data'))
     const warnings = captureWarnings(openFiles)
     await run('data')
@@ -121,7 +121,7 @@ describe('a start on what an earlier version left open', () => {
     expect(warnings).toEqual([expect.stringContaining(`chmod go= ${data} `)])
   })
 
-  it('keeps the rights of the group on a volume of that group', async () => {
+  it("preserves the group's permissions on a volume that belongs to that group", async () => {
     const data = await leftOpen()
     chmodSync(data, 0o2770)
     for (const name of readdirSync(data)) chmodSync(join(data, name), name.startsWith('home') ? 0o664 : 0o660)
@@ -131,7 +131,7 @@ describe('a start on what an earlier version left open', () => {
     expect(warnings).toEqual([])
   })
 
-  it('changes nothing behind a symbolic link', async () => {
+  it("does not change the mode of a symbolic link's target", async () => {
     const [data, folder] = [await leftOpen(), inNewFolder()]
     const other = join(folder, 'other')
     writeFileSync(other, '')
@@ -156,8 +156,8 @@ describe('a start on what an earlier version left open', () => {
   })
 })
 
-describe('a file that a part is given', () => {
-  it('is private when it is new, also behind a symbolic link and as a URI', async () => {
+describe('a SQLite file that is passed to a queue or a lock', () => {
+  it('is created as private, also through a symbolic link or a URI', async () => {
     useUmask(0)
     const [folder, links] = [temporaryFolder(), temporaryFolder()]
     symlinkSync(join(folder, 'linked'), join(links, 'queue'))
@@ -166,7 +166,7 @@ describe('a file that a part is given', () => {
     expect(notPrivateIn(folder)).toEqual([])
   })
 
-  it('keeps its mode with one warning, and its logs follow when it is closed', async () => {
+  it('keeps its mode with one warning, and its -wal and -shm files become private once the file is private', async () => {
     const folder = temporaryFolder()
     const file = join(folder, 'queue')
     writeFileSync(file, '')
@@ -188,7 +188,7 @@ describe('a file that a part is given', () => {
   it.each([
     ['660', '770', '660'],
     ['644', '700', '600'],
-  ])('of mode %s has a folder of mode %s for sockets of mode %s', async (mode, folderMode, socketMode) => {
+  ])('with mode %s gets a socket folder with mode %s and sockets with mode %s', async (mode, folderMode, socketMode) => {
     useUmask(0o022)
     const file = join(temporaryFolder(), 'locks')
     writeFileSync(file, '')
@@ -200,7 +200,7 @@ describe('a file that a part is given', () => {
     expect([modeOf(`${file}-wake`), ...Object.values(modesIn(`${file}-wake`))]).toEqual([folderMode, socketMode])
   })
 
-  it('stays locked for other processes when this one opens it again and changes its mode', () => {
+  it('stays locked against other processes when this process reopens it and changes its mode', () => {
     const path = join(temporaryFolder(), 'held.lock')
     afterTest(lockFile(path))
     chmodSync(path, 0o644)
@@ -214,7 +214,7 @@ describe('a file that a part is given', () => {
 describe.runIf(isRoot)(asRoot('beside other users'), () => {
   const ownersIn = (folder: string): number[] => [...new Set(Object.keys(modesIn(folder)).map((name) => statSync(join(folder, name)).uid))]
 
-  it('root backs up and restores the data of a user, who starts on it', async () => {
+  it("root can back up and restore a user's data, and that user can start the app on the restored data", async () => {
     const [data, empty, backup] = [folderOf(nobody), folderOf(nobody), join(temporaryFolder(), 'backup')]
     await asUser(nobody, nobody, () => run(data))
     rmSync(join(data, 'home.sqlite.lock'))
@@ -227,7 +227,7 @@ describe.runIf(isRoot)(asRoot('beside other users'), () => {
     }
   })
 
-  it('a restore leaves a file to the group that shares it, and to no other', async () => {
+  it('a restore preserves the group access of a shared file, and makes other files private', async () => {
     const [data, backup] = [temporaryFolder(), join(temporaryFolder(), 'backup')]
     await run(data)
     await copyApp(join(data, 'home.sqlite'), backup)
@@ -239,21 +239,21 @@ describe.runIf(isRoot)(asRoot('beside other users'), () => {
     expect([modeOf(shared), statSync(shared).gid, modeOf(open)]).toEqual(['660', nobody, '600'])
   })
 
-  it('a user is told of a folder for locks that its first user has left closed', async () => {
+  it('a user gets data-unreadable if the socket folder of a lock file is private to the user who created it', async () => {
     const file = join(folderOf(nobody), 'locks')
     await asUser(nobody, nobody, () => sqliteLocks({ file }).close())
     mkdirSync(`${file}-wake`, { mode: 0o700 })
     await expect(asUser(nobody, nobody, () => waiting(file))).rejects.toMatchObject({ code: 'data-unreadable' })
   })
 
-  it('root waits for a lock in the file of a user, who can wake it', async () => {
+  it("root can wait for a lock in a user's file, and its wake-up socket belongs to that user", async () => {
     const folder = folderOf(nobody)
     await asUser(nobody, nobody, () => sqliteLocks({ file: join(folder, 'locks') }).close())
     await waiting(join(folder, 'locks'))
     expect([ownersIn(folder), notPrivateIn(folder)]).toEqual([[nobody], []])
   })
 
-  it('nothing is put into a folder whose name a stranger has taken', async () => {
+  it('a socket folder that an unrelated user has already created is refused', async () => {
     const file = join(temporaryFolder(), 'locks')
     mkdirSync(`${file}-wake`, { mode: 0o700 })
     chownSync(`${file}-wake`, nobody, nobody)
@@ -261,7 +261,7 @@ describe.runIf(isRoot)(asRoot('beside other users'), () => {
     expect([claimFolder(`${file}-wake`), claimFolder(`${file}-new`)]).toEqual([false, true])
   })
 
-  it('a file for another program stays readable to it', async () => {
+  it('a file that is published for another program stays readable to that program', async () => {
     useUmask(0o077)
     const file = join(folderOf(nobody), 'nodes.conf')
     publishFile(file, 'first')

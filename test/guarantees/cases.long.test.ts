@@ -53,13 +53,13 @@ const runnable = Object.values(fixedCases)
   .filter(({ needs = [] }) => needs.every((need) => isMet[need]))
 const onKafka = runnable.filter(({ needs }) => needs?.includes('kafka'))
 
-test('the fixed case of each promise runs on every commit, where its servers are installed', async () => {
+test('the test for each guarantee runs on every commit, if its servers are installed', async () => {
   const others = runnable.filter((each) => !onKafka.includes(each))
   expect(await notCollected(process.execPath, others)).toEqual([])
 })
 
 const noKafka = kafkaNode === null ? kafkaSkipped || ' (skipped: the Kafka client needs Node.js 22)' : ''
 
-test.skipIf(kafkaNode === null)(`the fixed case on Kafka runs on every commit${noKafka}`, async () => {
+test.skipIf(kafkaNode === null)(`the test for the Kafka guarantee runs on every commit${noKafka}`, async () => {
   expect(await notCollected(kafkaNode as string, onKafka)).toEqual([])
 })

@@ -19,13 +19,13 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   'The node is killed at any moment.': [
     {
       file: 'test/crash/points.long.test.ts',
-      name: "a process killed at a crash point loses, doubles and halves nothing > 'commit.between-files', visit 2, 'direct'",
+      name: "no command is lost, duplicated or partially applied when the process is killed at a crash point > 'commit.between-files', visit 2, 'direct'",
     },
   ],
   'The power fails.': [
     {
       file: 'test/home/crash.long.test.ts',
-      name: "a power cut > takes nothing that home has said is safe: [ 'left', 'middle', 'right' ]",
+      name: "a power cut > loses no write that home has acknowledged: [ 'left', 'middle', 'right' ]",
       needs: ['power cut'],
     },
   ],
@@ -36,67 +36,67 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   'A client reuses an id with a different input.': [
     {
       file: 'test/http/commands.test.ts',
-      name: 'a repeated Idempotency-Key > with another input is refused with 422, in flight and afterwards',
+      name: 'a repeated Idempotency-Key > with a different input is refused with 422, both while the first command is in flight and afterwards',
     },
   ],
   'A client claims to be someone else.': [
     {
       file: 'test/http/identify.test.ts',
-      name: 'an app in a process of its own > hears who is calling, the same for a command, a line and a query, whatever the client claims',
+      name: 'an app in a process of its own > receives the same identity for a command, a bulk line and a query, whatever the client claims',
     },
   ],
   'The authentication check hangs, or terminates its process.': [
     {
       file: 'test/process/identify.long.test.ts',
-      name: 'a check that loops for ever or ends its process is answered with 503, and commands go on meanwhile',
+      name: 'an identify check that loops forever or exits its process returns 503, and other commands continue',
     },
   ],
   'A command is rejected or throws.': [
     {
       file: 'src/owner/tables/tables.test.ts',
-      name: 'on SQLite > a handler (batch) > sees the writes of earlier commands, and none of a command that rejects or throws',
+      name: 'on SQLite > a handler (batch) > sees the writes of earlier commands, but not those of a command that rejects or throws',
     },
     {
       file: 'src/owner/command-forms.test.ts',
-      name: 'a run command > that writes and then throws is undone alone, without a second try of the batch',
+      name: 'a run command > that writes and then throws is rolled back, without a retry of its batch',
     },
   ],
   'A handler reads a row through `tables`, and an earlier command of the same batch changes that row.': [
     {
       file: 'test/tables/differential.test.ts',
-      name: 'on sqlite a batch gives the same results as single statements > with checks and ranges',
+      name: 'on sqlite a batch has the same results as single statements > with checks and ranges',
     },
   ],
   'A command can never succeed.': [
     {
       file: 'src/owner/failures/failures.test.ts',
-      name: "a command whose save 'throws' > is found by halving the batch, though nobody names it, and the others commit once",
+      name: "a command whose save 'throws' > is found by bisecting the batch, and the other commands commit once",
     },
   ],
   'A dead letter is redriven days later, and its client has resent the command in the meantime.': [
     {
       file: 'src/home/sqlite/home.test.ts',
-      name: 'dead letters of home (one SQLite file) > whose id was applied since are only dropped by a redrive, and one that failed again is tried',
+      name: 'dead letters in home (one SQLite file) > whose id was applied since are only dropped by a redrive, and one that failed again is tried',
     },
   ],
   'Another program keeps a row locked for a long time.': [
     {
       file: 'src/owner/failures/locked-rows.test.ts',
-      name: 'a row that another program holds > delays its key alone, for as long as it is held, and makes no dead letter (run, home is PostgreSQL)',
+      name: 'a row that another program has locked > delays only its own key until it is unlocked, and causes no dead letter (run, home is PostgreSQL)',
       needs: ['postgres'],
     },
   ],
   'Other programs constantly lock the same rows in a different order.': [
     {
       file: 'src/owner/failures/lock-contention.long.test.ts',
-      name: 'beside an old endpoint on postgres > commands get their turn, in order, and nobody is a victim (plain)',
+      name: 'concurrently with a legacy endpoint on postgres > commands acquire their rows and commit in order, and no transaction is a deadlock victim (plain)',
       needs: ['postgres'],
     },
   ],
   "A command terminates its session, makes its transaction read-only, or exhausts the server's locks or temporary files.": [
     {
       file: 'src/owner/failures/outage.long.test.ts',
-      name: 'with home in PostgreSQL > a command that its server fails for (session) is a dead letter, alone',
+      name: 'with home in PostgreSQL > only the command that causes a server error (session) becomes a dead letter',
       needs: ['postgres'],
     },
     {
@@ -118,52 +118,52 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   'A database other than home is unavailable.': [
     {
       file: 'src/owner/failures/outage.long.test.ts',
-      name: 'a database beside home that is away > holds up its own commands and their keys alone (cut)',
+      name: 'an unavailable database other than home > blocks only the commands that use it, and their keys (cut)',
       needs: ['postgres'],
     },
   ],
   'A command fails and is retried.': [
     {
       file: 'src/owner/failures/failures.test.ts',
-      name: 'a poisoned command in the run form > that fails for a while takes effect once, before the followers of its key, and holds up no other key',
+      name: 'a failing command in the run form > that recovers is applied once, before the later commands of its key, and delays no other key',
     },
   ],
   'A handler awaits a promise that never settles.': [
     {
       file: 'src/owner/batch/handlers.test.ts',
-      name: 'a handler that never settles > is tried as often as its command says; others pass between its tries, and its caller gets an outcome',
+      name: 'a handler that never settles > is retried as configured, lets other commands run between attempts, and ends with a failed outcome',
     },
   ],
   'A handler loops forever, terminates its process, or exhausts the memory.': [
     {
       file: 'test/process/faults.long.test.ts',
-      name: 'a command that ends the process of the owner > because it never gives the thread back becomes a dead letter, and everybody else is answered',
+      name: 'a command that crashes the owner process > because it never gives the thread back becomes a dead letter, and all other commands are committed',
     },
     {
       file: 'test/process/faults.long.test.ts',
-      name: 'a command that ends the process of the owner > because it exits becomes a dead letter, and everybody else is answered',
+      name: 'a command that crashes the owner process > because it exits becomes a dead letter, and all other commands are committed',
     },
     {
       file: 'test/process/faults.long.test.ts',
-      name: 'a command that ends the process of the owner > because it exhausts the memory becomes a dead letter, and everybody else is answered',
+      name: 'a command that crashes the owner process > because it exhausts the memory becomes a dead letter, and all other commands are committed',
     },
   ],
   'The process that applies commands is repeatedly killed from outside.': [
     {
       file: 'test/process/faults.long.test.ts',
-      name: 'an owner that is killed from outside, again and again, loses nobody, and makes no dead letters',
+      name: 'an owner that is repeatedly killed from outside loses no command and creates no dead letters',
     },
   ],
   'A schema or a `key` function loops forever.': [
     {
       file: 'test/process/faults.long.test.ts',
-      name: 'a command that ends the process of the owner > while its input is checked, which never ends, is refused by its name, and everybody else is answered',
+      name: 'a command that crashes the owner process > during its input validation, which never ends, is refused with handler-failed, and all other commands are committed',
     },
   ],
   'A query hangs.': [
     {
       file: 'test/process/faults.long.test.ts',
-      name: 'a query that holds the reader > for ever, is answered with an error, while commands go on, and queries after it',
+      name: 'a query that blocks the reader > for ever gets an error response, while commands continue and later queries succeed',
     },
     {
       file: 'test/process/identify.long.test.ts',
@@ -173,9 +173,9 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   'More commands arrive than can be written.': [
     {
       file: 'src/owner/admission/overload.test.ts',
-      name: 'while others are refused > what was acknowledged is written, and so is what an owner before may have taken',
+      name: 'while commands are being shed, > acknowledged commands are written, and so are commands that a previous owner may have accepted',
     },
-    { file: 'test/http/commands.test.ts', name: 'a node that cannot take more > answers 429 with Retry-After, before anything is written' },
+    { file: 'test/http/commands.test.ts', name: 'an overloaded node > responds with 429 and Retry-After before anything is written' },
   ],
   'One tenant sends as many commands as it can.': [
     {
@@ -187,31 +187,37 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   'The disk is full.': [
     {
       file: 'test/process/disk.long.test.ts',
-      name: 'a small disk > that is full refuses at once, /readyz says so, and both end with it',
+      name: 'a small disk > that is full makes the node refuse commands immediately and fail /readyz, until space is freed',
       needs: ['small disk'],
     },
   ],
   'The disk fails during a sync.': [
     {
       file: 'test/crash/fsync.long.test.ts',
-      name: 'an fsync that fails > at work, the 3-th, stops the node at once; what was acknowledged is there afterwards, once',
+      name: 'an fsync that fails > under load (call 3) stops the node immediately, and each acknowledged command is applied exactly once',
       needs: ['strace'],
     },
   ],
   'A file is damaged, or is replaced with a copy from another day.': [
     {
       file: 'src/home/sqlite/start.test.ts',
-      name: 'a start is refused, and changes nothing, > when the log of home is damaged in its middle, and not when its end is torn',
+      name: 'a start fails, and changes nothing, > when the WAL of home is damaged in the middle, but not when only its end is torn',
     },
-    { file: 'src/home/sqlite/start.test.ts', name: 'a start is refused, and changes nothing, > when files do not belong together' },
+    { file: 'src/home/sqlite/start.test.ts', name: 'a start fails, and changes nothing, > when files do not belong together' },
   ],
   'A running app is backed up, or a backup or restore is killed.': [
     {
       file: 'src/home/sqlite/backup/backup.test.ts',
       name: 'a backup > of a home under load has the same commands in every file, and their outcomes',
     },
-    { file: 'test/home/copy.test.ts', name: 'a backup that is killed at backup.between-files has made none' },
-    { file: 'test/home/copy.test.ts', name: 'a restore that is killed at restore.between-files:2 is whole after the next start' },
+    {
+      file: 'test/home/copy.test.ts',
+      name: 'a backup that is killed at backup.between-files leaves only a folder that is marked as unfinished',
+    },
+    {
+      file: 'test/home/copy.test.ts',
+      name: 'a restore that is killed at restore.between-files:2 is fully applied or not applied after the next start',
+    },
   ],
   'A new version of the app is killed while it migrates its tables.': [
     {
@@ -222,103 +228,103 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   "A running node's files are deleted.": [
     {
       file: 'src/home/sqlite/running.test.ts',
-      name: 'files that are deleted under a running home > end its writing within a moment: left.sqlite',
+      name: 'deleting a file while home is open > stops all writes within a second: left.sqlite',
     },
   ],
   "The machine's clock jumps.": [
     {
       file: 'src/home/sqlite/running.test.ts',
-      name: 'outcomes expire > by the time that home was open, over restarts and kills, whatever the clock on the wall says',
+      name: 'outcomes expire > by the time for which home was open, across restarts and kills, regardless of the wall clock',
     },
   ],
   'The node dies during a batch that involves databases on servers.': [
     {
       file: 'test/crash/servers.long.test.ts',
-      name: 'databases on servers > a process killed at a crash point loses, doubles and halves nothing, and leaves nothing in doubt > one in PostgreSQL, one a file, one in MariaDB: transaction.between-commits:1, transaction.between-commits:3 (poisoned)',
+      name: 'databases on servers > a process killed at a crash point leaves no command lost, duplicated, partially applied or in doubt > one in PostgreSQL, one a file, one in MariaDB: transaction.between-commits:1, transaction.between-commits:3 (poisoned)',
       needs: ['postgres', 'mariadb'],
     },
   ],
   'A database server is killed, frozen or unreachable.': [
     {
       file: 'test/crash/outages.long.test.ts',
-      name: 'a database on a server > that is away for long: callers are refused, with nothing kept, and served again when it is back',
+      name: 'a database on a server > that has a long outage: commands are refused without being stored, and are accepted again afterwards',
       needs: ['postgres', 'mariadb'],
     },
     {
       file: 'test/crash/outages.long.test.ts',
-      name: 'a database on a server > stopped in its tracks for a while: nothing is lost, doubled or half written, and nothing stays in doubt',
+      name: 'a database on a server > stopped in its tracks for a while: no command is lost, duplicated or partially applied, and nothing stays in doubt',
       needs: ['postgres', 'mariadb'],
     },
     {
       file: 'src/home/servers/two-phase-batch.test.ts',
-      name: 'while a database does not show what is decided > nobody is told while a server lacks it',
+      name: 'while a committed batch is not yet visible in one database > the promise stays pending while a server lacks the batch',
     },
   ],
   'The node or the broker dies while commands are in a queue on a server.': [
     {
       file: 'test/crash/queue.long.test.ts',
-      name: 'a process killed at a crash point loses, doubles and halves nothing of what came through a queue > in rabbitmq > queue.before-acknowledge',
+      name: 'no command from a queue is lost, duplicated or partially applied when the process is killed at a crash point > in rabbitmq > queue.before-acknowledge',
       needs: ['rabbitmq'],
     },
     {
       file: 'test/demo/setups.long.test.ts',
-      name: 'the flash sale adds up > through a queue in PostgreSQL, while the node and PostgreSQL are killed',
+      name: 'the flash sale passes its consistency checks > through a queue in PostgreSQL, while the node and PostgreSQL are killed',
       needs: ['postgres'],
     },
   ],
   'The node or a broker dies while commands are consumed from [Kafka or RocketMQ](../integrate/command-log.md).': [
     {
       file: 'test/kafka/kills.long.test.ts',
-      name: 'a node beside Kafka > applies and publishes each of very many commands once, while broker and node are killed',
+      name: 'a node that uses Kafka > applies and publishes each command of a large backlog exactly once, while the broker and the node are killed',
       needs: ['kafka'],
     },
     {
       file: 'src/command-log/rocketmq/faults.long.test.ts',
-      name: 'an app on RocketMQ > applies thousands of commands once and in order, on two nodes, through faults of owner and broker',
+      name: 'an app on RocketMQ > applies thousands of commands once and in order on two nodes, despite owner and broker faults',
       needs: ['rocketmq', 'postgres'],
     },
   ],
   'One of several nodes dies, resumes after a long freeze, or is cut off from the database.': [
     {
       file: 'test/cluster/faults.long.test.ts',
-      name: 'three nodes lose and double nothing, and show nothing old, when > one owner is killed, the next is frozen, and the next is cut off from home',
+      name: 'three nodes apply every command exactly once, and return no stale result, when > one owner is killed, the next is frozen, and the next is cut off from home',
       needs: ['postgres'],
     },
   ],
   "The app's only database is PostgreSQL, and it fails over to a replica that was lagging.": [
     {
       file: 'src/cluster/lost-batches.long.test.ts',
-      name: 'a standby that takes over names the lost batches, and so does the owner that comes when their numbers were given again',
+      name: 'the node that takes over reports the lost batches, and so does the old owner after their numbers are reused',
       needs: ['postgres'],
     },
     {
       file: 'src/cluster/nodes.long.test.ts',
-      name: 'nodes on one home > answer nothing of what a failover has undone, though nobody writes after it',
+      name: 'nodes that share a home > return no result that a database failover has undone, even if no write follows the failover',
       needs: ['postgres'],
     },
   ],
   'A client writes through one node and reads through another node.': [
     {
       file: 'src/cluster/nodes.long.test.ts',
-      name: 'nodes on one home > never answer a query with what a write made old, wherever both were sent',
+      name: 'nodes that share a home > never return a query result that a write has invalidated, whichever nodes received the two requests',
       needs: ['postgres'],
     },
   ],
   'A new version of the app is deployed one node at a time.': [
     {
       file: 'src/cluster/nodes.long.test.ts',
-      name: 'nodes on one home > keep a command that only a newer one knows until there is one again',
+      name: 'nodes that share a home > keep a stored command that only a newer app knows until a node with that app runs again',
       needs: ['postgres'],
     },
   ],
   'A second node starts on the same files.': [
     {
       file: 'test/crash/takeover.long.test.ts',
-      name: 'a data directory in use > is refused to a second process, by name, while the first goes on',
+      name: 'a data directory in use > is refused to a second process with an error that names the owner, and the owner keeps working',
     },
     {
       file: 'test/crash/takeover.long.test.ts',
-      name: 'a data directory in use > is taken over at once when its owner was killed, under a higher epoch each time',
+      name: 'a data directory in use > is taken over immediately after its owner is killed, with a higher epoch each time',
     },
   ],
 }

@@ -14,12 +14,12 @@ const rows = readFileSync(path.join(root, 'docs/concepts/guarantees.md'), 'utf8'
   })
 
 describe('each row of docs/concepts/guarantees.md', () => {
-  test('has a fixed case', () => {
+  test('has a test case that runs on every commit', () => {
     const covered = Object.entries(fixedCases).flatMap(([failure, cases]) => (cases.length > 0 ? [failure] : []))
     expect(covered).toEqual(rows.map(({ failure }) => failure))
   })
 
-  test('names the files of its fixed cases', () => {
+  test('names the files of the test cases that run on every commit', () => {
     const unnamed = rows.flatMap(({ failure, tests }) => (fixedCases[failure] ?? []).filter(({ file }) => !tests.includes(file)))
     expect(unnamed).toEqual([])
   })

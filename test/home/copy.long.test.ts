@@ -15,7 +15,7 @@ const names = ['left', 'right'] as const
 const why = whyNoPowerCut()
 
 describe.skipIf(why !== null)(`a power cut${skipSuffix(why)}`, () => {
-  test('takes neither a backup nor a restore', async ({ onTestFinished }) => {
+  test('loses neither a completed backup nor a completed restore', async ({ onTestFinished }) => {
     const disk = new Disk(onTestFinished)
     const [copy, restored] = [join(disk.folder, 'backup'), join(disk.folder, 'data')]
     /** Runs the CLI command in a separate process, so that no file on the disk stays open. Cuts the power when the command has finished. */
@@ -44,7 +44,7 @@ describe.skipIf(why !== null)(`a power cut${skipSuffix(why)}`, () => {
 
 const whyNoTrace = whyNoStrace()
 
-describe.skipIf(whyNoTrace !== null)(`a backup beside an app${skipSuffix(whyNoTrace)}`, () => {
+describe.skipIf(whyNoTrace !== null)(`a backup of a running app${skipSuffix(whyNoTrace)}`, () => {
   // Two passes always bypass the page cache: reading the file and writing its copy. Computing the checksum of the copy is a third
   // such pass, unless the copy fits in the cache, where the integrity check can reuse it.
   test.for([
@@ -52,7 +52,7 @@ describe.skipIf(whyNoTrace !== null)(`a backup beside an app${skipSuffix(whyNoTr
     { freeBytes: 1e7, inContainer: 1e9, passes: 3 },
     { freeBytes: 1e9, inContainer: 1e7, passes: 3 },
   ])(
-    'gives way to it, passes the cache, leaves a megabyte unsynced at most, and sums as sha256sum does: %o',
+    'lowers its priority, bypasses the page cache, syncs every megabyte, and writes sha256sum checksums: %o',
     async ({ freeBytes, inContainer, passes }) => {
       const run = promisify(execFile)
       const [dataDir, copy, record] = [newFolder(), join(newFolder(), 'backup'), join(newFolder(), 'calls')]

@@ -32,19 +32,22 @@ test.for([
   ['restore.between-files', old],
   ['restore.between-files:2', old],
   ['restore.before-end', old],
-] as const)('a restore that is killed at %s is whole after the next start', async ([point, expected]) => {
+] as const)('a restore that is killed at %s is fully applied or not applied after the next start', async ([point, expected]) => {
   const { dataDir, copy } = await backedUp()
   await killedAt(point, 'restore', copy, '--data', dataDir, '--replace')
   await put(await openOn(dataDir, names), names, 3)
   for (const name of names) expect(rowsIn(dataDir, name)).toEqual([...expected, 'id-3'])
 })
 
-test.for(['backup.between-files', 'backup.before-end'] as const)('a backup that is killed at %s has made none', async (point) => {
-  const { dataDir } = await backedUp()
-  const folder = newFolder()
-  await killedAt(point, 'backup', join(folder, 'killed'), '--data', dataDir)
-  expect(existsSync(join(folder, 'killed'))).toBe(false)
-  expect(readdirSync(folder)).toEqual([expect.stringMatching(/^killed\.unfinished-/)])
-  await openOn(dataDir, names)
-  for (const name of names) expect(rowsIn(dataDir, name)).toEqual(all)
-})
+test.for(['backup.between-files', 'backup.before-end'] as const)(
+  'a backup that is killed at %s leaves only a folder that is marked as unfinished',
+  async (point) => {
+    const { dataDir } = await backedUp()
+    const folder = newFolder()
+    await killedAt(point, 'backup', join(folder, 'killed'), '--data', dataDir)
+    expect(existsSync(join(folder, 'killed'))).toBe(false)
+    expect(readdirSync(folder)).toEqual([expect.stringMatching(/^killed\.unfinished-/)])
+    await openOn(dataDir, names)
+    for (const name of names) expect(rowsIn(dataDir, name)).toEqual(all)
+  },
+)

@@ -141,7 +141,7 @@ const cuts = repeatCount({ some: 3, all: 6 })
 describe.skipIf(missing !== null)(`home in PostgreSQL${skipSuffix(missing)}`, () => {
   const names = ['left']
   test.for(sampled(['append.before-commit', 'append.after-commit', 'commit.before-decision', 'commit.after-decision'] as const, 2))(
-    'keeps its word when its process is killed at %s',
+    'keeps every acknowledged write when its process is killed at %s',
     async (place) => {
       const url = await newPostgres()
       const acknowledged = noneAcknowledged()
@@ -154,7 +154,7 @@ describe.skipIf(missing !== null)(`home in PostgreSQL${skipSuffix(missing)}`, ()
     },
   )
 
-  test('keeps its word through kills at any time', async () => {
+  test('keeps every acknowledged write when its process is killed at random times', async () => {
     const url = await newPostgres()
     const random = createRandom(seed)
     const acknowledged = noneAcknowledged()
@@ -174,7 +174,7 @@ describe.each(sets.map((names) => ({ names })))('home in $names', ({ names }) =>
     'commit.after-files',
   ]
   // `test/crash/points.long.test.ts` kills a whole app at each of these points on every commit.
-  test.for(sampled(ofWork, 2))('keeps its word when its process is killed at %s', async (place, { onTestFinished }) => {
+  test.for(sampled(ofWork, 2))('keeps every acknowledged write when its process is killed at %s', async (place, { onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
     const acknowledged = noneAcknowledged()
     // The database files are synced only once, at the close, unless the redo log grows large. So the process reaches
@@ -187,7 +187,7 @@ describe.each(sets.map((names) => ({ names })))('home in $names', ({ names }) =>
     expect(acknowledged.decided.size).toBeGreaterThan(0)
   })
 
-  test('keeps its word through kills at any time', async ({ onTestFinished }) => {
+  test('keeps every acknowledged write when its process is killed at random times', async ({ onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
     const random = createRandom(seed)
     const acknowledged = noneAcknowledged()
@@ -197,7 +197,7 @@ describe.each(sets.map((names) => ({ names })))('home in $names', ({ names }) =>
 })
 
 test.for(sampled(['redo.before-apply', 'redo.between-files', 'redo.after-apply'] as const, 1))(
-  'a start that is killed at %s is begun again',
+  'a recovery that is killed at %s is repeated at the next start',
   async (place, { onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
     const [, names] = sets
@@ -211,7 +211,7 @@ test.for(sampled(['redo.before-apply', 'redo.between-files', 'redo.after-apply']
 const why = whyNoPowerCut()
 
 describe.skipIf(why !== null)(`a power cut${skipSuffix(why)}`, () => {
-  test.for(sets.map((names) => ({ names })))('takes nothing that home has said is safe: $names', async ({ names }, { onTestFinished }) => {
+  test.for(sets.map((names) => ({ names })))('loses no write that home has acknowledged: $names', async ({ names }, { onTestFinished }) => {
     const disk = new Disk(onTestFinished)
     const random = createRandom(seed)
     const acknowledged = noneAcknowledged()

@@ -14,7 +14,7 @@ const diskBytes = 400 * 1024 ** 2
 const why = whyNoSmallDisk() ?? serverMissing('postgres')
 
 describe.skipIf(why !== null)(`a server with a small disk${skipSuffix(why)}`, () => {
-  test('that is full loses and halves nothing', async ({ onTestFinished }) => {
+  test('loses no commit and applies no batch partially when the disk is full', async ({ onTestFinished }) => {
     vi.stubEnv('TMPDIR', smallDisk(diskBytes, onTestFinished))
     expect(tmpdir()).toBe(process.env['TMPDIR'])
     const server = await startPostgres({ args: ['-c', 'max_wal_size=64MB', '-c', 'min_wal_size=32MB'] })

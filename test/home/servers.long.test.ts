@@ -24,7 +24,7 @@ const schema = `
 
 const missing = serverMissing('postgres') ?? serverMissing('mariadb')
 
-describe.skipIf(missing !== null)(`over servers${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`with databases on servers${missing === null ? '' : ` (${missing})`}`, () => {
   /** Creates new databases that contain Headrace's tables and the tables of the test suite. */
   async function newDatabases(): Promise<ParticipantHandle[]> {
     const databases = [

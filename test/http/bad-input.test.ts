@@ -43,18 +43,18 @@ describe('a body', () => {
     expect((await app.link.outcome({ command: 'stock.buy', tenant: 'default', id: 'k1' })).state).toBe('unknown')
   })
 
-  test('of the wrong shape is told which field is wrong', async () => {
+  test('of the wrong shape is refused with the path of the invalid field', async () => {
     const { url } = await startShop()
     const { json } = await post(`${url}/commands/stock.buy`, { sku: 'a', quantity: 9 }, key)
     expect(json['issues']).toMatchObject([{ path: 'quantity' }])
   })
 
-  test('that is missing is told so', async () => {
+  test('that is missing is refused with body-missing', async () => {
     const { url } = await startShop()
     expectProblem(await call(`${url}/commands/stock.buy`, { method: 'POST', headers: key }), 400, 'body-missing')
   })
 
-  test('that is not UTF-8 is refused, not mended', async () => {
+  test('that is not valid UTF-8 is refused, not repaired', async () => {
     const { url } = await startShop()
     const body = Buffer.concat([Buffer.from('{"sku":"'), Buffer.from([0xff]), Buffer.from('"}')])
     expectProblem(
@@ -72,7 +72,7 @@ describe('a body', () => {
     },
   )
 
-  test('that is compressed is refused by its name', async () => {
+  test('that is compressed is refused because of its Content-Encoding', async () => {
     const { url } = await startShop()
     // A compressed body is refused both for a single command and for a bulk request.
     for (const type of ['application/json', 'application/x-ndjson']) {
@@ -82,7 +82,7 @@ describe('a body', () => {
     }
   })
 
-  test('that is larger than it said it would be, or grows past the limit unannounced, is refused', async () => {
+  test('that has no Content-Length and grows past the size limit is refused', async () => {
     const { url } = await startShop({ server: { bodyBytesMax: 1_000 } })
     const client = await rawClient(url)
     client.send(
@@ -105,7 +105,7 @@ describe('an Idempotency-Key', () => {
     expectProblem(await post(`${url}/commands/stock.buy`, { sku: 'a' }, headers as Record<string, string>), 400, code)
   })
 
-  test('of 128 characters, any of them visible ASCII, works and is found again', async () => {
+  test('of up to 128 visible ASCII characters is accepted, and its outcome is found at the Location URL', async () => {
     const { url } = await startShop()
     const alphabet = Array.from({ length: 94 }, (_, index) => String.fromCharCode(0x21 + index)).join('')
     for (const id of ['x'.repeat(128), `k${alphabet}`, '%2F..%2F', '...', 'a//b', '/', '?', '%']) {
@@ -119,7 +119,7 @@ describe('an Idempotency-Key', () => {
 })
 
 describe('a path', () => {
-  test('of an unknown command or query is refused with the nearest name', async () => {
+  test('of an unknown command or query is refused, and the error suggests the most similar name', async () => {
     const { url } = await startShop()
     const command = await post(`${url}/commands/stock.bye`, { sku: 'a' }, key)
     expectProblem(command, 404, 'command-unknown')
@@ -130,13 +130,13 @@ describe('a path', () => {
     expectProblem(await post(`${url}/commands/__proto__`, { sku: 'a' }, key), 404, 'command-unknown')
   })
 
-  test('that nobody knows is refused', async () => {
+  test('that matches no route is refused', async () => {
     const { url } = await startShop()
     expectProblem(await call(`${url}/nowhere?x=1`), 404, 'route-unknown')
     expectProblem(await post(`${url}/commands`, {}, key), 404, 'route-unknown')
   })
 
-  test('that is no valid URL is refused', async () => {
+  test('that is not a valid URL is refused', async () => {
     const { url } = await startShop()
     const client = await rawClient(url)
     client.send('GET /outcomes/stock.buy/%zz HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n')
@@ -150,7 +150,7 @@ describe('a path', () => {
     ['POST', '/queries/stock.left', 'GET, HEAD'],
     ['POST', '/readyz', 'GET, HEAD'],
     ['PATCH', '/metrics', 'GET, HEAD'],
-  ])('%s %s is refused with the methods that it has', async (method, path, allow) => {
+  ])('%s %s is refused with 405 and the list of allowed methods', async (method, path, allow) => {
     const { url } = await startShop()
     const response = await call(`${url}${path}`, {
       method,
@@ -160,14 +160,14 @@ describe('a path', () => {
     expect(response.headers.get('allow')).toBe(allow)
   })
 
-  test('tells its methods to who asks with OPTIONS', async () => {
+  test('lists its allowed methods in the response to OPTIONS', async () => {
     const { url } = await startShop()
     const response = await call(`${url}/commands/stock.buy`, { method: 'OPTIONS' })
     expect([response.status, response.headers.get('allow')]).toEqual([204, 'POST'])
   })
 })
 
-describe('what is not HTTP', () => {
+describe('malformed HTTP', () => {
   test.each([
     ['nonsense', 'hello\r\n\r\n', 400, 'request-malformed'],
     [
@@ -184,7 +184,7 @@ describe('what is not HTTP', () => {
     ],
     ['header fields past the limit', `GET / HTTP/1.1\r\nhost: a\r\nx: ${'y'.repeat(20_000)}\r\n\r\n`, 431, 'headers-too-large'],
     ['a request without a host', 'GET /livez HTTP/1.1\r\n\r\n', 400, 'request-malformed'],
-  ] as const)('%s is answered with a problem, and the connection ends', async (_what, text, status, code) => {
+  ] as const)('%s gets an error response, and the connection is closed', async (_what, text, status, code) => {
     const { url } = await startShop()
     const client = await rawClient(url)
     client.send(text)
@@ -195,7 +195,7 @@ describe('what is not HTTP', () => {
   })
 })
 
-test('garbage behind whole requests on one connection is refused after their answers', async () => {
+test('garbage that follows complete requests on a connection is refused after their responses are sent', async () => {
   const { url, gates } = await startShop()
   const client = await rawClient(url)
   const send = (command: string, id: string, input: unknown): void => {
@@ -229,7 +229,7 @@ test('garbage behind whole requests on one connection is refused after their ans
 describe('a slow client', () => {
   const timeouts = { headersTimeoutMs: 100, requestTimeoutMs: 200 }
 
-  test('that does not end its header fields is answered with 408', async () => {
+  test('that does not finish its headers gets 408', async () => {
     const { url } = await startShop({ server: timeouts })
     const client = await rawClient(url)
     client.send('GET /livez HTTP/1.1\r\nhost: a\r\nx-slow: ')
@@ -238,7 +238,7 @@ describe('a slow client', () => {
     await client.closed
   })
 
-  test('that does not end its body is answered with 408, and nothing is taken', async () => {
+  test('that does not finish its body gets 408, and its command is not accepted', async () => {
     const { url, app } = await startShop({ server: timeouts })
     const client = await rawClient(url)
     client.send(postHead('/commands/echo.any', { 'content-type': 'application/json', 'content-length': '100', 'idempotency-key': 'k1' }))
@@ -248,8 +248,8 @@ describe('a slow client', () => {
   })
 })
 
-describe('limits of connections', () => {
-  test('more than the allowed number are closed, and the others go on', async () => {
+describe('connection limits', () => {
+  test('connections above connectionsMax are closed, and the existing connections keep working', async () => {
     const { url } = await startShop({ server: { connectionsMax: 2 } })
     const openClients = [await rawClient(url), await rawClient(url)]
     for (const client of openClients) client.send('GET /livez HTTP/1.1\r\nhost: a\r\n\r\n')
@@ -266,7 +266,7 @@ describe('limits of connections', () => {
     }
   })
 
-  test('kept-alive connections rest for 75 seconds, longer than balancers do', async () => {
+  test('keep-alive connections may stay idle for 75 seconds, longer than load balancers keep them', async () => {
     const { url } = await startShop()
     const headers = await new Promise<Record<string, unknown>>((resolve, reject) => {
       request(`${url}/livez`, { headers: { connection: 'keep-alive' } }, (response) => {
@@ -280,15 +280,15 @@ describe('limits of connections', () => {
   })
 })
 
-describe('what went wrong inside', () => {
-  test('is not told: a query that throws', async () => {
+describe('the details of an internal error', () => {
+  test('are hidden from the client when a query throws', async () => {
     const { url } = await startShop()
     const response = await call(`${url}/queries/query.broken`)
     expectProblem(response, 500, 'query-failed')
     expect(response.text).not.toContain('hunter2')
   })
 
-  test('is not told: a command that becomes a dead letter; its position finds the reason', async () => {
+  test('are hidden from the client when a command becomes a dead letter, but can be looked up by its position', async () => {
     const { url, app } = await startShop()
     const response = await post(`${url}/commands/boom.now`, { secret: 'hunter2' }, key)
     expect(response.json).toMatchObject({ status: 'failed', code: 'handler-failed' })
@@ -296,7 +296,7 @@ describe('what went wrong inside', () => {
     expect(await app.deadLetters.get(Number(response.json['position']))).toMatchObject({ message: 'the hunter2 is out' })
   })
 
-  test('is not told: why the node is not ready, but at /readyz', async () => {
+  test('are shown only at /readyz when the node is not ready', async () => {
     const app = shop({ dataDir: temporaryFolder() })
     const unavailable = new HeadraceError('not-ready', "PostgreSQL 'wallet' at db.internal is away.")
     const waiting = withLink(app, {
@@ -318,7 +318,7 @@ describe('what went wrong inside', () => {
     expect((await call(`${server.url}/readyz`)).json).toMatchObject({ status: 503, code: 'not-ready', detail: unavailable.message })
   })
 
-  test('is not told: a defect of our own, which goes to the log under the instance of the answer', async () => {
+  test('are hidden from the client for a bug in Headrace, and logged with the instance id of the response', async () => {
     const app = shop({ dataDir: temporaryFolder() })
     const broken = withLink(app, {
       take: (_message, caller) => {

@@ -11,7 +11,7 @@ import { memoryLog } from './memory-log.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
 
 describe('back-pressure', () => {
-  test('no more lines are taken than may be in flight, until earlier ones are answered', async () => {
+  test('at most bulkInFlightMax lines are submitted until earlier lines have their responses', async () => {
     const { url, gates, taken } = await countingShop({ server: { bulkInFlightMax: 8 } })
     const pendingResponse = bulk(
       url,
@@ -25,7 +25,7 @@ describe('back-pressure', () => {
     expect((await pendingResponse).lines.filter(({ status }) => status === 'committed')).toHaveLength(50)
   })
 
-  test('no more bytes are taken than may be in flight', async () => {
+  test('no more lines are submitted once bulkInFlightBytesMax is reached', async () => {
     const { url, gates, taken } = await countingShop({ server: { bulkInFlightBytesMax: 10_000, lineBytesMax: 4_000 } })
     const pendingResponse = bulk(
       url,
@@ -39,7 +39,7 @@ describe('back-pressure', () => {
     expect((await pendingResponse).lines.filter(({ status }) => status === 'committed')).toHaveLength(50)
   })
 
-  test('a client that does not read its answers is not read from, and then given up', async () => {
+  test('the server stops reading from a client that does not read its responses, and then disconnects it', async () => {
     const { url, taken } = await countingShop({ server: { bulkIdleMs: 300, bulkInFlightBytesMax: 1_048_576 } })
     const client = await rawClient(url)
     client.socket.pause()
@@ -52,7 +52,7 @@ describe('back-pressure', () => {
     expect(await gaugeOf(url, 'headrace_http_bulk_requests')).toBe(0)
   })
 
-  test('on an overloaded node, lines wait for room, and those of one key keep their order', async () => {
+  test('on an overloaded node, lines wait for capacity, and lines with the same key keep their order', async () => {
     const { url } = await startShop({ app: { inFlightMax: 3 } })
     await post(`${url}/commands/stock.fill`, { sku: 'a', left: 1_000 }, { 'idempotency-key': 'fill' })
     const send = (name: string) =>
@@ -70,7 +70,7 @@ describe('back-pressure', () => {
     expect((await call(`${url}/queries/stock.left?sku=a`)).text).toBe('820')
   })
 
-  test('a line that finds no room in time fails with the reason, and does not end the request', async () => {
+  test('a line that waits too long for capacity fails as overloaded, and the request continues', async () => {
     const { url, gates } = await startShop({ app: { inFlightMax: 1, expectedWaitMsMax: 50 } })
     const waiting = post(`${url}/commands/gate.pass`, { gate: 'g' }, { 'idempotency-key': 'k' })
     await gates.reached('g')
@@ -86,7 +86,7 @@ describe('back-pressure', () => {
     await waiting
   })
 
-  test('more bulk requests than allowed are refused with 429', async () => {
+  test('bulk requests above bulkRequestsMax are refused with 429', async () => {
     const { url } = await startShop({ server: { bulkRequestsMax: 1 } })
     const client = await rawClient(url)
     client.send(postHead('/commands/echo.any', { ...ndjson, 'transfer-encoding': 'chunked' }))
@@ -100,8 +100,8 @@ describe('back-pressure', () => {
   })
 })
 
-describe('limits of size and time', () => {
-  test('a request that says it is too large is refused as a whole', async () => {
+describe('size and time limits of a bulk request', () => {
+  test('a request whose Content-Length is too large is refused as a whole', async () => {
     const { url } = await startShop({ server: { bulkBytesMax: 2_000, lineBytesMax: 1_000 } })
     const response = await bulk(url, 'echo.any', [
       { id: 'a', input: 'x'.repeat(900) },
@@ -111,7 +111,7 @@ describe('limits of size and time', () => {
     expect([response.status, response.json['code']]).toEqual([413, 'body-too-large'])
   })
 
-  test('a request that grows too large ends after the lines that were taken, with the reason', async () => {
+  test('a request that grows too large ends with body-too-large after the responses to its accepted lines', async () => {
     const { url, taken } = await countingShop({ server: { bulkBytesMax: 2_000, lineBytesMax: 1_000 } })
     const client = await rawClient(url)
     client.send(postHead('/commands/echo.any', { ...ndjson, 'transfer-encoding': 'chunked' }))
@@ -126,7 +126,7 @@ describe('limits of size and time', () => {
     expect(taken.length).toBeLessThan(4)
   })
 
-  test('takes longer than an ordinary request may, as long as lines come', async () => {
+  test('a request may last longer than requestTimeoutMs as long as lines keep arriving', async () => {
     const { url } = await startShop({ server: { headersTimeoutMs: 2_000, requestTimeoutMs: 2_000 } })
     const slow = await rawClient(url)
     const client = await rawClient(url)
@@ -142,7 +142,7 @@ describe('limits of size and time', () => {
     await client.until(/\r\n0\r\n\r\n$/)
   })
 
-  test('in which nothing arrives ends with the reason', async () => {
+  test('a request that sends nothing for bulkIdleMs ends with request-timeout', async () => {
     useSteppedClock()
     const { url } = await startShop({ server: { bulkIdleMs: 100 } })
     const client = await rawClient(url)
@@ -153,7 +153,7 @@ describe('limits of size and time', () => {
     expect(client.received).toMatch(/"id":"a".*"status":"committed".*"code":"request-timeout".*"line":2/s)
   })
 
-  test('that came while the process stood still has arrived', async () => {
+  test('a line that arrived while the process was paused is read before the idle timeout applies', async () => {
     useSteppedClock()
     const { url } = await startShop({ server: { bulkIdleMs: 400 } })
     const client = await rawClient(url)
@@ -166,7 +166,7 @@ describe('limits of size and time', () => {
     expect(client.received).toMatch(/"id":"b".*"status":"committed".*"code":"request-timeout".*"line":3/s)
   })
 
-  test('goes on when its client stood still together with the server', async () => {
+  test('a request continues if its client was paused together with the server', async () => {
     useSteppedClock()
     const { url } = await startShop({ server: { bulkIdleMs: 400 } })
     const client = await rawClient(url)
@@ -179,7 +179,7 @@ describe('limits of size and time', () => {
     expect(client.received).toMatch(/"id":"b".*"status":"committed"/)
   })
 
-  test('goes on when the clock of the machine is set', async () => {
+  test('a request continues when the system clock jumps forward', async () => {
     vi.useFakeTimers({ toFake: ['Date', 'setInterval', 'clearInterval'] })
     afterTest(() => vi.useRealTimers())
     const { url } = await startShop()
@@ -195,7 +195,7 @@ describe('limits of size and time', () => {
     expect(client.received).toMatch(/"id":"b".*"status":"committed"/)
   })
 
-  test('a line has its whole keepMsMax after the process stood still', async () => {
+  test('a line gets the full keepMsMax to be persisted after the process was paused', async () => {
     const [taken, persistRequested] = [deferred<Caller>(), deferred<void>()]
     const take = (_message: unknown, caller: Caller) => {
       taken.resolve(caller)
@@ -214,13 +214,13 @@ describe('limits of size and time', () => {
     expect((await pendingResponse).lines).toMatchObject([{ id: 'a', status: 'pending' }])
   })
 
-  test('a line that is not kept within keepMsMax is answered with outcome-unknown', async () => {
+  test('a line that is not persisted within keepMsMax gets outcome-unknown', async () => {
     const { url } = await countingShop({ server: { keepMsMax: 50 }, change: () => ({ take: () => ({ keep: () => undefined }) }) })
     const { lines } = await bulk(url, 'echo.any', [{ id: 'a', input: 1 }], { prefer: 'respond-async' })
     expect(lines).toMatchObject([{ code: 'outcome-unknown', status: 503, id: 'a' }])
   })
 
-  test('is read no longer than bulkMsMax, even when bytes keep coming', async () => {
+  test('a request is read for at most bulkMsMax, even if bytes keep arriving', async () => {
     useSteppedClock()
     const { url } = await startShop({ server: { bulkMsMax: 200 } })
     const client = await rawClient(url)
@@ -233,8 +233,8 @@ describe('limits of size and time', () => {
   })
 })
 
-describe('a client that has gone', () => {
-  test('before its first answer is no failure in the log', async () => {
+describe('a client that disconnects', () => {
+  test('before its first response causes no error or warning in the log', async () => {
     const { log, lines } = memoryLog()
     const { url, gates } = await countingShop({ server: { logger: log, logLevel: undefined } })
     const client = await rawClient(url)
@@ -248,7 +248,7 @@ describe('a client that has gone', () => {
     expect(lines.filter(({ level }) => level === 'error' || level === 'warn')).toEqual([])
   })
 
-  test('is not read from any more; lines that were taken go on, and the half line is not taken', async () => {
+  test('still has its accepted lines applied, but its incomplete last line is discarded', async () => {
     const { url, gates, taken, app } = await countingShop()
     const client = await rawClient(url)
     client.send(postHead('/commands/gate.pass', { ...ndjson, 'transfer-encoding': 'chunked' }))
@@ -266,7 +266,7 @@ describe('a client that has gone', () => {
 })
 
 describe('a node that stops', () => {
-  test('answers the lines that were taken, then says where it stopped', async () => {
+  test('responds to the accepted lines, and then reports the line number at which it stopped', async () => {
     const { url, gates, server } = await countingShop()
     const client = await rawClient(url)
     client.send(postHead('/commands/gate.pass', { ...ndjson, 'transfer-encoding': 'chunked' }))

@@ -9,7 +9,7 @@ import { delayPersistNotice } from './wrapped-app.ts'
 import { serve } from './path-selection.ts'
 
 describe('a bulk request', () => {
-  test('is answered line by line, in the same order, with the outcomes that single requests would get', async () => {
+  test('gets one response line per command, in order, with the outcomes that single requests would get', async () => {
     const { url } = await startShop()
     await post(`${url}/commands/stock.fill`, { sku: 'a', left: 700 }, { 'idempotency-key': 'fill' })
     const response = await bulk(
@@ -28,7 +28,7 @@ describe('a bulk request', () => {
     expect((await call(`${url}/queries/stock.left?sku=a`)).text).toBe('0')
   })
 
-  test('sent again gets the same bytes, and changes nothing', async () => {
+  test('that is resent gets an identical response, and changes nothing', async () => {
     const { url } = await startShop()
     await post(`${url}/commands/stock.fill`, { sku: 'a', left: 100 }, { 'idempotency-key': 'fill' })
     const lines = Array.from({ length: 40 }, (_, n) => ({ id: `k${n % 30}`, input: { sku: 'a' } }))
@@ -38,7 +38,7 @@ describe('a bulk request', () => {
     expect((await call(`${url}/queries/stock.left?sku=a`)).text).toBe('70')
   })
 
-  test('takes lines that end with CRLF, blank lines, and a last line without an end', async () => {
+  test('may contain CRLF line endings, blank lines, and a last line without a line ending', async () => {
     const { url } = await startShop()
     const response = await bulk(url, 'echo.any', '{"id":"a","input":"ü€"}\r\n\n  \r\n {"id":"b","input":2}')
     expect(response.lines).toMatchObject([
@@ -47,12 +47,12 @@ describe('a bulk request', () => {
     ])
   })
 
-  test('without a line is answered without a line', async () => {
+  test('with an empty body gets an empty response', async () => {
     const { url } = await startShop()
     expect((await bulk(url, 'echo.any', '')).text).toBe('')
   })
 
-  test('is answered while it is still being sent', async () => {
+  test('receives responses while it is still being sent', async () => {
     const { url } = await startShop()
     const client = await rawClient(url)
     client.send(postHead('/commands/echo.any', { ...ndjson, 'transfer-encoding': 'chunked' }))
@@ -72,7 +72,7 @@ describe('a bulk request', () => {
   })
 })
 
-describe('one broken line', () => {
+describe('an invalid line', () => {
   test.each([
     ['that is not JSON', '{"id":"x","input":', 'body-not-json', undefined],
     ['with a number that would become null', '{"id":"x","input":1e400}', 'body-not-json', 'x'],
@@ -87,7 +87,7 @@ describe('one broken line', () => {
     ['that is too deep', `{"id":"x","input":${'['.repeat(40)}${']'.repeat(40)}}`, 'body-too-deep', undefined],
     ['that is too long', `{"id":"x","input":"${'x'.repeat(5_000)}"}`, 'line-too-long', undefined],
     ['with an id that another input had', '{"id":"before","input":{"sku":"b"}}', 'id-reused', 'before'],
-  ])('%s fails alone, with its number', async (_what, broken, code, id) => {
+  ])('%s fails with its line number, and the other lines are applied', async (_what, broken, code, id) => {
     const { url } = await startShop({ server: { lineBytesMax: 4_096 } })
     await post(`${url}/commands/stock.fill`, { sku: 'a', left: 9 }, { 'idempotency-key': 'fill' })
     const good = (name: string): unknown => ({ id: name, input: { sku: 'a' } })
@@ -100,7 +100,7 @@ describe('one broken line', () => {
 })
 
 describe('Prefer', () => {
-  test('respond-async: every line is answered as pending once it is durable, and decided later', async () => {
+  test('respond-async: every line is reported as pending once it is durable, and is applied later', async () => {
     const served = await startShop()
     const free = await blockEcho(served)
     const { lines, headers } = await bulk(served.url, 'echo.any', [{ id: 'a', input: 1 }, '{', { id: 'b', input: 2 }], {
@@ -117,7 +117,7 @@ describe('Prefer', () => {
     expect(text).toContain('"result":2')
   })
 
-  test('respond-async: no line is answered before it is durable', async () => {
+  test('respond-async: no line gets a response before it is durable', async () => {
     const app = shop({ dataDir: temporaryFolder() })
     const { wrapped, persistRequested, releaseNotice } = delayPersistNotice(app)
     const server = await serve(wrapped, { port: 0, logLevel: 'silent' })
@@ -132,7 +132,7 @@ describe('Prefer', () => {
     await client.until(/"status":"pending"/)
   })
 
-  test('wait: lines that have no outcome in time are answered as pending', async () => {
+  test('wait: lines that have no outcome in time are reported as pending', async () => {
     const served = await startShop()
     const free = await blockEcho(served)
     const { lines } = await bulk(
@@ -152,7 +152,7 @@ describe('Prefer', () => {
   })
 })
 
-test('ids of a bulk request are those of single requests', async () => {
+test('bulk requests and single requests share the same command ids', async () => {
   const { url } = await startShop()
   await post(`${url}/commands/stock.fill`, { sku: 'a', left: 5 }, { 'idempotency-key': 'fill' })
   const single = await post(`${url}/commands/stock.buy`, { sku: 'a' }, { 'idempotency-key': 'k' })
@@ -160,7 +160,7 @@ test('ids of a bulk request are those of single requests', async () => {
   expect(text).toBe(`${single.text}\n`)
 })
 
-test('a storage that fails fails the lines, not the process', async () => {
+test('a storage failure fails the affected lines, and does not crash the process', async () => {
   const { url } = await countingShop({
     change: () => ({
       take: (_message, caller) => ({

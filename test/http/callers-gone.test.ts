@@ -44,7 +44,7 @@ describe.each([
 test.each([
   ['number', { bulkInFlightMax: 2 }, '1'],
   ['size', { bulkInFlightBytesMax: 2_048, lineBytesMax: 2_048 }, JSON.stringify('x'.repeat(1_024))],
-])('abandoned lines that wait for capacity are bounded in %s', async (_, limits, input) => {
+])('lines of a disconnected client that wait for capacity are limited in %s', async (_, limits, input) => {
   const { app, url, gates, taken } = await countingShop({ app: { inFlightMax: 1 }, server: { bulkRequestsMax: 1, ...limits } })
   const held = post(`${url}/commands/gate.pass`, { gate: 'g' }, { 'idempotency-key': 'held' })
   await gates.reached('g')
@@ -61,7 +61,7 @@ test.each([
   expect((await send()).lines).toMatchObject([{ id: 'c', status: 'committed' }])
 })
 
-test('a client that stays connected waits for as long as it has asked', async () => {
+test('a client that stays connected waits for the full time that it requested', async () => {
   const shop = await startShop()
   await blockEcho(shop)
   const sentAt = performance.now()

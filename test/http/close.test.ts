@@ -15,7 +15,7 @@ import { serve } from './path-selection.ts'
 const key = { 'idempotency-key': 'k1' }
 
 describe('closing', () => {
-  test('finishes the requests in flight, stops the app, and is listening no more', async () => {
+  test('finishes the requests in flight, stops the app, and stops listening', async () => {
     const { url, server, app, gates } = await startShop()
     const waiting = post(`${url}/commands/gate.pass`, { gate: 'g' }, key)
     await gates.reached('g')
@@ -27,7 +27,7 @@ describe('closing', () => {
     await expect(fetch(`${url}/livez`)).rejects.toThrow()
   })
 
-  test('refuses at once what comes after it began, and says it on /readyz', async () => {
+  test('immediately refuses requests that arrive after the close has started, and reports stopping on /readyz', async () => {
     const { url, server, gates } = await startShop()
     // Both connections start a request, so that the server does not close them as idle.
     const command = await rawClient(url)
@@ -53,7 +53,7 @@ describe('closing', () => {
     await closing
   })
 
-  test('with drainDelayMs says so on /readyz first, and still takes commands until then', async () => {
+  test('with drainDelayMs first reports stopping on /readyz, and accepts commands until the delay has passed', async () => {
     useSteppedClock()
     const { url, server } = await startShop({ server: { drainDelayMs: 60_000 } })
     const closing = server.close()
@@ -65,7 +65,7 @@ describe('closing', () => {
     await expect(fetch(`${url}/livez`)).rejects.toThrow()
   })
 
-  test('does not wait for idle connections, nor for those that came to rest while it closed', async () => {
+  test('does not wait for idle connections, including connections that become idle during the close', async () => {
     const { url, server, gates } = await startShop()
     const idle = await rawClient(url)
     idle.send('GET /livez HTTP/1.1\r\nhost: a\r\n\r\n')
@@ -86,7 +86,7 @@ describe('closing', () => {
     expect(busy.received).toContain('"status":"committed"')
   })
 
-  test('ends within its bound when a command never ends and a client never does: both get an answer or a close', async () => {
+  test('finishes in time if a command and a client both hang: the command gets 503, the client is disconnected', async () => {
     useSteppedClock()
     const { url, server, gates } = await startShop({ app: { stopTimeoutMs: 400, handlerTimeoutMs: 100 } })
     const stuck = await rawClient(url)
@@ -104,7 +104,7 @@ describe('closing', () => {
     gates.open('never')
   })
 
-  test('stops the app when a hook throws, and then tells what it threw', async () => {
+  test('stops the app even if a hook throws, and then rejects with the error of the hook', async () => {
     const broken = new Error('the pool was closed before')
     const app = shop({ dataDir: temporaryFolder() })
     const { url, operationsUrl, close } = await serve(app, {
@@ -118,7 +118,7 @@ describe('closing', () => {
     for (const closed of [url, operationsUrl]) await expect(fetch(`${closed}/livez`)).rejects.toThrow()
   })
 
-  test('lets an answer leave whole that its client reads slowly', async () => {
+  test('sends the complete response to a client that reads slowly', async () => {
     const largeResult = JSON.stringify('x'.repeat(16 * 1024 ** 2))
     const { url, server } = await countingShop({ app: { stopTimeoutMs: 60_000 }, change: () => ({ ask: async () => largeResult }) })
     const client = await rawClient(url)
@@ -135,7 +135,7 @@ describe('closing', () => {
     expect(client.received.length).toBeGreaterThan(largeResult.length)
   })
 
-  test('refuses a bulk request that waited for the app when it began', async () => {
+  test('refuses a bulk request that was still waiting for the app when the close started', async () => {
     const [describeCalled, describeAllowed] = [deferred<void>(), deferred<void>()]
     const { url, server } = await countingShop({
       change: (app) => ({
@@ -155,14 +155,14 @@ describe('closing', () => {
     await closing
   })
 
-  test('twice is closing once', async () => {
+  test('twice returns the same promise', async () => {
     const { server } = await startShop()
     const [one, two] = [server.close(), server.close()]
     expect(one).toBe(two)
     await one
   })
 
-  test('in the middle of a bulk request keeps every answer it owes', async () => {
+  test('in the middle of a bulk request sends a response for every accepted line', async () => {
     const { url, server, app } = await startShop()
     const client = await rawClient(url)
     client.send(postHead('/commands/echo.any', { 'content-type': 'application/x-ndjson', 'transfer-encoding': 'chunked' }))
@@ -183,7 +183,7 @@ describe('closing', () => {
 })
 
 describe('starting', () => {
-  test('on a port that is in use fails with the port and what to do, and leaves nothing open', async () => {
+  test('on a port that is in use fails with an error that names the port, and leaves the app unstarted', async () => {
     const other = createTcpServer()
     await new Promise<void>((resolve) => other.listen(0, '127.0.0.1', resolve))
     afterTest(() => new Promise((resolve) => other.close(resolve)))
@@ -196,7 +196,7 @@ describe('starting', () => {
     expect((await app.status()).reason).toContain('not started')
   })
 
-  test('with an app that cannot start fails with its error, and is listening no more', async () => {
+  test('with an app that cannot start fails with the error of the app, and stops listening', async () => {
     const dataDir = temporaryFolder()
     const first = await startShop({ app: { dataDir } })
     const second = shop({ dataDir })
@@ -208,7 +208,7 @@ describe('starting', () => {
     expect((await call(`${first.url}/livez`)).status).toBe(200)
   })
 
-  test('that fails tells why, also when a hook throws at the close', async () => {
+  test('that fails reports the original error, even if an onClose hook also throws', async () => {
     const dataDir = temporaryFolder()
     await startShop({ app: { dataDir } })
     const starting = serve(shop({ dataDir }), {
@@ -219,7 +219,7 @@ describe('starting', () => {
     await expect(starting).rejects.toMatchObject({ code: 'data-in-use' })
   })
 
-  test('with an app that is started already serves it', async () => {
+  test('with an app that is already started serves that app', async () => {
     const app = shop({ dataDir: temporaryFolder() })
     await app.start()
     const server = await serve(app, { port: 0, logLevel: 'silent' })
@@ -227,13 +227,13 @@ describe('starting', () => {
     expect((await call(`${server.url}/readyz`)).status).toBe(200)
   })
 
-  test('with an option that nobody knows is refused', async () => {
+  test('with an unknown option is refused', async () => {
     const app = shop({ dataDir: temporaryFolder() })
     await expect(serve(app, { prt: 1 } as never)).rejects.toMatchObject({ code: 'option-unknown' })
   })
 })
 
-test('createServer gives a Fastify instance that the user may extend', async () => {
+test('createServer returns a Fastify instance to which the user can add routes', async () => {
   const app = shop({ dataDir: temporaryFolder() })
   await app.start()
   afterTest(() => app.stop())
@@ -261,7 +261,7 @@ test('createServer gives a Fastify instance that the user may extend', async () 
 })
 
 describe('signals', () => {
-  test('SIGTERM closes and then ends with 0; a second one ends at once with 1', async () => {
+  test('SIGTERM closes the server and exits with 0, and a second SIGTERM exits immediately with 1', async () => {
     const closed = deferred<void>()
     const codes: number[] = []
     const ended = deferred<void>()
@@ -279,7 +279,7 @@ describe('signals', () => {
     expect(codes).toEqual([1, 0])
   })
 
-  test('a close that fails ends with 1', async () => {
+  test('the process exits with 1 if the close fails', async () => {
     const ended = deferred<number>()
     const stop = closeOnSignals({ close: () => Promise.reject(new Error('no')) }, ended.resolve)
     afterTest(async () => stop())
@@ -288,7 +288,7 @@ describe('signals', () => {
   })
 })
 
-test('an app whose start has failed is not served', async () => {
+test('an app that has failed to start or has stopped cannot be served', async () => {
   const dataDir = temporaryFolder()
   const [first, second] = [shop({ dataDir }), shop({ dataDir })]
   await first.start()

@@ -7,7 +7,7 @@ import { delayPersistNotice } from './wrapped-app.ts'
 import { serve } from './path-selection.ts'
 
 describe('the outcome of a command', () => {
-  test('is answered with 200 when it was committed, and can be read from the database', async () => {
+  test('has status 200 if the command was committed, and its write is visible to queries', async () => {
     const { url } = await startShop()
     await post(`${url}/commands/stock.fill`, { sku: 'a', left: 3 }, { 'idempotency-key': 'fill' })
     const response = await post(`${url}/commands/stock.buy`, { sku: 'a', quantity: 2 }, { 'idempotency-key': 'k1' })
@@ -18,7 +18,7 @@ describe('the outcome of a command', () => {
     expect((await call(`${url}/queries/stock.left?sku=a`)).text).toBe('1')
   })
 
-  test('is answered with 200 when it was rejected, and nothing was changed', async () => {
+  test('has status 200 if the command was rejected, and nothing is changed', async () => {
     const { url } = await startShop()
     await post(`${url}/commands/stock.fill`, { sku: 'a', left: 1 }, { 'idempotency-key': 'fill' })
     const response = await post(`${url}/commands/stock.buy`, { sku: 'a', quantity: 2 }, { 'idempotency-key': 'k1' })
@@ -27,7 +27,7 @@ describe('the outcome of a command', () => {
     expect((await call(`${url}/queries/stock.left?sku=a`)).text).toBe('1')
   })
 
-  test('is answered with 500 when it failed in the code of the app', async () => {
+  test('has status 500 if the handler of the command threw', async () => {
     const { url } = await startShop()
     const response = await post(`${url}/commands/boom.now`, { secret: 's' }, { 'idempotency-key': 'k1' })
     expect([response.status, response.headers.get('headrace-status')]).toEqual([500, 'failed'])
@@ -36,7 +36,7 @@ describe('the outcome of a command', () => {
 })
 
 describe('a repeated Idempotency-Key', () => {
-  test('gets the same bytes, quoted or bare, and changes nothing', async () => {
+  test('gets an identical response, whether or not the key is quoted, and changes nothing', async () => {
     const { url } = await startShop()
     await post(`${url}/commands/stock.fill`, { sku: 'a', left: 9 }, { 'idempotency-key': 'fill' })
     const first = await post(`${url}/commands/stock.buy`, { sku: 'a' }, { 'idempotency-key': 'k1' })
@@ -47,14 +47,14 @@ describe('a repeated Idempotency-Key', () => {
     expect((await call(`${url}/queries/stock.left?sku=a`)).text).toBe('8')
   })
 
-  test('gets the same bytes of a failure', async () => {
+  test('gets an identical response if the command failed', async () => {
     const { url } = await startShop()
     const first = await post(`${url}/commands/boom.now`, { secret: 's' }, { 'idempotency-key': 'k1' })
     const again = await post(`${url}/commands/boom.now`, { secret: 's' }, { 'idempotency-key': 'k1' })
     expect([again.status, again.text]).toEqual([500, first.text])
   })
 
-  test('gets the same bytes when its members stand in another order, alone or as a line', async () => {
+  test('gets an identical response if the input has its properties in another order, also in a bulk request', async () => {
     const { url } = await startShop()
     const first = await post(`${url}/commands/echo.any`, '{"a":1,"b":{"c":[2],"d":3}}', { 'idempotency-key': 'k1' })
     expect(first.json).toMatchObject({ status: 'committed' })
@@ -78,7 +78,7 @@ describe('a repeated Idempotency-Key', () => {
     expect((await call(`${url}/queries/stock.left?sku=a`)).text).toBe('49')
   })
 
-  test('with another input is refused with 422, in flight and afterwards', async () => {
+  test('with a different input is refused with 422, both while the first command is in flight and afterwards', async () => {
     const { url, gates } = await startShop()
     const waiting = post(`${url}/commands/gate.pass`, { gate: 'g' }, { 'idempotency-key': 'k1' })
     await gates.reached('g')
@@ -92,7 +92,7 @@ describe('a repeated Idempotency-Key', () => {
     expect([afterwards.status, afterwards.json['code']]).toEqual([422, 'id-reused'])
   })
 
-  test('is another command for another command', async () => {
+  test('is treated as a new id if the command name is different', async () => {
     const { url } = await startShop()
     const responses = await Promise.all([
       post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k1' }),
@@ -106,7 +106,7 @@ describe('a repeated Idempotency-Key', () => {
 })
 
 describe('Prefer', () => {
-  test('wait: answers 202 with the place of the outcome when the time is up, and the outcome is found there', async () => {
+  test('wait: returns 202 after the timeout, with a Location at which the outcome is found later', async () => {
     useSteppedClock(10)
     const served = await startShop({ server: { waitMsDefault: 60_000 } })
     const { url } = served
@@ -124,7 +124,7 @@ describe('Prefer', () => {
     expect((await call(place)).json).toMatchObject({ id: 'k/1?#%&', status: 'committed' })
   })
 
-  test('wait: answers a repeated request for a command that waits as it answered the first', async () => {
+  test('wait: returns 202 again for a repeated request while the command is still waiting', async () => {
     useSteppedClock(10)
     const served = await startShop()
     const free = await blockEcho(served)
@@ -134,13 +134,13 @@ describe('Prefer', () => {
     await free()
   })
 
-  test('wait: answers at once when the outcome is there sooner', async () => {
+  test('wait: responds immediately if the outcome is available before the timeout', async () => {
     const { url } = await startShop()
     const response = await post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k1', prefer: 'wait=30' })
     expect([response.status, response.headers.get('preference-applied')]).toEqual([200, 'wait=30'])
   })
 
-  test('wait: longer than the server allows is cut, and the answer says so', async () => {
+  test('wait: is capped at waitMsMax, and Preference-Applied reports the capped value', async () => {
     useSteppedClock(10)
     const served = await startShop({ server: { waitMsMax: 1_000, waitMsDefault: 500 } })
     const free = await blockEcho(served)
@@ -149,7 +149,7 @@ describe('Prefer', () => {
     await free()
   })
 
-  test('nothing: waits as long as the server is set to', async () => {
+  test('absent: waits for waitMsDefault', async () => {
     const served = await startShop({ server: { waitMsDefault: 50 } })
     const free = await blockEcho(served)
     const response = await post(`${served.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1' })
@@ -157,7 +157,7 @@ describe('Prefer', () => {
     await free()
   })
 
-  test('wait: a command whose batch is under way when the time is up is answered with its outcome, once it has one', async () => {
+  test('wait: returns the outcome instead of 202 if the batch of the command is running at the timeout', async () => {
     const gates = new Gates()
     const { wrapped, persistRequested, releaseNotice } = delayPersistNotice(shop({ dataDir: temporaryFolder(), gates }))
     releaseNotice()
@@ -170,7 +170,7 @@ describe('Prefer', () => {
     expect((await waiting).json).toMatchObject({ status: 'committed', result: { passed: 'g' } })
   })
 
-  test('respond-async: a command that was kept while the process stood still is answered with 202', async () => {
+  test('respond-async: returns 202 for a command that was persisted while the process was paused', async () => {
     useSteppedClock()
     const { wrapped, persistRequested, releaseNotice } = delayPersistNotice(shop({ dataDir: temporaryFolder(), gates: new Gates() }))
     const server = await serve(wrapped, { port: 0, logLevel: 'silent', keepMsMax: 300 })
@@ -182,7 +182,7 @@ describe('Prefer', () => {
     expect((await pendingResponse).status).toBe(202)
   })
 
-  test('respond-async: answers 202 only after the command is durable, and it is then committed', async () => {
+  test('respond-async: returns 202 only after the command is durable, and the command is then committed', async () => {
     const app = shop({ dataDir: temporaryFolder(), gates: new Gates() })
     const { wrapped, persistRequested, releaseNotice } = delayPersistNotice(app)
     const server = await serve(wrapped, { port: 0, logLevel: 'silent' })
@@ -208,7 +208,7 @@ describe('Prefer', () => {
     expect(done.text).toContain('"status":"committed"')
   })
 
-  test('respond-async: who hears of nothing within keepMsMax gets 503 outcome-unknown, and the outcome under the same id', async () => {
+  test('respond-async: returns 503 outcome-unknown if nothing is confirmed within keepMsMax; a retry gets the outcome', async () => {
     const { wrapped, persistRequested, releaseNotice } = delayPersistNotice(shop({ dataDir: temporaryFolder() }))
     const server = await serve(wrapped, { port: 0, logLevel: 'silent', keepMsMax: 50 })
     afterTest(() => server.close())
@@ -221,7 +221,7 @@ describe('Prefer', () => {
     await expect.poll(async () => (await send()).json['status']).toBe('committed')
   })
 
-  test('respond-async, a hundred times: every command is decided once', async () => {
+  test('respond-async: applies each of 100 concurrent commands exactly once', async () => {
     const { url } = await startShop()
     await post(`${url}/commands/stock.fill`, { sku: 'a', left: 500 }, { 'idempotency-key': 'fill' })
     const responses = await Promise.all(
@@ -237,8 +237,8 @@ describe('Prefer', () => {
   })
 })
 
-describe('a node that cannot take more', () => {
-  test('answers 429 with Retry-After, before anything is written', async () => {
+describe('an overloaded node', () => {
+  test('responds with 429 and Retry-After before anything is written', async () => {
     const { url, gates, app } = await startShop({ app: { inFlightMax: 1 } })
     const waiting = post(`${url}/commands/gate.pass`, { gate: 'g' }, { 'idempotency-key': 'k1' })
     await gates.reached('g')
@@ -254,8 +254,8 @@ describe('a node that cannot take more', () => {
   })
 })
 
-describe('a client that has gone before the answer', () => {
-  test('leaves its command to go on, and nothing behind', async () => {
+describe('a client that disconnects before the response', () => {
+  test('still has its command applied, and no longer counts as in flight', async () => {
     const served = await startShop()
     const { url, app } = served
     const free = await blockEcho(served)

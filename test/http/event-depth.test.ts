@@ -7,7 +7,7 @@ import { sqliteQueue } from '../../src/queue/sqlite/engine.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { call } from './fixture.ts'
 
-test('/metrics tells how many events wait in a topic of the app that nobody reads, for each group', async () => {
+test('/metrics reports for each consumer group how many events wait in a topic that has no consumers', async () => {
   const place = command('order.place', {
     input: z.object({}),
     key: () => 'order',

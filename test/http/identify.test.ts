@@ -142,7 +142,7 @@ const callAllRoutes = (url: string, headers: Record<string, string>): Promise<Te
 describe.each(Object.entries(places))('%s', (_place, start) => {
   const started = async (limits: AppOptions = {}): Promise<string> => start(notes({}, { dataDir: temporaryFolder(), ...limits }))
 
-  test('hears who is calling, the same for a command, a line and a query, whatever the client claims', async () => {
+  test('receives the same identity for a command, a bulk line and a query, whatever the client claims', async () => {
     const url = await started()
     const headers = { authorization: 'ann', 'headrace-tenant': 'bob', tenant: 'bob', caller: '{"id":"bob"}' }
     const ann = { tenant: 'ann', caller: { id: 'ann', admin: false } }
@@ -153,7 +153,7 @@ describe.each(Object.entries(places))('%s', (_place, start) => {
     expect((await call(`${url}/queries/who.asks?tenant=bob&caller=bob`, { headers })).json).toEqual(ann)
   })
 
-  test('has ids and outcomes for each tenant, which no other one sees', async () => {
+  test('keeps the ids and outcomes of each tenant separate, and hides them from other tenants', async () => {
     const url = await started()
     const add = (authorization: string): Promise<TestResponse> =>
       post(`${url}/commands/note.add`, {}, { 'idempotency-key': '1', authorization })
@@ -173,7 +173,7 @@ describe.each(Object.entries(places))('%s', (_place, start) => {
     expect([await mine('ann'), await mine('eve')]).toEqual(['2', '0'])
   })
 
-  test('refuses whom it does not know with 401, and whom it knows too well with 403, on every route', async () => {
+  test('refuses an unknown caller with 401 and a banned caller with 403, on every route', async () => {
     const url = await started()
     for (const { json, headers } of await callAllRoutes(url, {})) {
       expect(json).toMatchObject({ status: 401, code: 'caller-unknown' })
@@ -184,7 +184,7 @@ describe.each(Object.entries(places))('%s', (_place, start) => {
     for (const path of ['livez', 'readyz', 'metrics', 'openapi.json']) expect((await call(`${url}/${path}`)).status).toBe(200)
   })
 
-  test('answers 503 in time when its check throws, hangs or answers nonsense, tells nothing of it, and goes on', async () => {
+  test('returns 503 without details if the check throws, hangs or returns an invalid result, and keeps working', async () => {
     useSteppedClock()
     const url = await started({ queryTimeoutMs: 50 })
     for (const authorization of ['throws', 'hangs', 'no tenant', 'nothing']) {
@@ -196,7 +196,7 @@ describe.each(Object.entries(places))('%s', (_place, start) => {
     expect((await callAllRoutes(url, { authorization: 'ann' })).map(({ status }) => status)).toEqual([200, 200, 200, expect.any(Number)])
   })
 
-  test('opens a command or a query only to callers that fit its schema', async () => {
+  test('allows a command or a query only for callers that match its caller schema', async () => {
     const url = await started()
     const wipe = (authorization: string, input: unknown): Promise<TestResponse> =>
       post(`${url}/commands/note.wipe`, input, { 'idempotency-key': authorization, authorization })
@@ -207,7 +207,7 @@ describe.each(Object.entries(places))('%s', (_place, start) => {
     expect((await call(`${url}/queries/note.mine`, { headers: { authorization: 'guest' } })).json).toMatchObject({ code: 'caller-unknown' })
   })
 
-  test('does not cache for everybody what one caller may see', async () => {
+  test('fails a query that uses the caller but has one cache key for all callers, instead of sharing its result', async () => {
     const url = await started()
     const careless = await call(`${url}/queries/who.careless`, { headers: { authorization: 'ann' } })
     expect(careless.json).toMatchObject({ status: 500, code: 'app-invalid' })
@@ -215,7 +215,7 @@ describe.each(Object.entries(places))('%s', (_place, start) => {
 })
 
 describe('an edge whose app is in another process', () => {
-  test('lets nobody pass before the app has told that it wants to know who is calling', async () => {
+  test('accepts no request before the app has reported whether it identifies callers', async () => {
     const came = deferred<void>()
     const { url, open } = await edgeOf(notes({}, { dataDir: temporaryFolder() }), {
       register: (fastify) => fastify.addHook('preHandler', async () => came.resolve()),
@@ -239,13 +239,13 @@ describe('an edge whose app is in another process', () => {
     return { url: await places['an app in a process of its own'](app), calls }
   }
 
-  test('answers in time what it does not know yet', async () => {
+  test('returns 503 not-ready after statusTimeoutMs while the app is unreachable', async () => {
     const { url } = await edgeOf(notes({}, { dataDir: temporaryFolder() }), { statusTimeoutMs: 10 })
     for (const path of ['', 'openapi.json', 'readyz', 'queries/who.asks', 'outcomes/who.sends/k'])
       expect([path, (await call(`${url}/${path}`)).json]).toMatchObject([path, { status: 503, code: 'not-ready' }])
   })
 
-  test('asks once for the same headers, also when they come at the same time, and sends no others', async () => {
+  test('calls the check once for identical headers, even concurrent ones, and passes only the declared headers', async () => {
     const { url, calls } = await counted(60_000)
     const headers = { authorization: 'ann', 'x-secret': 'not for the app' }
     await Promise.all(Array.from({ length: 5 }, () => callAllRoutes(url, headers)))
@@ -254,7 +254,7 @@ describe('an edge whose app is in another process', () => {
     expect(calls).toEqual(['ann', 'bob'])
   })
 
-  test('asks again after identityMs, and after every refusal', async () => {
+  test('calls the check again after identityMs, and after every refusal', async () => {
     const cached = await counted(60_000)
     for (const authorization of ['banned', 'banned']) await call(`${cached.url}/queries/who.asks`, { headers: { authorization } })
     expect(cached.calls).toEqual(['banned', 'banned'])
@@ -264,7 +264,7 @@ describe('an edge whose app is in another process', () => {
   })
 })
 
-test('in a server of the user, check sees the request, with what hooks have put there', async () => {
+test("in the user's own server, the check receives the request with the properties that hooks have added", async () => {
   const app = notes(
     {
       headers: [],

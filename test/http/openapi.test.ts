@@ -45,7 +45,7 @@ async function expectValid(document: unknown): Promise<void> {
 }
 
 describe('/openapi.json', () => {
-  test('names the codes that the constraints of a command reject with', async () => {
+  test("lists the rejection codes of a command's constraints", async () => {
     const constraints = { item_file_key: 'file-taken', 'item.file': 'file-taken', item_pkey: 'id-taken' }
     const add = command('item.add', { input: z.object({}), key: () => 'k', constraints, run: () => accept() })
     const document = describeApp({ name: 'shop', commands: new Map([[add.name, add]]), queries: new Map(), identify: null }, '')
@@ -56,7 +56,7 @@ describe('/openapi.json', () => {
     })
   })
 
-  test('is valid OpenAPI 3.1, and every reference leads somewhere', async () => {
+  test('is valid OpenAPI 3.1, and every reference resolves', async () => {
     const { url } = await startShop()
     const response = await call(`${url}/openapi.json`)
     expect(response.status).toBe(200)
@@ -86,7 +86,7 @@ describe('/openapi.json', () => {
     expect(paths['/queries/stock.many']?.['get']?.parameters).toMatchObject([{ name: 'sku' }, { name: '$list' }])
   })
 
-  test('names no route that the server does not have', async () => {
+  test('lists only routes that the server has', async () => {
     const { url } = await startShop()
     const { paths } = (await call(`${url}/openapi.json`)).json as unknown as Description
     for (const [path, methods] of Object.entries(paths)) {
@@ -98,7 +98,7 @@ describe('/openapi.json', () => {
     }
   })
 
-  test('a problem and an outcome are what it says they are', async () => {
+  test('describes the same fields that real error responses and outcomes have', async () => {
     const { url } = await startShop()
     const { components } = (await call(`${url}/openapi.json`)).json as unknown as Description
     const problem = (await call(`${url}/nowhere`)).json
@@ -133,7 +133,7 @@ describe('schemas', () => {
     queries: [query('tree.find', { input: z.object({ shape: z.object({ inner: z.string() }).meta({ id: 'Shape' }) }), load: () => null })],
   })
 
-  test('that refer to themselves do so from their new place', async () => {
+  test('that are recursive have their references rewritten to their location in the document', async () => {
     const document = describeApp(app.definition, '/hr')
     await expectValid(document)
     const refs = refsOf((document['components'] as Description['components']).schemas['tree.grow.input'])
@@ -141,14 +141,14 @@ describe('schemas', () => {
     for (const ref of refs) expect(ref).toMatch(/^#\/components\/schemas\/tree\.grow\.input/)
   })
 
-  test('that cannot be said in JSON Schema, or come from a library that does not say, permit anything', () => {
+  test('allow any value if JSON Schema cannot express them, or if their library cannot convert them', () => {
     expect(inputSchema(z.object({ at: z.date() }))).toEqual({})
     const { components } = describeApp(app.definition, '') as unknown as Description
     expect(components.schemas['date.set.input']).toEqual({})
     expect(components.schemas['plain.any.input']).toEqual({})
   })
 
-  test('lie under the prefix of the plugin', () => {
+  test('are published with the prefix of the plugin as the server URL', () => {
     expect(describeApp(app.definition, '/hr')['servers']).toEqual([{ url: '/hr' }])
   })
 })

@@ -9,7 +9,7 @@ import { withMembers } from './wrapped-app.ts'
 import { serve } from './path-selection.ts'
 
 describe('a query', () => {
-  test('takes its input from the query string, a repeated parameter as an array', async () => {
+  test('reads its input from the query string, and reads a repeated parameter as an array', async () => {
     const { url } = await startShop()
     await post(`${url}/commands/stock.fill`, { sku: 'a b/ü', left: 3 }, { 'idempotency-key': 'fill' })
     const response = await call(`${url}/queries/stock.left?sku=${encodeURIComponent('a b/ü')}&least=2`)
@@ -18,7 +18,7 @@ describe('a query', () => {
     expect((await call(`${url}/queries/stock.left?sku=none`)).text).toBe('null')
   })
 
-  test('with an input that does not fit is told which parameter is wrong', async () => {
+  test('with an invalid input is refused with the name of the invalid parameter', async () => {
     const { url } = await startShop()
     const response = await call(`${url}/queries/stock.left?sku=a&least=x`)
     expect([response.status, response.json['code']]).toEqual([400, 'input-invalid'])
@@ -28,14 +28,14 @@ describe('a query', () => {
 })
 
 describe('/readyz and /livez', () => {
-  test('a node that has started is both', async () => {
+  test('a node that has started is alive and ready', async () => {
     const { url } = await startShop()
     expect((await call(`${url}/livez`)).json).toEqual({ status: 'alive' })
     expect((await call(`${url}/readyz`)).json).toEqual({ status: 'ready' })
     expect((await call(`${url}/readyz`, { method: 'HEAD' })).status).toBe(200)
   })
 
-  test('a node that is still starting is alive, and says why it is not ready', async () => {
+  test('a node that is still starting is alive, and reports why it is not ready', async () => {
     const app = shop({ dataDir: temporaryFolder() })
     const hold = deferred<void>()
     const starting = deferred<void>()
@@ -62,7 +62,7 @@ describe('/readyz and /livez', () => {
     expect((await post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k' })).status).toBe(200)
   })
 
-  test('a node whose state hangs is not ready after statusTimeoutMs, and looks once for all who ask', async () => {
+  test('a node whose status check hangs is not ready after statusTimeoutMs, and concurrent requests share one check', async () => {
     useSteppedClock()
     const app = shop({ dataDir: temporaryFolder() })
     let probes = 0
@@ -85,7 +85,7 @@ describe('/readyz and /livez', () => {
 })
 
 describe('/metrics', () => {
-  test('counts what was asked and answered, and tells the state of the node', async () => {
+  test('counts commands, outcomes and queries, and reports the state of the node', async () => {
     const { url } = await startShop()
     await post(`${url}/commands/stock.fill`, { sku: 'a', left: 1 }, { 'idempotency-key': 'fill' })
     for (const key of ['k1', 'k2', 'k2']) await post(`${url}/commands/stock.buy`, { sku: 'a' }, { 'idempotency-key': key })
@@ -107,7 +107,7 @@ describe('/metrics', () => {
   })
 })
 
-test('the root tells what there is', async () => {
+test('the root route lists the commands and queries of the app', async () => {
   const { url } = await startShop()
   const { json } = await call(`${url}/`)
   expect(json['commands']).toContain('POST /commands/stock.buy')

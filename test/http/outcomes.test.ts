@@ -22,7 +22,7 @@ async function eventStream(url: string, path: string, headers: Record<string, st
 }
 
 describe('an outcome', () => {
-  test('that is decided is answered with 200 and the stored bytes, whatever it is', async () => {
+  test('is returned with 200 and its stored bytes, whether it is committed, rejected or failed', async () => {
     const { url } = await startShop()
     const committed = await post(`${url}/commands/echo.any`, { a: 'ü' }, { 'idempotency-key': 'k1' })
     const rejected = await post(`${url}/commands/stock.buy`, { sku: 'none' }, { 'idempotency-key': 'k1' })
@@ -38,7 +38,7 @@ describe('an outcome', () => {
     }
   })
 
-  test('that is not known yet is answered with 202', async () => {
+  test('that is still pending returns 202', async () => {
     const served = await startShop()
     const free = await blockEcho(served)
     await post(`${served.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1', prefer: 'respond-async' })
@@ -51,7 +51,7 @@ describe('an outcome', () => {
     await free()
   })
 
-  test('of an id that was never accepted is answered with 404', async () => {
+  test('of an id that was never accepted returns 404', async () => {
     const { url } = await startShop()
     for (const headers of [{}, events]) {
       const response = await call(`${url}/outcomes/echo.any/never`, { headers })
@@ -61,7 +61,7 @@ describe('an outcome', () => {
     expect((await call(`${url}/outcomes/echo.any/`)).json['code']).toBe('id-invalid')
   })
 
-  test('answers HEAD like GET, without the body', async () => {
+  test('has the same response for HEAD as for GET, without the body', async () => {
     const { url } = await startShop()
     await post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k1' })
     const response = await call(`${url}/outcomes/echo.any/k1`, { method: 'HEAD', headers: events })
@@ -70,7 +70,7 @@ describe('an outcome', () => {
 })
 
 describe('an event stream', () => {
-  test('sends the outcome when it is decided, byte for byte, and ends', async () => {
+  test('sends the stored bytes of the outcome as soon as the command has finished, and then ends', async () => {
     const served = await startShop({ server: { heartbeatMs: 20 } })
     const free = await blockEcho(served)
     await post(`${served.url}/commands/echo.any`, { a: 'ü' }, { 'idempotency-key': 'k1', prefer: 'respond-async' })
@@ -83,7 +83,7 @@ describe('an event stream', () => {
     expect(client.received).toContain(`event: outcome\nid: outcome\ndata: ${stored}\n\n`)
   })
 
-  test('for an outcome that is decided already sends it at once, whatever Last-Event-ID says', async () => {
+  test('for a finished command sends the outcome immediately, and ignores an unknown Last-Event-ID', async () => {
     const { url } = await startShop()
     const { text } = await post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k1' })
     for (const last of ['7', '', 'x"y']) {
@@ -92,13 +92,13 @@ describe('an event stream', () => {
     }
   })
 
-  test('that is opened again after the outcome is told to stop', async () => {
+  test('that reconnects after it has received the outcome gets 204, which stops the client', async () => {
     const { url } = await startShop()
     await post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k1' })
     expect((await call(`${url}/outcomes/echo.any/k1`, { headers: { ...events, 'last-event-id': 'outcome' } })).status).toBe(204)
   })
 
-  test('ends as pending when its time is up', async () => {
+  test('ends with the event `pending` after eventStreamMsMax', async () => {
     const served = await startShop({ server: { eventStreamMsMax: 50 } })
     const free = await blockEcho(served)
     await post(`${served.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1', prefer: 'respond-async' })
@@ -107,7 +107,7 @@ describe('an event stream', () => {
     await free()
   })
 
-  test('past the allowed number is refused with 429, and one that ended, or whose client has gone, makes room', async () => {
+  test('above eventStreamsMax is refused with 429, and a disconnected stream releases its slot', async () => {
     const served = await startShop({ server: { eventStreamsMax: 1, heartbeatMs: 10 } })
     const free = await blockEcho(served)
     await post(`${served.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1', prefer: 'respond-async' })
@@ -122,7 +122,7 @@ describe('an event stream', () => {
     await second.until(/event: outcome/)
   })
 
-  test('ends when the node stops, so that the client asks elsewhere', async () => {
+  test('ends when the node stops, so that the client reconnects to another node', async () => {
     const served = await startShop()
     await blockEcho(served)
     await post(`${served.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1', prefer: 'respond-async' })
@@ -134,7 +134,7 @@ describe('an event stream', () => {
   })
 })
 
-describe('a browser, which gives up on any status but 200,', () => {
+describe('a browser, whose EventSource stops reconnecting on any status other than 200,', () => {
   const getOutcome = (url: string, headers = {}) => call(`${url}/outcomes/echo.any/k1`, { headers: { ...events, ...headers } })
 
   function expectRetry({ status, headers, text }: TestResponse, code: string, retryMs = 1_000): void {
@@ -149,7 +149,7 @@ describe('a browser, which gives up on any status but 200,', () => {
     return server
   }
 
-  test('is told to come again before the app has started, and after it has stopped', async () => {
+  test('gets a retry event before the app has started, and after the app has stopped', async () => {
     const app = shop({ dataDir: temporaryFolder() })
     const url = await (await plugged(app)).listen({ host: '127.0.0.1', port: 0 })
     expectRetry(await getOutcome(url), 'app-not-started')
@@ -160,7 +160,7 @@ describe('a browser, which gives up on any status but 200,', () => {
     expectRetry(await getOutcome(url), 'stopping')
   })
 
-  test('is told to come again, on another connection, while the server closes', async () => {
+  test('gets a retry event and Connection: close while the server is closing', async () => {
     const app = shop({ dataDir: temporaryFolder() })
     await app.start()
     const server = await plugged(app)
@@ -174,7 +174,7 @@ describe('a browser, which gives up on any status but 200,', () => {
   })
 
   test.each(['not-ready', 'owner-changed', 'overloaded', 'link-broken', 'stopping'] as const)(
-    'is told when to come again if the owner cannot be asked: %s',
+    'gets a retry event with a delay if the outcome cannot be fetched from the owner: %s',
     async (code) => {
       const outcome = () => Promise.reject(new HeadraceError(code, undefined, { retryAfterMs: 3_000 }))
       const server = await serve(withLink(shop({ dataDir: temporaryFolder() }), { outcome }), { port: 0, logLevel: 'silent' })

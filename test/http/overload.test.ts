@@ -3,10 +3,10 @@ import { describe, expect, test, vi } from 'vitest'
 import { afterTest, collectEvents } from '../support/apps.ts'
 import { call, post, startShop } from './fixture.ts'
 
-describe('a tenant over its rate', () => {
+describe('a tenant that exceeds its rate limit', () => {
   const rates = { tenant: { commands: 2, seconds: 3_600 } }
 
-  test('gets 429 with Retry-After and the RateLimit fields', async () => {
+  test('gets 429 with the Retry-After and RateLimit headers', async () => {
     const { url } = await startShop({ app: { rates } })
     const responses = []
     for (const id of ['1', '2', '3']) responses.push(await post(`${url}/commands/echo.any`, {}, { 'idempotency-key': id }))
@@ -19,7 +19,7 @@ describe('a tenant over its rate', () => {
     expect(json).toMatchObject({ code: 'rate-limited', rateLimit: { policy: 'tenant', commands: 2, seconds: 3_600 } })
   })
 
-  test('gets the same answer from the edge alone during a flood, and the edge asks the owner only now and then', async () => {
+  test('gets the same 429 directly from the edge during a flood, and few of its requests reach the owner', async () => {
     // Freeze the clock, because the edge forwards more requests to the owner as time passes.
     vi.useFakeTimers({ toFake: ['performance'] })
     afterTest(() => vi.useRealTimers())
@@ -50,7 +50,7 @@ describe('a tenant over its rate', () => {
     expect(JSON.parse(bulk.text)).toMatchObject(JSON.parse(text) as object)
   })
 
-  test('hears it of each line of a bulk request that is one too many', async () => {
+  test('gets rate-limited for each line of a bulk request that exceeds the limit', async () => {
     const { url } = await startShop({ app: { rates } })
     const { text } = await call(`${url}/commands/echo.any`, {
       method: 'POST',
@@ -65,7 +65,7 @@ describe('a tenant over its rate', () => {
   })
 })
 
-test('invalid requests get their own error after an overload, and leave the credit of the edge to valid ones', async () => {
+test("after an overload, invalid requests get their own error and do not use up the edge's throttle credit", async () => {
   // Freeze the clock, so that the edge's throttle does not regain credit over time.
   vi.useFakeTimers({ toFake: ['performance'] })
   afterTest(() => vi.useRealTimers())

@@ -46,7 +46,7 @@ async function userServer(options: Partial<HeadraceOptions> & { readonly app: Ap
 }
 
 describe('the plugin under a prefix', () => {
-  test('serves all routes there, and Location leads back', async () => {
+  test('serves all routes under the prefix, and includes the prefix in the Location header', async () => {
     const { url } = await userServer({ app: await startedShop(), prefix: '/hr' })
     await post(`${url}/hr/commands/stock.fill`, { sku: 'a', left: 3 }, { 'idempotency-key': 'fill' })
     expect((await post(`${url}/hr/commands/stock.buy`, { sku: 'a' }, key)).json).toMatchObject({ status: 'committed' })
@@ -73,7 +73,7 @@ describe('the plugin under a prefix', () => {
     expect((await call(`${url}/hr`)).json['commands']).toContain('POST /hr/commands/stock.buy')
   })
 
-  test('leaves the rest of the server as it was', async () => {
+  test('leaves the rest of the server unchanged', async () => {
     const { url } = await userServer({ app: await startedShop(), prefix: '/hr' })
     expect((await call(`${url}/`)).json).toEqual({ mine: 'root' })
     expect((await call(`${url}/livez`)).json).toEqual({ mine: 'alive' })
@@ -84,7 +84,7 @@ describe('the plugin under a prefix', () => {
     )
   })
 
-  test('answers its own errors with problems, and leaves those of the user to the user', async () => {
+  test("returns problem documents for its own errors, and passes the user's errors to the user's error handler", async () => {
     const { url } = await userServer({ app: await startedShop(), prefix: '/hr', bodyBytesMax: 1_000 })
     expect((await post(`${url}/hr/commands/stock.buy`, '{', key)).json['code']).toBe('body-not-json')
     expect((await post(`${url}/hr/commands/stock.buy`, `"${'x'.repeat(2_000)}"`, key)).json['code']).toBe('body-too-large')
@@ -94,7 +94,7 @@ describe('the plugin under a prefix', () => {
     expect([refused.status, refused.json]).toEqual([401, { mine: 'who are you' }])
   })
 
-  test('runs behind the hooks of the server', async () => {
+  test('runs after the hooks of the server', async () => {
     const { url } = await userServer({ app: await startedShop(), prefix: '/hr' })
     for (const path of ['/hr/livez', '/hr/nowhere']) expect((await call(`${url}${path}`)).headers.get('x-user')).toBe('was here')
     const bulk = await call(`${url}/hr/commands/echo.any`, {
@@ -105,7 +105,7 @@ describe('the plugin under a prefix', () => {
     expect(bulk.headers.get('x-user')).toBe('was here')
   })
 
-  test('may be there twice, for two apps', async () => {
+  test('can be registered twice, for two different apps', async () => {
     const server = createFastify()
     const [one, two] = [await startedShop(), await startedShop()]
     await server.register(headrace, { app: one, prefix: '/one' })
@@ -122,8 +122,8 @@ describe('the plugin under a prefix', () => {
   })
 })
 
-describe('a port for operators', () => {
-  test('answers probes and `headrace dlq` without the hooks of the server, and closes with it', async () => {
+describe('the operator port', () => {
+  test('serves health probes and `headrace dlq` without the hooks of the server, and closes with the server', async () => {
     const app = await startedShop()
     const port = await freePort()
     const server = createFastify()
@@ -148,7 +148,7 @@ describe('a port for operators', () => {
     await expect(call(`${operators}/livez`)).rejects.toThrow()
   })
 
-  test('lets callers from elsewhere in by a token, and refuses the start when it cannot listen', async () => {
+  test('admits remote callers that have the token, and fails the start if it cannot listen', async () => {
     const app = await startedShop()
     const port = await freePort()
     const token = 'a-token-of-operators'
@@ -164,7 +164,7 @@ describe('a port for operators', () => {
   })
 })
 
-test('without a prefix, the root and unknown paths stay those of the server', async () => {
+test("without a prefix, the user's server still handles the root and unknown paths", async () => {
   const server = createFastify()
   server.get('/', async () => ({ mine: 'root' }))
   await server.register(headrace, { app: await startedShop() })
@@ -181,7 +181,7 @@ test('an unknown option is refused when the plugin is registered', async () => {
   await expect(server.ready()).rejects.toMatchObject({ code: 'option-unknown' })
 })
 
-test('when the server closes, streams end, and the app goes on', async () => {
+test('the app keeps running after the server has closed', async () => {
   const app = await startedShop()
   const { url, server } = await userServer({ app, prefix: '/hr' })
   await post(`${url}/hr/commands/echo.any`, 1, key)
@@ -190,7 +190,7 @@ test('when the server closes, streams end, and the app goes on', async () => {
   expect((await app.link.outcome({ command: 'echo.any', tenant: 'default', id: 'k1' })).state).toBe('done')
 })
 
-test('the server closes though a client keeps the connection of a command that was in flight', async () => {
+test('the server closes even if a client keeps its connection open after an in-flight command has finished', async () => {
   const gates = new Gates()
   const app = shop({ dataDir: temporaryFolder(), gates })
   await app.start()
@@ -207,29 +207,32 @@ test('the server closes though a client keeps the connection of a command that w
   expect(await withTimeout(closing, 10_000)).not.toBe(timedOut)
 })
 
-test.each(['Fastify', 'NestJS'])('closeOnSignals ends %s without the plugin, though its client keeps the connection', async (kind) => {
-  const server = createFastify()
-  const [requestArrived, mayRespond, ended] = [deferred<void>(), deferred<string>(), deferred<number>()]
-  server.get('/slow', () => {
-    requestArrived.resolve()
-    return mayRespond.promise
-  })
-  const nest = { close: () => server.close(), getHttpServer: () => server.server }
-  afterTest(closeOnSignals(kind === 'Fastify' ? server : nest, ended.resolve))
-  const url = await server.listen({ host: '127.0.0.1', port: 0 })
-  // This connection never sends any data, like a connection that a browser has opened in advance.
-  await rawClient(url)
-  const client = await rawClient(url)
-  client.send('GET /slow HTTP/1.1\r\nhost: a\r\n\r\n')
-  await requestArrived.promise
-  process.emit('SIGTERM', 'SIGTERM')
-  await expect.poll(() => server.server.listening, { interval: 5 }).toBe(false)
-  mayRespond.resolve('done')
-  await client.until(/done/)
-  expect(await withTimeout(ended.promise, 10_000)).toBe(0)
-})
+test.each(['Fastify', 'NestJS'])(
+  'closeOnSignals closes %s without the plugin, even if a client keeps its connection open',
+  async (kind) => {
+    const server = createFastify()
+    const [requestArrived, mayRespond, ended] = [deferred<void>(), deferred<string>(), deferred<number>()]
+    server.get('/slow', () => {
+      requestArrived.resolve()
+      return mayRespond.promise
+    })
+    const nest = { close: () => server.close(), getHttpServer: () => server.server }
+    afterTest(closeOnSignals(kind === 'Fastify' ? server : nest, ended.resolve))
+    const url = await server.listen({ host: '127.0.0.1', port: 0 })
+    // This connection never sends any data, like a connection that a browser has opened in advance.
+    await rawClient(url)
+    const client = await rawClient(url)
+    client.send('GET /slow HTTP/1.1\r\nhost: a\r\n\r\n')
+    await requestArrived.promise
+    process.emit('SIGTERM', 'SIGTERM')
+    await expect.poll(() => server.server.listening, { interval: 5 }).toBe(false)
+    mayRespond.resolve('done')
+    await client.until(/done/)
+    expect(await withTimeout(ended.promise, 10_000)).toBe(0)
+  },
+)
 
-test('a bulk request is answered under inject, also when it is given up', async () => {
+test('a bulk request gets a response through inject(), even if it times out', async () => {
   useSteppedClock()
   const server = createFastify()
   afterTest(() => server.close())
@@ -245,7 +248,7 @@ test('a bulk request is answered under inject, also when it is given up', async 
   expect(await send(endless)).toMatchObject([{ code: 'request-timeout' }])
 })
 
-test('under a prefix with parameters, every path that is told leads back', async () => {
+test('under a prefix with parameters, every returned path contains the actual prefix', async () => {
   const port = await freePort()
   const { url } = await userServer({ app: await startedShop(), prefix: '/shops/:shop/v:version(^\\d+)', operations: { port } })
   const prefix = '/shops/t%C3%A9%2F1/v2'
@@ -259,14 +262,14 @@ test('under a prefix with parameters, every path that is told leads back', async
   ])
 })
 
-test('a port for operators tells balancers how large header fields may be in the server', async () => {
+test("the operator port reports the server's maximum header size to load balancers", async () => {
   const [server, port] = [createFastify({ http: { maxHeaderSize: 50_000 } }), await freePort()]
   afterTest(() => server.close())
   await server.register(headrace, { app: await startedShop(), operations: { port } })
   expect(await (await fetchAdmin(`http://127.0.0.1:${port}/admin/nodes`, {})).json()).toMatchObject({ headerBytesMax: 50_000 })
 })
 
-test('an answer of the server that is read late is not cut when the server closes', async () => {
+test("a response of the user's server that is read slowly is not truncated when the server closes", async () => {
   const server = createFastify()
   const [requestArrived, mayRespond] = [deferred<void>(), deferred<void>()]
   const body = Buffer.alloc(16 * 1024 ** 2)
@@ -286,7 +289,7 @@ test('an answer of the server that is read late is not cut when the server close
   await closing
 })
 
-test('an event stream keeps no place when a hook of the server has answered first', async () => {
+test('an event stream releases its slot if a hook of the server has already sent a response', async () => {
   const server = createFastify()
   afterTest(() => server.close())
   server.addHook('preHandler', (request, reply, done) => {
@@ -302,7 +305,7 @@ test('an event stream keeps no place when a hook of the server has answered firs
   await expect.poll(events).toBe(200)
 })
 
-test('the lines of a bulk request are read from the stream that a hook has put in its place', async () => {
+test('a bulk request is read from the replacement stream that a preParsing hook returns', async () => {
   const server = createFastify()
   afterTest(() => server.close())
   server.addHook('preParsing', async (_request, _reply, payload) => payload.pipe(new PassThrough()))

@@ -10,18 +10,18 @@ async function sendWithKeys(url: string, one: string, other: string): Promise<st
   return client.until(/\r\n\r\n\{.*\}/)
 }
 
-test('the same Idempotency-Key twice has the outcome of that key', async () => {
+test('a request with the same Idempotency-Key twice gets the outcome of that key', async () => {
   const { url } = await startShop()
   const once = await post(`${url}/commands/echo.any`, 7, { 'idempotency-key': 'k1' })
   expect(await sendWithKeys(url, 'k1', '"k1"')).toContain(once.text)
 })
 
-test('two different keys are refused, and both are named', async () => {
+test('a request with two different Idempotency-Key headers is refused, and the error names both keys', async () => {
   const { url } = await startShop()
   expect(await sendWithKeys(url, 'k1', 'k2')).toMatch(/^HTTP\/1\.1 400 .*2 Idempotency-Key header fields.*k1.*k2.*id-invalid/s)
 })
 
-test('Content-Encoding and Last-Event-ID mean twice what they mean once', async () => {
+test('a repeated Content-Encoding or Last-Event-ID value has the same meaning as a single value', async () => {
   const { url } = await startShop()
   const send = (coding: string) => post(`${url}/commands/echo.any`, 7, { 'idempotency-key': 'k1', 'content-encoding': coding })
   expect((await send('identity, Identity')).status).toBe(200)

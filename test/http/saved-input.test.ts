@@ -14,7 +14,7 @@ const utf16 = (text: string): Buffer => Buffer.from(`\ufeff${text}`, 'utf16le')
 const send = (url: string, headers: Record<string, string>, body: string | Buffer) =>
   call(`${url}/commands/echo.any`, { method: 'POST', headers, body })
 
-test('a body with a byte order mark is the same input as the clean one', async () => {
+test('a body with a byte order mark is the same input as the body without it', async () => {
   const { url } = await startShop()
   const headers = { 'content-type': 'application/json', 'idempotency-key': 'k' }
   const text = '{"name":"Zoë \ufeff😀"}'
@@ -24,7 +24,7 @@ test('a body with a byte order mark is the same input as the clean one', async (
     expect((await send(url, headers, body)).text).toBe(clean.text)
 })
 
-test('a body with several values is told of bulk requests', async () => {
+test('a body with several JSON values is refused with a hint about bulk requests', async () => {
   const { url } = await startShop()
   const { status, json } = await post(`${url}/commands/echo.any`, '{}\n{}\n', { 'idempotency-key': 'k' })
   expect([status, json['detail']]).toEqual([400, expect.stringMatching(/line 2, column 1: a second value.*application\/x-ndjson/)])
@@ -35,7 +35,7 @@ describe('a bulk file', () => {
   const lines = commands.map((command) => JSON.stringify(command))
   const [first = '', second = ''] = lines
 
-  test('is answered as the clean one in each encoding, with each line end', async () => {
+  test('gets the same response in every supported encoding and with every line ending', async () => {
     const { url } = await startShop()
     const all = [...lines, '', '  {"id":"d","input":NaN}']
     const clean = await bulk(url, 'echo.any', all)
@@ -50,7 +50,7 @@ describe('a bulk file', () => {
     }
   })
 
-  test('of another form is refused as a whole, and nothing is taken', async () => {
+  test('in another format is refused as a whole, and no command is accepted', async () => {
     const { url, taken } = await countingShop({ server: { lineBytesMax: 1_000 } })
     const pretty = commands.map((command) => JSON.stringify(command, null, 2)).join('\n')
     const forms: readonly (readonly [string | Buffer, string])[] = [
@@ -82,7 +82,7 @@ describe('a bulk file', () => {
     expect(await gaugeOf(url, 'headrace_http_bulk_requests')).toBe(0)
   })
 
-  test('that shows its form after a wrong line ends there, and nothing is taken', async () => {
+  test('whose wrong format is detected after an invalid first line ends there, and no command is accepted', async () => {
     const { url, taken } = await countingShop()
     for (const [text, words] of [
       [`Here is the file:\n\`\`\`\n${lines.join('\n')}\n\`\`\``, 'Markdown fence'],
@@ -95,7 +95,7 @@ describe('a bulk file', () => {
     expect(taken).toEqual([])
   })
 
-  test('whose first line is wrong loses that line alone', async () => {
+  test('with an invalid first line fails only that line', async () => {
     const { url } = await startShop()
     for (const wrong of ['{"id":"x","input":', '{"id":"x",', '{"id":"x","input":"{', '{"id":"x","input":1,}', '# orders', '[1]']) {
       const response = await bulk(url, 'echo.any', [wrong, first, second])
@@ -110,7 +110,7 @@ describe('a bulk file', () => {
   }
   const refusal = /^HTTP\/1\.1 400 .*JSON array/s
 
-  test('is refused when it has been sent whole, also to a client that closes, and its connection serves the next request', async () => {
+  test('is refused after its whole body has arrived, even with Connection: close, and the connection stays reusable', async () => {
     const { url } = await startShop()
     const [closing, keeping] = [await begun(url, { connection: 'close' }), await begun(url)]
     await expect.poll(() => gaugeOf(url, 'headrace_http_bulk_requests')).toBe(2)
@@ -124,7 +124,7 @@ describe('a bulk file', () => {
   test.each([
     ['too much', { bulkBytesMax: 65_536, lineBytesMax: 4_096 }, 'x'.repeat(65_535)],
     ['nothing more', { bulkIdleMs: 100 }, ''],
-  ])('is refused and cut off when its client sends %s', async (_, limits, more) => {
+  ])('in another format is refused and disconnected if its client sends %s', async (_, limits, more) => {
     useSteppedClock()
     const client = await begun((await startShop({ server: limits })).url)
     const ended = once(client.socket, 'end')
@@ -133,7 +133,7 @@ describe('a bulk file', () => {
     await ended
   })
 
-  test('holds up no server that closes', async () => {
+  test('in another format does not delay the close of the server', async () => {
     const { url, server } = await startShop({ app: { stopTimeoutMs: 600_000 } })
     const client = await begun(url)
     await expect.poll(() => gaugeOf(url, 'headrace_http_bulk_requests')).toBe(1)
@@ -142,14 +142,14 @@ describe('a bulk file', () => {
   })
 
   test.each(['{"id":"cut","input":{', '{"input":[{"a":1},', '{"id":"cut","input":"```js'])(
-    'a first line that is cut off fails alone: %s',
+    'with a truncated first line fails only that line: %s',
     async (cut) => {
       const { lines: responseLines } = await bulk((await startShop()).url, 'echo.any', [cut, first])
       expect(responseLines).toMatchObject([{ code: 'body-not-json', line: 1 }, { status: 'committed' }])
     },
   )
 
-  test('lines that end in CR CR LF, as a text mode writes CRLF, keep their numbers', async () => {
+  test('keeps its line numbers if lines end in CR CR LF, which writing CRLF in text mode produces', async () => {
     const { lines: responseLines } = await bulk((await startShop()).url, 'echo.any', `${first}\r\r\n${first}\r\r\nwrong\r\r\n`)
     expect(responseLines.at(-1)).toMatchObject({ code: 'body-not-json', line: 3 })
   })

@@ -49,8 +49,8 @@ async function statusBeforeBody(url: string, path: string, headers: Record<strin
   return status
 }
 
-describe('before a body is read', { timeout: 60_000 }, () => {
-  test('a stranger is refused, on every path of every port', async () => {
+describe('authentication before the body is read', { timeout: 60_000 }, () => {
+  test('refuses an unauthenticated client on every path of every port', async () => {
     const { url, operationsUrl = '' } = await served({ operations: { port: 0 } })
     expect(await statusBeforeBody(url, '/commands/echo.any', { 'idempotency-key': 'k' })).toBe(401)
     expect(await statusBeforeBody(url, '/commands/no%2Fname')).toBe(401)
@@ -63,7 +63,7 @@ describe('before a body is read', { timeout: 60_000 }, () => {
     expect(await statusBeforeBody(operationsUrl, '/admin/dead-letters/1/drop')).toBe(403)
   })
 
-  test('also inside the server of a user, whose first hooks tell who is calling', async () => {
+  test("also works in the user's own server, whose onRequest hooks identify the caller", async () => {
     const url = await plugged({}, (server) =>
       server.addHook('onRequest', async ({ headers }) => {
         headers['x-user'] = headers.cookie
@@ -98,13 +98,13 @@ describe('before a body is read', { timeout: 60_000 }, () => {
           }
         }),
     ],
-  ])('but not before a %s, which may correct what a client claims', async (_, prepare) => {
+  ])('is postponed until after a %s, which may correct the identity that a client claims', async (_, prepare) => {
     const url = await plugged({}, prepare)
     expect((await post(`${url}/hr/commands/echo.any`, 1, as('ann', 'k'))).status).toBe(401)
     expect((await post(`${url}/hr/commands/echo.any`, 1, { cookie: 'ann', 'idempotency-key': 'k' })).status).toBe(200)
   })
 
-  test('nor while a hook of the server listens to the body', async () => {
+  test('is postponed if a hook of the server listens to the body stream', async () => {
     const url = await plugged({}, (server) =>
       server.addHook('onRequest', ({ raw }, _reply, done) => {
         raw.on('data', () => {})
@@ -114,7 +114,7 @@ describe('before a body is read', { timeout: 60_000 }, () => {
     expect((await post(`${url}/hr/commands/echo.any`, 1, as('ann', 'k'))).status).toBe(200)
   })
 
-  test('and a command that came whole is applied, though its client has gone meanwhile', async () => {
+  test('does not lose a completely received command whose client disconnects during the check', async () => {
     const [requestArrived, gone] = [deferred<void>(), deferred<void>()]
     const check = async () => {
       requestArrived.resolve()
@@ -131,7 +131,7 @@ describe('before a body is read', { timeout: 60_000 }, () => {
     await expect.poll(async () => (await call(`${url}/outcomes/echo.any/k`)).json['result'], { timeout: 15_000 }).toBe(42)
   })
 
-  test('and the connection of a refused request serves the next one', async () => {
+  test('leaves the connection of a refused request usable for the next request', async () => {
     const { url } = await served()
     const client = await rawClient(url)
     const body = JSON.stringify('x'.repeat(500_000))
@@ -142,7 +142,7 @@ describe('before a body is read', { timeout: 60_000 }, () => {
   })
 })
 
-test('a name with a slash neither sees nor touches the throttle of another tenant', async () => {
+test('a command name with a slash cannot read or affect the throttle of another tenant', async () => {
   const { url } = await served({}, newShop({ rates: { tenant: { commands: 1, seconds: 3_600 } } }))
   const codeOf = async (name: string, user: string, id: string) => (await post(`${url}/commands/${name}`, 1, as(user, id))).json['code']
   await codeOf('echo.any', 'ann', 'first')
@@ -155,14 +155,14 @@ test('a name with a slash neither sees nor touches the throttle of another tenan
   expect((await post(`${url}/commands/Echo.any`, 1, as('bob', 'k'))).json['detail']).toContain("did you mean 'echo.any'?")
 })
 
-test('a name with a slash finds no outcome of another tenant', async () => {
+test('a command name with a slash cannot be used to read an outcome of another tenant', async () => {
   const { url } = await served()
   await post(`${url}/commands/echo.any`, 1, as('ann', 'bob/k'))
   expect((await call(`${url}/outcomes/echo.any%2Fann/k`, { headers: { 'x-user': 'bob' } })).status).toBe(404)
 })
 
-describe('a tenant that has every place', { timeout: 60_000 }, () => {
-  test('for bulk requests gives one up to another tenant, and hears where to go on', async () => {
+describe('a tenant that holds all slots', { timeout: 60_000 }, () => {
+  test('for bulk requests loses one to another tenant, and receives the line number at which to resume', async () => {
     const { url } = await served({ bulkRequestsMax: 2 })
     const open = async (user: string, id: string) => {
       const client = await rawClient(url)
@@ -187,7 +187,7 @@ describe('a tenant that has every place', { timeout: 60_000 }, () => {
     oldest.socket.destroy()
   })
 
-  test('for event streams gives one up, which ends with the event `pending`', async () => {
+  test('for event streams loses one to another tenant, and that stream ends with the event `pending`', async () => {
     const { url } = await served({ eventStreamsMax: 2 })
     await post(`${url}/commands/echo.jam`, 1, as('ann', 'jam'))
     for (const user of ['ann', 'bob']) await post(`${url}/commands/echo.any`, 1, { ...as(user, 'k'), prefer: 'respond-async' })
@@ -198,14 +198,14 @@ describe('a tenant that has every place', { timeout: 60_000 }, () => {
   })
 })
 
-describe('a port for operators', () => {
+describe('the operator port', () => {
   const routes = ['/livez', '/readyz', '/metrics', '/openapi.json']
   const statuses = (url: string, paths = routes) => Promise.all(paths.map(async (path) => (await call(url + path)).status))
 
   test.each([
     [false, 200],
     [true, 404],
-  ])('with exclusive: %s leaves probes, metrics and the description on the public port with %d', async (exclusive, status) => {
+  ])('with exclusive: %s makes the public port return %d for probes, metrics and the OpenAPI document', async (exclusive, status) => {
     const own = await served({ operations: { port: 0, exclusive } })
     const port = await freePort()
     const pairs = [
@@ -222,7 +222,7 @@ describe('a port for operators', () => {
     }
   })
 
-  test('says that the node leaves, until it has left', async () => {
+  test('reports stopping until the node has shut down', async () => {
     useSteppedClock()
     const server = await served({ operations: { port: 0, exclusive: true }, drainDelayMs: 60_000 })
     const closed = server.close()
@@ -232,14 +232,14 @@ describe('a port for operators', () => {
     await expect(call(`${server.operationsUrl}/livez`)).rejects.toThrow()
   })
 
-  test('closes connections that say nothing, as the public one does', { timeout: 60_000 }, async () => {
+  test('closes connections that do not finish their headers, as the public port does', { timeout: 60_000 }, async () => {
     const { operationsUrl = '' } = await served({ operations: { port: 0 }, headersTimeoutMs: 200 })
     const client = await rawClient(operationsUrl)
     client.send('GET /livez HTTP/1.1\r\n')
     expect(await client.until(/\r\n\r\n/)).toMatch(/^HTTP\/1.1 408 /)
   })
 
-  test('is given up when the public port is taken', async () => {
+  test('is closed again if the public port is in use', async () => {
     const taken = Number(new URL((await served()).url).port)
     const port = await freePort()
     await expect(served({ port: taken, operations: { port } })).rejects.toMatchObject({ code: 'listen-failed' })

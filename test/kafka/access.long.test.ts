@@ -16,7 +16,7 @@ const types = { topic: 2, transactionalId: 5 }
 const operations = { Read: 3, Write: 4, Create: 5, DescribeConfigs: 10 }
 const [literal, allow] = [3, 3]
 
-describe.skipIf(skipped)(`a user of Kafka${skipped}`, () => {
+describe.skipIf(skipped)(`a Kafka user${skipped}`, () => {
   const ports = { SASL: 0, SECURE: 0, MUTUAL: 0 }
   let folder = ''
   const file = (name: string): string => join(folder, name)
@@ -84,7 +84,7 @@ describe.skipIf(skipped)(`a user of Kafka${skipped}`, () => {
   }
 
   it.each(Object.keys(urls) as (keyof typeof urls)[])(
-    'with the rights on the page takes commands and publishes events: %s',
+    'with the documented privileges can read commands and publish events: %s',
     async (mechanism) => {
       const scene = await KafkaFixture.open(kafka)
       await grant(privilegesOf(scene))
@@ -103,7 +103,7 @@ describe.skipIf(skipped)(`a user of Kafka${skipped}`, () => {
     },
   )
 
-  it('is told each right that it lacks', async () => {
+  it('gets an error or a notice that names each missing privilege', async () => {
     const scene = await KafkaFixture.open(kafka)
     const privileges = privilegesOf(scene)
     const start = () => scene.start({ emits: true, log: { url: urls.plain() } })
@@ -124,7 +124,7 @@ describe.skipIf(skipped)(`a user of Kafka${skipped}`, () => {
     await waitUntilPublished(app)
   })
 
-  it('is told what is wrong with its url, and never its password', async () => {
+  it('gets an error that explains what is wrong with the URL, and that never contains the password', async () => {
     const scene = await KafkaFixture.open(kafka)
     const cases: [url: string, said: RegExp][] = [
       [urls.plain().replace('app:', 'app:wrong-secret'), /refuses the user or the password \(mechanism PLAIN\)/],

@@ -22,7 +22,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
   for (const home of ['sqlite', 'postgres']) {
     const missing = home === 'postgres' ? serverMissing('postgres') : null
     it.skipIf(missing)(
-      `are applied once and in order by their position alone, when their ids are forgotten: home in ${home} ${missing ?? ''}`,
+      `are applied once and in order by their offsets alone, after their ids have expired: home in ${home} ${missing ?? ''}`,
       async () => {
         const scene = await KafkaFixture.open(kafka, { home })
         await scene.send(steps(0, 3_000))
@@ -40,14 +40,14 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     )
   }
 
-  it('have a page whose program compiles, runs, and prints what the page says', async () => {
+  it('have an example in the documentation that compiles, runs, and prints the documented output', async () => {
     for (const topic of ['shop.commands', 'order.placed']) await kafka.producer.makeTopic(topic, 1)
     const { folder, programs, errors } = compile(['docs/engines/kafka.md']).get('docs/engines/kafka.md') as CompiledPage
     expect([programs.length, errors]).toEqual([1, []])
     for (const program of programs) expect(await run(folder, program, { KAFKA_URL: kafka.server.url })).toEqual(program.prints)
   })
 
-  it('come from kcat with every compression, without ids, and without headers where the topic names the command', async () => {
+  it('are accepted from kcat with every compression codec, without ids, and with the command name set per topic', async () => {
     const scene = await KafkaFixture.open(kafka)
     const plain = `${scene.name}.plain`
     await kafka.producer.makeTopic(plain, 2)
@@ -60,7 +60,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     expectOnceInOrder(await scene.applied(), 2_600)
   })
 
-  it('of a transaction are applied when it commits, and never when it is aborted', async () => {
+  it('in a Kafka transaction are applied if it commits, and never if it is aborted', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     const app = await scene.start()
     const args = ['-K|', '-H', 'type=step', '-X', `transactional.id=${scene.name}`]
@@ -79,7 +79,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     expectOnceInOrder(await scene.applied(), 20)
   })
 
-  it('are understood however they were saved, and whatever other headers they have', async () => {
+  it('are parsed in every supported encoding, with any header case, and with unrelated headers', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     const app = await scene.start()
     const text = (n: number): string => `{ "key": "ü", "n": ${n} }\r\n`
@@ -100,7 +100,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     expect(await listDeadEvents(app)).toEqual([])
   })
 
-  it('that are none are set aside once, with their place and the reason, and stop nothing', async () => {
+  it('that are invalid become dead events once, with their offset and the reason, and do not block other messages', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     const good = { key: 'k', headers: { type: 'step' }, body: '{"key":"k","n":0}' }
     await scene.send([
@@ -136,7 +136,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     expectOnceInOrder(await scene.applied(), 3)
   })
 
-  it('whose check fails for a while wait with their partition, while other partitions go on', async () => {
+  it('whose validation fails temporarily block their own partition, while other partitions continue', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 2 })
     let isUnavailable = true
     const check = async ({ n }: { n: number }): Promise<void> => {
@@ -151,7 +151,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     expectOnceInOrder(await scene.applied(), 4)
   })
 
-  it('that were applied are not set aside when they come again and their check fails by now', async () => {
+  it('that were already applied do not become dead events if they are resent and their validation throws', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     let isBroken = false
     const check = async ({ n }: { n: number }): Promise<void> => {
@@ -166,7 +166,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     expect(await listDeadEvents(app)).toEqual([])
   })
 
-  it('that are invalid share the lookups of their ids', async () => {
+  it('that are invalid have their ids looked up in batches', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     const reads = vi.spyOn(SqliteHome.prototype, 'waitingAmong')
     afterTest(() => reads.mockRestore())
@@ -177,7 +177,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     expect(reads.mock.calls.length).toBeLessThan(10)
   })
 
-  it('that were set aside are read again under their id when they are redriven', async () => {
+  it('that became dead events are read again with the same id when they are redriven', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     let isBroken = true
     const check = async ({ n }: { n: number }): Promise<void> => {
@@ -192,7 +192,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     expect((await scene.applied()).map(({ id }) => id)).toEqual(['s1', 's0'])
   })
 
-  it('of a backlog keep no caller waiting, and pass no command of their key that went to home', async () => {
+  it('in a backlog do not delay direct callers, and do not overtake commands with the same key stored in home', async () => {
     const scene = await KafkaFixture.open(kafka)
     await scene.send(steps(0, 6_000))
     const app = await scene.start({ batchCommandsMax: 16, memoryCommandsMax: 64, check: async () => undefined })
@@ -211,7 +211,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     )
   })
 
-  it('wait in Kafka while the app is full, and say why', async () => {
+  it('stay in Kafka while the app has too many dead events, and the health check reports the reason', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     const app = await scene.start({ deadEventsMax: 2 })
     await scene.send([{ key: '', body: 'no' }])
@@ -226,7 +226,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     await scene.waitForRows(6)
   })
 
-  it('of a backlog are read past outcomesMax, since no outcome is forgotten before it is read', async () => {
+  it('in a backlog are read beyond outcomesMax, because no outcome can expire before the backlog is read', async () => {
     const scene = await KafkaFixture.open(kafka)
     await scene.send(steps(0, 6_000))
     const app = await scene.start({ outcomesMax: 1_000, outcomeRetentionMs: 1_000 })
@@ -234,7 +234,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     await expect.poll(async () => (await app.status()).counts.outcomes).toBe(0)
   })
 
-  it('that are none fill no more than half of deadEventsMax, and no more memory than commands', async () => {
+  it('that are invalid fill at most half of deadEventsMax, and use no more memory than valid commands', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     const gates = new Gates()
     const app = await scene.start({ deadEventsMax: 100, batchCommandsMax: 8, saving: () => gates.pass('save') })
@@ -249,7 +249,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     await sendCommand(app, 'step', { key: 'own', n: 1 }).outcome
   })
 
-  it('of one topic do not wait for the backlog of another one', async () => {
+  it('in one topic do not wait for the backlog of another topic', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 2 })
     await scene.send(steps(0, 30_000).map((each) => ({ ...each, partition: 1 })))
     await kafka.producer.send(scene.events, steps(30_000, 30_001))
@@ -258,7 +258,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     expect((await scene.applied()).findIndex(({ n }) => n === 30_000)).toBeLessThan(15_000)
   })
 
-  it('go on in other partitions however many wait behind a check that fails, which is a trouble', async () => {
+  it('continue in other partitions while a large backlog waits behind a failing validation, reported as a problem', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 2 })
     await scene.send(steps(0, 20_000).map((each) => ({ ...each, partition: 0 })))
     const check = async ({ n }: { n: number }): Promise<void> => {
@@ -270,7 +270,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     await expect.poll(() => scene.count(), { timeout: 15_000 }).toBe(5)
   })
 
-  it('are a trouble, and cost no time, when another app has closed their engine', async () => {
+  it('are reported as a problem, and are not polled in a busy loop, if another app has closed their engine', async () => {
     const scene = await KafkaFixture.open(kafka)
     const log = kafkaLog({ url: kafka.server.url })
     let reads = 0
@@ -285,7 +285,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     expect(reads).toBeLessThan(100)
   })
 
-  it('are refused at the first start, by name, where the address is wrong or the topic is missing or compacted', async () => {
+  it('make the first start fail with a specific error if the address is wrong or the topic is missing or compacted', async () => {
     const scene = await KafkaFixture.open(kafka)
     await kafka.producer.makeTopic(`${scene.name}.compacted`, 1, { 'cleanup.policy': 'compact,delete' })
     const refusal = async (log: object): Promise<string> => {
@@ -299,7 +299,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     expect(await refusal({ topics: [`${scene.name}.compacted`] })).toMatch(/^topic-invalid: .* is compacted/)
   })
 
-  it('hold up no later start while Kafka is away, and no outcome is forgotten meanwhile', async () => {
+  it('do not block a later start while Kafka is unavailable, and no outcome expires in the meantime', async () => {
     const scene = await KafkaFixture.open(kafka)
     await scene.send(steps(0, 10))
     const first = await scene.start()

@@ -37,7 +37,7 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
     return log
   }
 
-  it("have their key, id and headers, and the partition that Java's producer gives their key", async () => {
+  it('have their key, id and headers, and go to the partition that the Java producer chooses for their key', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 5 })
     const writer = await engine().writer({ app: scene.name, topic: scene.events })
     const keys = ['a', 'b', 'sku-17', 'größe', '靴']
@@ -56,7 +56,7 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
     expect(placed('ours')).toEqual(placed('theirs'))
   })
 
-  it('of an older writer are refused, and the newer one finds the last receipt behind those of other topics', async () => {
+  it('from an older writer are refused, and the newer writer finds its last receipt among those of other topics', async () => {
     const scene = await KafkaFixture.open(kafka)
     const [log, own] = [engine(), { app: scene.name, topic: scene.events }]
     const older = await log.writer(own)
@@ -75,7 +75,7 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
     expectOnceInOrder(await scene.published(), 10)
   })
 
-  it('go out page after page, without a failure between them', async () => {
+  it('are published in many consecutive pages without an error', async () => {
     const scene = await KafkaFixture.open(kafka)
     const writer = await engine().writer({ app: scene.name, topic: scene.events })
     const pages = repeatCount({ some: 200, all: 1_000 })
@@ -84,7 +84,7 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
     expectOnceInOrder(await scene.published(), pages * 3)
   })
 
-  it('are published once, whichever piece of a page or of its answer is lost', async () => {
+  it('are published exactly once, whichever request or response of a page is lost', async () => {
     const scene = await KafkaFixture.open(kafka)
     const events = { topics: { [scene.events]: {} }, queue: kafkaLog(viaProxy()) }
     const app = await scene.start({ emits: true, events } as never)
@@ -106,7 +106,7 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
     expect((await scene.published('read_uncommitted')).length).toBeGreaterThan(count)
   })
 
-  it('and commands go on when connections are cut or fall silent, and when the broker is paused or stopped', async () => {
+  it('and commands continue when connections are dropped or stop responding, and when the broker pauses or restarts', async () => {
     const scene = await KafkaFixture.open(kafka)
     await (await scene.start({ emits: true })).stop()
     const app = await scene.start({ emits: true, log: viaProxy(), batchCommandsMax: 32 })
@@ -132,7 +132,7 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
     expectOnceInOrder(await scene.published(), 16_000)
   })
 
-  it('fit into the batches that their topic takes, and one that is too large is set aside', async () => {
+  it('are split into batches that fit max.message.bytes, and an event that is too large becomes a dead event', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1, eventSettings: { 'max.message.bytes': '5000' } })
     const app = await scene.start({ emits: true })
     const sent = Array.from({ length: 300 }, (_, n) => sendCommand(app, 'step', { key: 'k', n, padding: n === 150 ? 6_000 : 100 }))
@@ -142,7 +142,7 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
     await expect.poll(async () => (await scene.published()).map(({ n }) => n)).toEqual([...Array(300).keys()].filter((n) => n !== 150))
   })
 
-  it('leave no transaction open behind one that is refused', async () => {
+  it('leave no Kafka transaction open after an event has been refused', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1, eventSettings: { 'max.message.bytes': '5000' } })
     const app = await scene.start({ emits: true })
     await sendCommand(app, 'step', { key: 'k', n: 0, padding: 6_000 }).outcome
@@ -152,13 +152,13 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
     await engine().writer({ app: scene.name, topic: scene.commands })
   })
 
-  it('have a topic that must be there at the first start', async () => {
+  it('make the first start fail if their topic does not exist', async () => {
     const scene = await KafkaFixture.open(kafka)
     const refusal = await errorOf(scene.start({ events: { topics: { absent: {} } } } as never))
     expect(refusal).toMatchObject({ code: 'topic-unknown', details: { topic: 'absent' } })
   })
 
-  describe('of home', () => {
+  describe('stored in home', () => {
     async function place() {
       const scene = await KafkaFixture.open(kafka, { partitions: 1 })
       const options = { app: scene.name, dataDir: scene.dataDir, databases: [sqlite('book')], home: 'book', queue: null }
@@ -185,7 +185,7 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
       return { scene, open, emit, publisher, drain, seen }
     }
 
-    it('that a receipt names are forgotten, also when older ones were redriven and published meanwhile', async () => {
+    it('are not republished if a receipt lists them, even if older events were redriven and published in between', async () => {
       const { scene, open, emit, publisher, drain, seen } = await place()
       const home = await open()
       await emit(home, 0, 8)
@@ -197,7 +197,7 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
       expect(third.n).toBe(3)
     })
 
-    it('are published though they have the numbers that a receipt names, when home has given those again', async () => {
+    it('are published even if home has reused the event numbers that a receipt lists', async () => {
       const { open, emit, publisher, drain, seen } = await place()
       for (const from of [0, 3]) {
         const home = await open()
@@ -209,7 +209,7 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
       await expect.poll(seen).toEqual([0, 1, 2, 3, 4, 5])
     })
 
-    it('are not published by a node that loses home while it takes the fence, which it then leaves alone', async () => {
+    it('are not published by a node that loses home while fencing older writers, and that node does not fence again', async () => {
       const { scene, open, emit, publisher, drain, seen } = await place()
       const home = await open()
       await emit(home, 0, 2)
@@ -225,7 +225,7 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
     })
   })
 
-  it('leave nothing behind when the engine is closed at any step of a writer or a reader', async () => {
+  it('leave no connection open if the engine is closed at any step of a writer or a reader', async () => {
     const scene = await KafkaFixture.open(kafka)
     await scene.send(steps(0, 1))
     const forgotten = proxy.connections

@@ -41,7 +41,7 @@ async function expectWhole(scene: KafkaFixture, count: number): Promise<void> {
   expectOnceInOrder(await scene.published(), count)
 }
 
-describe.skipIf(skipped)(`a node beside Kafka${skipped}`, () => {
+describe.skipIf(skipped)(`a node that uses Kafka${skipped}`, () => {
   const kafka = useKafka()
 
   const points = [...logCrashPointNames, 'commit.before-decision', 'commit.after-decision']
@@ -49,7 +49,7 @@ describe.skipIf(skipped)(`a node beside Kafka${skipped}`, () => {
   const always = cases.filter(({ home, point }) => home === 'sqlite' && point === 'log.after-page')
   const others = cases.filter((each) => !always.includes(each))
   it.each([...always, ...sampled(others, 1)])(
-    'applies and publishes once when its owner is killed at $point: home in $home',
+    'applies and publishes exactly once when its owner is killed at $point: home in $home',
     async ({ home, point }) => {
       const scene = await KafkaFixture.open(kafka, { home })
       await scene.send(steps(0, 8_000))
@@ -62,7 +62,7 @@ describe.skipIf(skipped)(`a node beside Kafka${skipped}`, () => {
     },
   )
 
-  it('sets a message aside that ends its process, or makes its command a dead letter, and applies the others', async () => {
+  it('turns a message that crashes its process into a dead event or a dead letter, and applies the other messages', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     const bad = (key: string) => ({ key, headers: { type: 'step' }, body: JSON.stringify({ key, n: 0 }) })
     await scene.send([...steps(0, 10), bad('exits in its check'), ...steps(10, 20), bad('exits'), ...steps(20, 30)])
@@ -73,7 +73,7 @@ describe.skipIf(skipped)(`a node beside Kafka${skipped}`, () => {
     expect((await headrace(['dlq', 'ls', '--events', '--url', url])).stdout).toMatch(/handler-died/)
   })
 
-  it.skipIf(noPostgres)(`that stood still does no harm beside the next owner ${noPostgres ?? ''}`, async () => {
+  it.skipIf(noPostgres)(`that was paused causes no loss or duplicate when it resumes after a failover ${noPostgres ?? ''}`, async () => {
     const scene = await KafkaFixture.open(kafka, { home: 'postgres' })
     const nodes = [await node(scene, { HEADRACE_NODE_NAME: 'a' }), await node(scene, { HEADRACE_NODE_NAME: 'b' })]
     const times = repeatCount({ some: 1, all: 4 })
@@ -93,7 +93,9 @@ describe.skipIf(skipped)(`a node beside Kafka${skipped}`, () => {
     await expectWhole(scene, times * 20_000)
   })
 
-  it('applies and publishes each of very many commands once, while broker and node are killed', { timeout: 600_000 }, async () => {
+  it('applies and publishes each command of a large backlog exactly once, while the broker and the node are killed', {
+    timeout: 600_000,
+  }, async () => {
     const count = repeatCount({ some: 30_000, all: 200_000 })
     const scene = await KafkaFixture.open(kafka, { partitions: 8 })
     // The messages have no id header, so only their partition and offset distinguish them.
@@ -114,7 +116,7 @@ describe.skipIf(skipped)(`a node beside Kafka${skipped}`, () => {
 })
 
 describe.skipIf(skipped)(`three brokers${skipped}`, () => {
-  it('lose nothing and repeat nothing while one is killed and another stands still', { timeout: 400_000 }, async () => {
+  it('lose and duplicate nothing when one broker is killed and another broker is paused', { timeout: 400_000 }, async () => {
     const servers = (await startKafkaCluster(3)) as [Server, Server, Server]
     for (const server of servers) afterTest(() => server.kill().then(() => server.stop()))
     const url = `kafka://${servers.map(({ port }) => `127.0.0.1:${port}`).join()}`
@@ -142,8 +144,8 @@ describe.skipIf(skipped)(`three brokers${skipped}`, () => {
   })
 })
 
-describe.skipIf(skipped)(`the flash sale${skipped}`, () => {
-  it('has a clean verdict when its orders come through Kafka, and processes are killed', async () => {
+describe.skipIf(skipped)(`the flash sale demo${skipped}`, () => {
+  it('passes its checks when its orders arrive through Kafka and processes are killed', async () => {
     // By default the broker is not killed here, because its restart is slow and the tests above cover that case.
     const queueKills = repeatCount({ some: 0, all: 1 })
     const flags = `--queue kafka --orders 1500 --buyers 100 --kill 1 --kill-queue ${queueKills} --once --json`

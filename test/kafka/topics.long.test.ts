@@ -7,7 +7,7 @@ import { pause } from '../../src/std/async/backoff.ts'
 import { collectEvents, nextEvent, sendCommand } from '../support/apps.ts'
 import { expectOnceInOrder, logHealthMetrics, KafkaFixture, type Settings, skipped, steps, useKafka } from './harness.ts'
 
-describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
+describe.skipIf(skipped)(`a command topic${skipped}`, () => {
   const kafka = useKafka()
 
   async function deleteBefore(topic: string, offset: number, index = 0): Promise<void> {
@@ -48,7 +48,7 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
   const numbers = async (scene: KafkaFixture): Promise<number[]> => (await scene.applied()).flatMap(({ n }) => (n < 0 ? [] : [n]))
   const to = (partition: number, from: number, end: number) => steps(from, end).map((each) => ({ ...each, partition }))
 
-  it('is read from what is left of it at the first start', async () => {
+  it('is read from its earliest remaining offset at the first start', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     await scene.send(steps(0, 5))
     await deleteBefore(scene.commands, 3)
@@ -56,7 +56,7 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
     expect(await numbers(scene)).toEqual([3, 4])
   })
 
-  it('is read in its new partitions when it grows', async () => {
+  it('is also read from partitions that are added later', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     await scene.start()
     await scene.send(steps(0, 10))
@@ -67,7 +67,7 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
     expectOnceInOrder(await scene.applied(), 12)
   })
 
-  it('may lose what was read', async () => {
+  it('may delete messages that have already been read', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     await scene.send(steps(0, 5))
     await readUpTo(scene, 5)
@@ -76,7 +76,7 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
     await readUpTo(scene, 7)
   })
 
-  it('that has lost unread commands stops the reader with from and to, until an operator passes that one gap', async () => {
+  it('that has lost unread commands stops the reader and reports the offsets, until an operator skips that gap', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     await scene.send(steps(0, 3))
     await readUpTo(scene, 3)
@@ -101,7 +101,7 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
     expect((await gapAtStart(scene, { log })).message).toContain('Offsets 10 to 10 ')
   })
 
-  it('has a gap passed by the first error that named it, though other partitions were read since', async () => {
+  it('accepts the passGap value from the first error, even if other partitions were read since then', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 2 })
     await scene.send([...to(0, 0, 1), ...to(1, 1, 2)])
     await readUpTo(scene, 2)
@@ -114,7 +114,7 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
     await expect.poll(async () => (await numbers(scene)).sort(), { timeout: 15_000 }).toEqual([0, 1, 3, 4])
   })
 
-  it('shows a gap in a partition that was empty, and in one that came while no node ran', async () => {
+  it('reports a gap in a partition that was empty, and in a partition that was added while no node was running', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     const app = await scene.start()
     await expect.poll(async () => (await logHealthMetrics(app))?.behind).toBe(0)
@@ -128,7 +128,7 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
     await expect.poll(async () => (await numbers(scene)).sort()).toEqual([1, 4])
   })
 
-  it('that is made anew stops the reader, and is read from its start when that is passed', async () => {
+  it('that is recreated stops the reader, and is read from the beginning once the gap is skipped', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 2 })
     const app = await scene.start()
     await scene.send([...to(0, 0, 3), ...to(1, 3, 4)])
@@ -153,7 +153,7 @@ describe.skipIf(skipped)(`a topic of commands${skipped}`, () => {
     expectOnceInOrder(await scene.applied(), 11)
   })
 
-  it('that has lost its end stops the reader, also when it has grown past the position again', async () => {
+  it('that has lost its newest messages stops the reader, even if it has grown past the stored offset again', async () => {
     const scenes = [await KafkaFixture.open(kafka, { partitions: 1 }), await KafkaFixture.open(kafka, { partitions: 1 })] as const
     const folderOf = ({ commands }: KafkaFixture): string => join(kafka.server.directory, 'data', `${commands}-0`)
     const withoutIds = (from: number, end: number) => steps(from, end).map((each) => ({ ...each, headers: { type: 'step' } }))

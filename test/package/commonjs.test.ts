@@ -9,7 +9,7 @@ import { packageJson, root } from '../structure/tree.ts'
 
 const relativeImport = /\b(?:from |import\(?\s*)['"](\.[^'"]+)['"]/g
 
-test('no file that an entry loads, at once or later, uses import.meta', () => {
+test('no file that an entry point imports, statically or dynamically, uses import.meta', () => {
   const read = (file: string): string => readFileSync(path.join(root, file), 'utf8')
   const loaded = new Set(
     Object.values(packageJson.exports).flatMap((target) => (typeof target === 'string' ? [] : [path.posix.normalize(target.default)])),

@@ -47,13 +47,13 @@ function loadedBy(name: string): string[] {
   return lines
 }
 
-test('there is a line for each entry but the whole app', () => {
+test('the table of allowed imports has a row for every entry point except the main one', () => {
   const { exports } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as { readonly exports: object }
   const entries = Object.keys(exports).filter((entry) => entry !== '.' && entry !== './package.json')
   expect(entries.map((entry) => entry.slice(2)).toSorted()).toEqual(Object.keys(mayLoad).toSorted())
 })
 
-test.each(Object.entries(mayLoad))('headrace/%s loads itself alone', (entry, may) => {
+test.each(Object.entries(mayLoad))('headrace/%s loads only its allowed parts and packages', (entry, may) => {
   const dist = pathToFileURL(path.join(root, 'dist/')).href
   const loaded = loadedBy(`headrace/${entry}`)
   expect(loaded.some((url) => url.startsWith(dist))).toBe(true)
@@ -66,7 +66,7 @@ test.each(Object.entries(mayLoad))('headrace/%s loads itself alone', (entry, may
   expect([...new Set(others)]).toEqual([])
 })
 
-test('headrace/client is for browsers, too: nothing of Node.js is in what it loads', () => {
+test('headrace/client loads nothing from Node.js, so that it also works in browsers', () => {
   const dist = pathToFileURL(path.join(root, 'dist/')).href
   const others = loadedBy('headrace/client').filter((url) => !url.startsWith(`${dist}client/`))
   expect(others.map((url) => url.slice(dist.length)).sort()).toEqual([

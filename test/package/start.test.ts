@@ -58,7 +58,7 @@ test.each([
   }
 })
 
-test('the help loads no package but the parser of the command line', async () => {
+test('--help loads no package except the command-line parser', async () => {
   const lists = temporaryFolder()
   await headrace(['--help'], { environment: listingIn(lists) })
   expect(loadedWith('cli/main.js', lists).packages).toEqual(['commander'])
@@ -72,7 +72,7 @@ test('importing the package loads the owner', () => {
   expect(loadedWith('index.js', lists).files).toContain('owner/owner.js')
 })
 
-test('each entry point names its file in the bundle before its default', () => {
+test('each entry point lists its headrace-bundle export condition directly before its default condition', () => {
   const { exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
     exports: Record<string, string | { default: string }>
   }

@@ -34,14 +34,14 @@ const tables = ['TableReader', 'TableWriter']
 
 const found = publicTypes({ got: [...engines, ...internal, ...tables], passed: [...engines, ...internal, ...handles] })
 
-test('every optional member of what users pass takes undefined: write `| undefined`, and `Optional` for `Partial`', () => {
+test('every optional input member accepts undefined: add `| undefined`, and use `Optional` instead of `Partial`', () => {
   expect([...found.followed]).toEqual(expect.arrayContaining(['SubmitOptions', 'AcquireOptions', 'EmittedEvent', 'PostgresOptions']))
   // The only exception is `prefix`. It must match the `prefix` option of Fastify's `register`, which does not accept undefined.
   const ofFastify = 'dist/edge/plugin.d.ts HeadraceOptions: readonly prefix?: string;'
   expect([...found.exact.values()]).toEqual([ofFastify])
 })
 
-test('every type that users get is exported, and what a function returns by the entry of that function', () => {
+test("every type that users receive is exported, and a function's return type by the same entry point as the function", () => {
   const unnamed = [...found.unnamed].filter(([what]) => !internal.some((name) => what.startsWith(`an entry must export ${name} `)))
   expect(unnamed.map(([what, typePath]) => `${what} (${typePath.join(' > ')})`)).toEqual([])
 })
@@ -59,7 +59,7 @@ export const names = headrace_cache.createCache().namespace('a')
 export const semaphore = headrace_lock.createLocks(headrace_memory.memoryLocks()).semaphore('a', 2)
 `
 
-test('a project that emits declarations exports what each function returns, as ESM and as CommonJS', () => {
+test('a project that emits declarations can export the result of every function, as ESM and as CommonJS', () => {
   const project = mkdtempSync(path.join(tmpdir(), 'headrace-types-'))
   onTestFinished(() => rmSync(project, { recursive: true }))
   const installed = path.join(project, 'node_modules/headrace')

@@ -7,12 +7,12 @@ import { defineApp } from '../../src/index.ts'
 import { createHttpClient, httpStep } from '../../src/transaction/index.ts'
 import { afterTest } from '../support/apps.ts'
 
-test('a topic of events has its defaults', () => {
+test('an event topic uses the defaults for options that are undefined', () => {
   const topic = { partitions: undefined, groups: undefined, messagesMax: undefined }
   expect(() => defineApp({ name: 'a', commands: [], events: { topics: { a: topic }, queue: undefined } })).not.toThrow()
 })
 
-test('a step over HTTP that is not final sends its undo', () => {
+test('an HTTP saga step with final: undefined is not final, and sends its undo request', () => {
   const http = createHttpClient({ allow: ['http://a.example'] })
   afterTest(() => http.close())
   const request = () => ({ url: 'http://a.example' })

@@ -76,7 +76,7 @@ const methodCases = (transact: (use: (database: Database) => Promise<unknown>) =
   ],
 ]
 
-describe('an unknown option is refused with the nearest known name', () => {
+describe('an unknown option is refused with a suggestion of the most similar name', () => {
   it('by an app, its databases and its server', async () => {
     const app = await testApp()
     const enqueued = await app.enqueue(emit, {})
@@ -103,7 +103,7 @@ describe('an unknown option is refused with the nearest known name', () => {
     ])
   })
 
-  it('by a client, which sends nothing', async () => {
+  it('by a client, before it sends any request', async () => {
     const sent: unknown[] = []
     const fetch = async (url: unknown): Promise<Response> => {
       sent.push(url)
@@ -216,7 +216,7 @@ describe('an unknown option is refused with the nearest known name', () => {
   })
 })
 
-describe('a command fails at once and emits nothing', () => {
+describe('a command fails without retries and emits no event', () => {
   it.each([
     [
       'with an unknown option in an event',
@@ -234,7 +234,7 @@ describe('a command fails at once and emits nothing', () => {
   })
 })
 
-it('says so when a call gets a name instead of a definition', async () => {
+it('passing a name instead of a definition throws an error that explains the mistake', async () => {
   const app = await testApp()
   const orchestrator = closedAfter(createOrchestrator({ deployment: 'test', log: memorySagaLog(), runs: [saga] }))
   const cases: readonly [call: () => unknown, code: string][] = [

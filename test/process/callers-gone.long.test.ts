@@ -12,7 +12,7 @@ import { partsOf } from './processes.ts'
 
 const app = fileURLToPath(new URL('blocked.mjs', import.meta.url))
 
-test('a bulk request, a single request and an event stream hold nothing once their clients or their edges have gone', async () => {
+test('bulk requests, single requests and event streams stop counting as in flight when their client or edge is gone', async () => {
   const folder = temporaryFolder()
   onTestFinished(() => folder.drop())
   const node = await startNode(app, folder.path, ['--port', String(await freePort()), '--edges', '2', '--wait-ms-default', '60000'])

@@ -16,7 +16,7 @@ const refusalMsMax = 3_000
 const why = whyNoSmallDisk()
 
 describe.skipIf(why !== null)(`a small disk${skipSuffix(why)}`, () => {
-  test('that is full refuses at once, /readyz says so, and both end with it', async ({ onTestFinished }) => {
+  test('that is full makes the node refuse commands immediately and fail /readyz, until space is freed', async ({ onTestFinished }) => {
     const folder = smallDisk(diskBytes, onTestFinished)
     const node = await startNode(app, join(folder, 'data'))
     onTestFinished(async () => void (await node.stop('SIGKILL')))
@@ -39,7 +39,7 @@ describe.skipIf(why !== null)(`a small disk${skipSuffix(why)}`, () => {
     expect(await post(node.url, 'note.add', id, {})).toMatchObject({ status: 200, body: { status: 'committed' } })
   })
 
-  test('whose data directory is taken away ends the node, which does not begin a new one in its place', async ({ onTestFinished }) => {
+  test('whose data directory is replaced makes the node exit, instead of starting with an empty directory', async ({ onTestFinished }) => {
     const folder = smallDisk(diskBytes, onTestFinished)
     const dataDir = join(folder, 'data')
     const node = await startNode(app, dataDir)

@@ -16,7 +16,7 @@ afterAll(() => folder.drop())
 const alone = { connection: 'close' }
 
 describe('--edges 2', () => {
-  test('serves one app on one port, from both processes, and one of them may die', async () => {
+  test('serves one app on one port from two processes, and survives the death of either process', async () => {
     const node = await startNode(app, `${folder.path}/edges`, ['--edges', '2'])
     const pid = node.child.pid as number
     const edges = partsOf(pid, 'edge')
@@ -39,7 +39,7 @@ describe('--edges 2', () => {
     expect(await node.stop()).toMatchObject({ code: 0 })
   })
 
-  test('gives its edges the whole delay before they drain', async () => {
+  test('waits for the full drain delay before its edges stop', async () => {
     const node = await startNode(app, `${folder.path}/delay`, ['--edges', '2', '--drain-delay-ms', '2000', '--stop-timeout-ms', '100'])
     const signalledAt = performance.now()
     await node.stop()
@@ -49,7 +49,7 @@ describe('--edges 2', () => {
   // This test is slow, because the node keeps trying to restart each edge for about 20 seconds.
   const isWanted = process.env['HEADRACE_CASES'] === 'all'
   test.runIf(isWanted)(
-    `ends with 1 when no edge can be started anew${isWanted ? '' : ' (skipped: only with HEADRACE_CASES=all)'}`,
+    `exits with 1 if no edge can be restarted${isWanted ? '' : ' (skipped: only with HEADRACE_CASES=all)'}`,
     { timeout: 180_000 },
     async () => {
       const port = await freePort()
@@ -64,7 +64,7 @@ describe('--edges 2', () => {
   )
 })
 
-test('no process of a node is left when it is killed, not even one whose handler never ends', async () => {
+test('all child processes exit when a node is killed, even an owner whose handler loops forever', async () => {
   const node = await startNode(app, `${folder.path}/killed`, ['--handler-timeout-ms', '60000'])
   const pid = node.child.pid as number
   const parts = [...partsOf(pid, 'owner'), ...partsOf(pid, 'reader')]

@@ -51,13 +51,13 @@ async function notesOf(node: Node): Promise<number> {
   return Number((await get(`${node.url}/queries/note.count`)).body['notes'])
 }
 
-describe('a command that ends the process of the owner', () => {
+describe('a command that crashes the owner process', () => {
   test.each([
     ['exits', 'exit', 'save'],
     ['never gives the thread back', 'loop', 'load'],
     // V8 aborts the process when it runs out of memory, so this case also covers termination by a signal.
     ['exhausts the memory', 'memory', 'save'],
-  ])('because it %s becomes a dead letter, and everybody else is answered', async (_what, fault, at) => {
+  ])('because it %s becomes a dead letter, and all other commands are committed', async (_what, fault, at) => {
     const node = await start()
     const stop = callers(node, 'good')
     const bad = await post(node.url, 'note.add', 'bad', { fault, at })
@@ -71,24 +71,27 @@ describe('a command that ends the process of the owner', () => {
   test.each([
     ['exits', 'exit'],
     ['never ends', 'loop'],
-  ])('while its input is checked, which %s, is refused by its name, and everybody else is answered', async (_what, fault) => {
-    const node = await start()
-    const stop = callers(node, 'good')
-    const bad = await post(node.url, 'note.add', 'bad', { fault, at: 'check' })
-    const responseCounts = await stop()
-    expect(bad).toMatchObject({ status: 500, body: { code: 'handler-failed' } })
-    expect(Object.keys(responseCounts)).toEqual(['200 committed'])
-    expect(await notesOf(node)).toBe(responseCounts['200 committed'])
-  })
+  ])(
+    'during its input validation, which %s, is refused with handler-failed, and all other commands are committed',
+    async (_what, fault) => {
+      const node = await start()
+      const stop = callers(node, 'good')
+      const bad = await post(node.url, 'note.add', 'bad', { fault, at: 'check' })
+      const responseCounts = await stop()
+      expect(bad).toMatchObject({ status: 500, body: { code: 'handler-failed' } })
+      expect(Object.keys(responseCounts)).toEqual(['200 committed'])
+      expect(await notesOf(node)).toBe(responseCounts['200 committed'])
+    },
+  )
 })
 
-test('an input whose schema ends the process after an await is refused by its name, and those beside it are applied', async () => {
+test('an input whose schema exits the process after an await is refused, and concurrent commands are applied', async () => {
   const node = await start()
   const responses = await Promise.all(['none', 'exit', 'none'].map((fault, n) => post(node.url, 'note.awaits', `${n}`, { fault })))
   expect(responses.map(({ body }) => body['code'] ?? body['status'])).toEqual(['committed', 'handler-failed', 'committed'])
 })
 
-test('schemas that are within their time end no owner, however many come at once', async () => {
+test('the owner is not killed while each validation stays within its timeout, however many arrive at once', async () => {
   const node = await start()
   const owners = partsOf(node.child.pid as number, 'owner')
   const body = Array.from({ length: 200 }, (_, n) => JSON.stringify({ id: `${n}`, input: { ms: 5 } })).join('\n')
@@ -98,7 +101,7 @@ test('schemas that are within their time end no owner, however many come at once
   expect(await post(node.url, 'note.computes-long', 'long', { ms: 900 })).toMatchObject({ status: 200 })
 })
 
-describe('messages of the queue in front that never give the thread back', () => {
+describe('messages from the command queue that block the event loop forever', () => {
   async function sent(...inputs: object[]): Promise<Node> {
     const file = `${folder.path}/queue-${nodes}.sqlite`
     const node = await start(['--queue', `sqlite:${file}`, '--queue-partitions', '1', '--queue-lease-ttl-ms', '1000'])
@@ -112,12 +115,12 @@ describe('messages of the queue in front that never give the thread back', () =>
   const outcome = (node: Node, id: string) =>
     expect.poll(async () => (await get(`${node.url}/outcomes/note.add/${id}`)).body, { timeout: 60_000 })
 
-  test('while they are checked are given up, and what comes behind them is applied', async () => {
+  test('during validation are skipped, and the messages behind them are applied', async () => {
     const node = await sent({ fault: 'loop', at: 'check' }, { fault: 'loop', at: 'check' }, {})
     await outcome(node, 'm2').toMatchObject({ status: 'committed' })
   })
 
-  test('in their handler become dead letters, and the others of their batch are applied', async () => {
+  test('in their handler become dead letters, and the other commands of their batch are applied', async () => {
     const node = await sent({}, { fault: 'loop', at: 'load' }, {})
     await outcome(node, 'm1').toMatchObject({ code: 'handler-died' })
     await outcome(node, 'm2').toMatchObject({ status: 'committed' })
@@ -125,20 +128,20 @@ describe('messages of the queue in front that never give the thread back', () =>
   })
 })
 
-test('a cached query whose schema never ends is refused, and commands go on', async () => {
+test('a cached query whose schema loops forever is refused, and commands are still applied', async () => {
   const node = await start()
   expect((await get(`${node.url}/queries/note.cached?fault=loop`)).body['code']).toBe('handler-failed')
   expect(await post(node.url, 'note.add', 'good', {})).toMatchObject({ status: 200 })
 })
 
-test('a reader whose thread is taken while no query runs is started anew', async () => {
+test('a reader whose event loop is blocked while no query is running is restarted', async () => {
   const node = await startNode(app, `${folder.path}/later`, ['--query-timeout-ms', '5000'], { environment: { SHORT_QUERIES: '1' } })
   running.push(node)
   const reader = Number((await get(`${node.url}/queries/note.later`)).body)
   expect(await nextPart(node.child.pid as number, 'reader', reader)).not.toBe(reader)
 })
 
-test('a command that was answered 202 and leaves a rejected promise behind does not end the node', async () => {
+test('a command that got 202 and causes an unhandled rejection fails without crashing the node', async () => {
   const node = await start()
   const accepted = await post(node.url, 'note.add', 'bad', { fault: 'reject' }, { prefer: 'respond-async' })
   expect(accepted.status).toBe(202)
@@ -147,7 +150,7 @@ test('a command that was answered 202 and leaves a rejected promise behind does 
   expect(await post(node.url, 'note.add', 'good', {})).toMatchObject({ status: 200 })
 })
 
-test('a node that was killed with a command that ends its process starts again, and makes it a dead letter', async () => {
+test('a node that was killed with a stored command that hangs the owner restarts, and makes the command a dead letter', async () => {
   const dataDir = `${folder.path}/waiting`
   const first = await startNode(app, dataDir)
   expect((await post(first.url, 'note.add', 'bad', { fault: 'loop', at: 'load' }, { prefer: 'respond-async' })).status).toBe(202)
@@ -158,7 +161,7 @@ test('a node that was killed with a command that ends its process starts again, 
   await expect.poll(async () => (await get(`${second.url}/outcomes/note.add/bad`)).body['code'], { timeout: 40_000 }).toBe('handler-died')
 })
 
-test('an owner that is killed from outside, again and again, loses nobody, and makes no dead letters', async () => {
+test('an owner that is repeatedly killed from outside loses no command and creates no dead letters', async () => {
   const node = await start()
   const pid = node.child.pid as number
   const stop = callers(node, 'good', 16)
@@ -197,7 +200,7 @@ test.each(['owner', 'reader'] as const)('callers keep waiting when one restart o
   expect((await node.stop()).stdout).toContain(`The ${part} exited with code 7 before it was ready.`)
 })
 
-test('a query that computes for as long as it may is not ended for a shorter one that waits beside it', async () => {
+test('a query that computes within its own timeout is not killed because a concurrent query has a shorter timeout', async () => {
   const node = await start()
   const [reader] = partsOf(node.child.pid as number, 'reader')
   const waits = get(`${node.url}/queries/note.count?fault=never`)
@@ -205,11 +208,11 @@ test('a query that computes for as long as it may is not ended for a shorter one
   expect((await waits).body['code']).toBe('query-timeout')
 })
 
-describe('a query that holds the reader', () => {
+describe('a query that blocks the reader', () => {
   test.each([
     ['for ever', 'loop'],
     ['and ends its process', 'exit'],
-  ])('%s, is answered with an error, while commands go on, and queries after it', async (_what, fault) => {
+  ])('%s gets an error response, while commands continue and later queries succeed', async (_what, fault) => {
     const node = await start()
     expect(await notesOf(node)).toBe(0)
     const stop = callers(node, 'good')
@@ -220,7 +223,7 @@ describe('a query that holds the reader', () => {
   })
 })
 
-test('a second SIGTERM under load ends a node at once, and cleanly', async () => {
+test('a second SIGTERM under load stops a node immediately and without errors', async () => {
   const node = await startNode(app, `${folder.path}/second`, [], outsideNpm)
   const callers = Array.from({ length: 32 }, async (_, caller) => {
     for (let n = 0; ; n++) await post(node.url, 'note.add', `${caller}-${n}`, {})
@@ -240,7 +243,7 @@ test('a second SIGTERM under load ends a node at once, and cleanly', async () =>
   await ended
 })
 
-test('an owner that hangs before it is ready ends with its node', async ({ onTestFinished }) => {
+test('an owner that hangs before it is ready exits when its node is killed', async ({ onTestFinished }) => {
   const [file, hangs] = [`${folder.path}/hanging.mjs`, `${folder.path}/hangs`]
   writeFileSync(
     file,

@@ -7,7 +7,7 @@ import { partsOf } from './processes.ts'
 
 const app = fileURLToPath(new URL('identified.mjs', import.meta.url))
 
-test('a check that loops for ever or ends its process is answered with 503, and commands go on meanwhile', async ({ onTestFinished }) => {
+test('an identify check that loops forever or exits its process returns 503, and other commands continue', async ({ onTestFinished }) => {
   const folder = temporaryFolder()
   onTestFinished(() => folder.drop())
   const node = await startNode(app, folder.path)
@@ -28,7 +28,7 @@ test('a check that loops for ever or ends its process is answered with 503, and 
   expect(await node.stop()).toMatchObject({ code: 0 })
 })
 
-test('a check that leaves a rejected promise behind ends no process, be it of a caller or of an input', async ({ onTestFinished }) => {
+test('an unhandled rejection in an identify check or in an input schema crashes no process', async ({ onTestFinished }) => {
   const folder = temporaryFolder()
   onTestFinished(() => folder.drop())
   const node = await startNode(app, folder.path)

@@ -37,8 +37,8 @@ async function startBehindProxy(): Promise<{
 }
 
 const missing = serverMissing('postgres')
-describe.skipIf(missing !== null)(`the process of an owner${skipSuffix(missing)}`, () => {
-  it('is not taken for hung while it waits for its database, which is silent or away', async () => {
+describe.skipIf(missing !== null)(`the owner process${skipSuffix(missing)}`, () => {
+  it('is not treated as hung while it waits for a database that is unresponsive or unreachable', async () => {
     const { proxy, owner, add } = await startBehindProxy()
     expect(await add('first')).toBe(200)
     const first = owner()
@@ -55,7 +55,7 @@ describe.skipIf(missing !== null)(`the process of an owner${skipSuffix(missing)}
     expect(owner()).toBe(first)
   })
 
-  it('names the batches that its database has lost since the process before it answered them', async () => {
+  it('logs the batches that the previous owner process acknowledged and that the database has since lost', async () => {
     const { node, proxy, url, owner, add } = await startBehindProxy()
     const client = await connectClient(url)
     for (const id of ['1', '2', '3', '4']) expect(await add(id)).toBe(200)

@@ -10,7 +10,7 @@ import { headrace } from '../../src/edge/index.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
 import { get, post, temporaryFolder } from '../cli/headrace.ts'
 
-test('is ready only when it can find out who is calling', async ({ onTestFinished }) => {
+test('the plugin is ready only once it can identify callers', async ({ onTestFinished }) => {
   const folder = temporaryFolder()
   onTestFinished(() => folder.drop())
   const file = join(folder.path, 'app.ts')
@@ -37,7 +37,7 @@ test('is ready only when it can find out who is calling', async ({ onTestFinishe
   expect(await post(url, 'who.sends', 'a', {})).toMatchObject({ status: 200, body: { result: 'ann' } })
 })
 
-test('takes documents as deep as the app allows from its first command on', async ({ onTestFinished }) => {
+test("the plugin applies the app's jsonDepthMax from the first command on", async ({ onTestFinished }) => {
   const folder = temporaryFolder()
   onTestFinished(() => folder.drop())
   const file = join(folder.path, 'app.ts')
@@ -61,7 +61,7 @@ test('takes documents as deep as the app allows from its first command on', asyn
   expect(await status()).toBe(200)
 })
 
-test('a file that takes long to load does not keep the server from its start', async ({ onTestFinished }) => {
+test('an app file that loads slowly does not delay the start of the server', async ({ onTestFinished }) => {
   const folder = temporaryFolder()
   onTestFinished(() => folder.drop())
   const file = join(folder.path, 'app.ts')
@@ -82,7 +82,7 @@ test('a file that takes long to load does not keep the server from its start', a
   await expect.poll(async () => (await get(`${url}/readyz`)).status, { timeout: 60_000 }).toBe(200)
 })
 
-describe('a file that cannot be loaded, and says so late,', () => {
+describe('an app file that fails to load after the plugin has been registered', () => {
   const registered = async (server: FastifyInstance): Promise<{ fail: () => void }> => {
     const folder = temporaryFolder()
     onTestFinished(() => folder.drop())
@@ -112,7 +112,7 @@ describe('a file that cannot be loaded, and says so late,', () => {
     await expect.poll(() => server.server.listening).toBe(false)
   })
 
-  test('refuses the start while the server does not listen yet', async () => {
+  test('makes listen() reject if the server is not listening yet', async () => {
     const failed = deferred<void>()
     const stream = { write: () => failed.resolve() }
     const server = createFastify({ pluginTimeout: 1_500, logger: { level: 'error', stream } })
@@ -123,7 +123,7 @@ describe('a file that cannot be loaded, and says so late,', () => {
   })
 })
 
-test('a server closes at once while the file still loads', async () => {
+test('the server closes immediately while the app file is still loading', async () => {
   const folder = temporaryFolder()
   const file = join(folder.path, 'app.ts')
   const loads = join(folder.path, 'loads')
@@ -147,7 +147,7 @@ test('a server closes at once while the file still loads', async () => {
   folder.drop()
 })
 
-test('a file that cannot be loaded refuses the registration with the reason', async () => {
+test('an app file that cannot be loaded makes the registration fail with the reason', async () => {
   const server = createFastify({ pluginTimeout: 0 })
   server.register(headrace, { app: './nowhere.ts' })
   await expect(server.ready()).rejects.toMatchObject({ code: 'file-missing' })

@@ -11,7 +11,9 @@ import { partsOf } from './processes.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
 
-test('a file gets processes of its own, so that a handler that never ends does not hold the server', async ({ onTestFinished }) => {
+test('an app loaded from a file runs in separate processes, so an endless handler does not block the server', async ({
+  onTestFinished,
+}) => {
   const folder = temporaryFolder()
   onTestFinished(() => folder.drop())
   process.env['HEADRACE_DATA_DIR'] = folder.path

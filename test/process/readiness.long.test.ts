@@ -9,7 +9,7 @@ const app = fileURLToPath(new URL('app.mjs', import.meta.url))
 
 const residentBytes = (pid: number): number => Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) * 1024
 
-test('its memory is that of all three processes, and it is not ready while its owner stands still', async () => {
+test('a node reports the memory of all three processes, and is not ready while its owner is paused', async () => {
   const folder = temporaryFolder()
   onTestFinished(() => folder.drop())
   const node = await startNode(app, `${folder.path}/data`)

@@ -8,7 +8,7 @@ import { root } from '../structure/tree.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
 
-test('one trace goes from the edge to the commit in the owner', async ({ onTestFinished }) => {
+test('one trace covers a request from the edge to the commit in the owner', async ({ onTestFinished }) => {
   // The folder is inside the repository, so that the example can import packages by name.
   const folder = path.join(root, '.cache/traces')
   rmSync(folder, { recursive: true, force: true })

@@ -21,7 +21,7 @@ const send = (name: string, id: string, input: object = {}): ReturnType<typeof p
 test.each([
   ['the schema of another command', 'checked', 500],
   ['a handler that has ended', 'leaves', 200],
-])('a command is not blamed for a promise that %s left behind', async (_source, other, status) => {
+])('a command does not fail because of an unhandled rejection from %s', async (_source, other, status) => {
   for (const round of ['first', 'second', 'third'].map((name) => `${name}-${other}`)) {
     const left = other === 'leaves' ? await send(other, round, { round }) : null
     const slow = send('slow', round, { round })
@@ -30,14 +30,14 @@ test.each([
   }
 })
 
-test('a command answers for a promise that it leaves behind itself, and nothing of it stays', async () => {
+test('a command that causes an unhandled rejection becomes a dead letter, and other commands are not affected', async () => {
   const responses = await Promise.all([send('half', 'half'), ...Array.from({ length: 8 }, (_, n) => send('none', String(n)))])
   expect(responses.map(({ body }) => body['code'])).toEqual(['handler-failed', ...Array.from({ length: 8 }, () => 'no')])
   const { deadLetters } = (await get(`${node.url}/admin/dead-letters`)).body
   expect(deadLetters).toMatchObject([{ id: 'half', message: 'the other half' }])
 })
 
-test('a command that fails and leaves a rejected promise behind does not end the owner', async () => {
+test('a command that fails and also causes an unhandled rejection does not crash the owner', async () => {
   for (const id of ['one', 'two']) expect((await send('both', id)).body['code']).toBe('handler-failed')
   expect(await send('none', 'after')).toMatchObject({ body: { code: 'no' } })
   expect(partsOf(node.child.pid as number, 'owner')).toEqual(owners)

@@ -47,7 +47,7 @@ const parts = [
   },
 ]
 
-it.skipIf(missing !== null)('row-level security is named by locks and consumers that find nothing', async () => {
+it.skipIf(missing !== null)('locks and consumers that see no rows because of row-level security report it as the cause', async () => {
   const url = await newDatabase('postgres')
   const role = `${new URL(url).pathname.slice(1)}_app`
   const admin = new pg.Pool({ connectionString: url })
@@ -102,7 +102,7 @@ describe.skipIf(missing !== null).each(parts)(
       }
     }
 
-    it('is that of headraceSchema for every process, and a release makes no second set', async () => {
+    it('is headraceSchema for every process, and an earlier release cannot create a second set of tables', async () => {
       const { url, sql, take, schemas } = await database()
       const named = { headraceSchema: 'ops' }
       expect((await Promise.all([take('a', named), take('a', named)])).sort()).toEqual([false, true])
@@ -115,7 +115,7 @@ describe.skipIf(missing !== null).each(parts)(
       expect(await take('a', { schema: 'shop' })).toBe(true)
     })
 
-    it('is that of headrace migrate, where row-level security is recognised', async () => {
+    it('is the schema that headrace migrate created, and row-level security is detected there', async () => {
       const { url, sql, take, schemas } = await database()
       const participant = await postgres('shop', { url }).connect()
       onTestFinished(() => participant.close())
@@ -140,14 +140,14 @@ describe.skipIf(missing !== null).each(parts)(
       expect(await take('a', {}, asApp)).toBe(false)
     })
 
-    it('is not one that a script has made beside the set of the other programs', async () => {
+    it('cannot be a schema with a second set of tables that a script created while other programs use public', async () => {
       const { sql, take } = await database()
       await take('a')
       await sql(`create schema ops; ${tables.setUpSql('ops')}`)
       await expect(take('a', { headraceSchema: 'ops' })).rejects.toThrow('programs without headraceSchema use the tables in public')
     })
 
-    it('stays when a second app of the database moves', async () => {
+    it('does not change when a second app in the same database moves its tables', async () => {
       const { url, take, schemas } = await database()
       const first = await postgres('shop', { url }).connect()
       const second = (await postgres('blog', { url, headraceSchema: 'blog' }).connect()) as PostgresParticipant
@@ -159,7 +159,7 @@ describe.skipIf(missing !== null).each(parts)(
       expect([await second.move('blog', [tables]), await schemas()]).toEqual([[], ['headrace']])
     })
 
-    it('is public until the tables are moved, with all that they hold', async () => {
+    it('is public until the tables are moved, and the move keeps all their rows', async () => {
       const { url, sql, take, schemas, move } = await database()
       const running = open(url, {})
       await running.take('a')

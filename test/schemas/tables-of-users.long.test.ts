@@ -71,8 +71,8 @@ async function partsOn(engine: 'postgres' | 'mysql', handle: ParticipantHandle, 
 
 const [noPostgres, noMariadb] = [serverMissing('postgres'), serverMissing('mariadb')]
 
-describe('the tables that users make', () => {
-  it.skipIf(noPostgres !== null)('live in another schema of PostgreSQL, and row-level security on them is recognised', async () => {
+describe('the tables that users create for Headrace', () => {
+  it.skipIf(noPostgres !== null)('can be in a separate PostgreSQL schema, and row-level security on them is detected', async () => {
     const url = await newDatabase('postgres')
     const role = `${new URL(url).pathname.slice(1)}_app`
     const asApp = Object.assign(new URL(url), { username: role }).href
@@ -100,7 +100,7 @@ describe('the tables that users make', () => {
     expect(await log.list({ limit: 1 })).toEqual([])
   })
 
-  it.skipIf(noMariadb !== null)('live in another database of MySQL, behind views', async () => {
+  it.skipIf(noMariadb !== null)('can be in a separate MySQL database, accessed through views', async () => {
     const url = await newDatabase('mariadb')
     const name = new URL(url).pathname.slice(1)
     const own = `${name}_headrace`

@@ -18,7 +18,7 @@ function simulate(...options: string[]): Promise<string> {
 // Compiles the simulation if it has changed. This is done once, before several simulation processes run concurrently.
 beforeAll(() => simulate('--help'))
 
-test('a seed gives the same history in another process', async () => {
+test('the same seed produces the same history in two separate processes', async () => {
   const historyOf = (output: string): string => output.slice(0, output.indexOf('\nHistories: '))
   const [first = '', second = ''] = (await Promise.all([1, 2].map(() => simulate('--seed', '7', '--seconds', '6', '--tell')))).map(
     historyOf,
@@ -29,7 +29,7 @@ test('a seed gives the same history in another process', async () => {
 
 const histories = repeatCount({ some: 25, all: 120 })
 
-test(`every promise holds in each of ${histories} histories`, { timeout: 600_000 }, async () => {
+test(`every guarantee holds in each of ${histories} simulated histories`, { timeout: 600_000 }, async () => {
   const output = await simulate('--seeds', String(histories), '--seconds', '20')
   expect(output).toContain(`Histories: ${histories}, with a violation: 0.`)
 })
@@ -38,17 +38,20 @@ test(`every promise holds in each of ${histories} histories`, { timeout: 600_000
 const rules = ['once', 'all-or-none', 'all-or-none/validation', 'no-surprise']
 const beyondOneDatabase = ['redo@two-files', 'vote@two-servers', 'told+events', 'undo+sagas']
 
-test.each(sampled(rules, 1))("a fault that breaks the rule '%s' is found", async (rule) => {
+test.each(sampled(rules, 1))("detects a planted fault that violates the rule '%s'", async (rule) => {
   const { violation, output } = await findPlanted(root, rule, ['--seeds', '60', '--seconds', '20'])
   expect(violation, output).toContain(`violates '${rule.split('/')[0]}'`)
 })
 
-test.each(sampled(beyondOneDatabase, 1))("a fault beyond one database is found: '%s'", async (name) => {
-  const { violation, output } = await findPlanted(root, name, ['--seeds', '60', '--seconds', '20'])
-  expect(violation, output).not.toBeNull()
-})
+test.each(sampled(beyondOneDatabase, 1))(
+  "detects the planted fault '%s', which needs a second database, a queue or sagas",
+  async (name) => {
+    const { violation, output } = await findPlanted(root, name, ['--seeds', '60', '--seconds', '20'])
+    expect(violation, output).not.toBeNull()
+  },
+)
 
-test('a violation is shrunk to the few faults and requests that it needs', async () => {
+test('shrinks a failing history to the few faults and requests that reproduce the violation', async () => {
   const { output } = await findPlanted(root, 'one-owner', ['--seeds', '60', '--tries', '60'])
   const [, all, enough] = /Of (\d+) faults and requests, (\d+) are enough/.exec(output) ?? []
   expect(Number(enough), output).toBeLessThan(Number(all) / 3)

@@ -20,33 +20,33 @@ const documents = [
   ...filesOf('src').flatMap(({ name }) => (name.endsWith('.md') ? [name] : [])),
 ]
 
-describe('the pages that the code writes', () => {
+describe('the generated pages', () => {
   test.each(pages())('$file is up to date (npm run docs)', ({ file, text }) => {
     expect(read(file)).toBe(text)
   })
 
-  test('name every error code, once', () => {
+  test('list every error code exactly once', () => {
     const documented = [...read('docs/reference/errors.md').matchAll(/^\| `([^`]+)` \|/gm)].map((match) => match[1])
     expect(documented).toEqual(Object.keys(errorTable))
   })
 
-  test('name every option, once', () => {
+  test('list every option exactly once', () => {
     const documented = [...read('docs/reference/options.md').matchAll(/^\| `([^`]+)` \|/gm)].map((match) => match[1])
     expect(documented).toEqual([limitTable, edgeTable, serverTable].flatMap((table) => Object.keys(table)))
   })
 })
 
-describe('the files that the documents name', () => {
+describe('the source files that are mentioned', () => {
   const names = ['src', 'test', 'examples', 'bench', 'scripts', 'docs'].flatMap((folder) => filesOf(folder).map(({ name }) => `/${name}`))
 
   // A document may omit the leading folders of a path if the surrounding table or sentence names them.
-  test.each(documents)('of %s exist', (document) => {
+  test.each(documents)('in %s exist', (document) => {
     const named = [...read(document).matchAll(/`([\w./-]+\.(?:ts|mjs))`/g)].map((match) => match[1] as string)
     expect(named.filter((file) => !userFiles.has(file) && !names.some((name) => name.endsWith(`/${file}`)))).toEqual([])
   })
 })
 
-test('docs/README.md lists every page, once', () => {
+test('docs/README.md lists every page exactly once', () => {
   const listed = [...read('docs/README.md').matchAll(/^- \[.+?\]\((.+?)\)/gm)].map(([, file]) => `docs/${file}`)
   expect(listed.toSorted()).toEqual(documents.filter((name) => name.startsWith('docs/') && name !== 'docs/README.md').toSorted())
 })
@@ -62,7 +62,7 @@ describe('ARCHITECTURE.md', () => {
   })
 })
 
-test('each statement of docs/operate/security.md links to the test or the code that holds it', () => {
+test('each claim in docs/operate/security.md links to the test or the code that supports it', () => {
   const statements = read('docs/operate/security.md')
     .replace(/^\|.*\n\|---.*\n/gm, '')
     .split('\n')
@@ -71,12 +71,12 @@ test('each statement of docs/operate/security.md links to the test or the code t
   expect(statements.filter((line) => !/\]\(\.\.\/\.\.\/(?:src|test)\//.test(line))).toEqual([])
 })
 
-test('CHANGELOG.md has a heading for each release, and calls the version of package.json unreleased until it is one', () => {
+test("CHANGELOG.md has a heading for each release, and 'Unreleased' until the version in package.json is released", () => {
   const headings = [...read('CHANGELOG.md').matchAll(/^## (.+)$/gm)].map(([, heading]) => heading)
   expect(headings).toEqual([...(packageJson.version === releases.at(-1) ? [] : ['Unreleased']), ...releases.toReversed()])
 })
 
-test('the metrics that the pages on capacity, monitoring and troubleshooting name exist', () => {
+test('all metrics mentioned in the pages on capacity, monitoring and troubleshooting exist', () => {
   const code = sources().flatMap(({ name, text }) => (/^src\/(observe|edge)\//.test(name) ? [text] : []))
   const text = ['capacity', 'monitoring', 'troubleshooting'].map((page) => read(`docs/operate/${page}.md`)).join('\n')
   const named = [...text.matchAll(/\bheadrace_[a-z_]+/g)].map(([name]) => name.replace(/_(?:bucket|sum|count)$/, ''))
@@ -84,7 +84,7 @@ test('the metrics that the pages on capacity, monitoring and troubleshooting nam
   expect(named.filter((name) => !code.some((source) => source.includes(`'${name}'`)))).toEqual([])
 })
 
-describe('the links of the documents', () => {
+describe('the relative links', () => {
   const slugsOf = (text: string): string[] =>
     [...text.matchAll(/^#+ (.+)$/gm)].map(([, heading = '']) =>
       heading
@@ -93,7 +93,7 @@ describe('the links of the documents', () => {
         .replaceAll(' ', '-'),
     )
 
-  test.each(documents)('of %s lead somewhere', (document) => {
+  test.each(documents)('in %s point to existing files and headings', (document) => {
     const links = [...read(document).matchAll(/\]\((?!https?:)([^)#\s]*)#?([^)\s]*)\)/g)].map(([, file = '', heading = '']) => ({
       file: file === '' ? document : path.posix.join(path.posix.dirname(document), file),
       heading,
@@ -105,12 +105,12 @@ describe('the links of the documents', () => {
   })
 })
 
-describe('the commands of the manual', () => {
+describe('the commands and examples in the documentation', () => {
   const manual = [...documents, ...filesOf('examples').flatMap(({ name }) => (name.endsWith('.md') ? [name] : []))]
 
   // Users do not have `headrace` on their PATH. For a command that is not installed, npx would download whichever package has
   // that name in the registry.
-  test.each(manual)('of %s need nothing that the page has not installed', (document) => {
+  test.each(manual)('use only programs that the page has installed, in %s', (document) => {
     const text = read(document)
     const blocks = [...text.matchAll(/^```\w*\n(.*?)^```/gms)].map(([, block]) => block).join('')
     expect(blocks.match(/^headrace .*|npm (?:install|i) headrace\b.*/gm)).toBe(null)
@@ -124,7 +124,7 @@ describe('the commands of the manual', () => {
     expect(unknownCommands.map(([command]) => command)).toEqual([])
   })
 
-  test.each(['app.ts', 'order-new.ts'])('show %s of examples/beside as it is', (file) => {
+  test.each(['app.ts', 'order-new.ts'])('show the current contents of %s in examples/beside', (file) => {
     expect(read('docs/integrate/existing-app.md')).toContain(read(`examples/beside/${file}`).replace(/^.*/, `// ${file}`))
   })
 
@@ -135,7 +135,7 @@ describe('the commands of the manual', () => {
     for (const block of blocks) expect(read('README.md')).toContain(block)
   })
 
-  test('give the Fastify plugin a file that its page has', () => {
+  test('pass only files to the Fastify plugin that its page shows', () => {
     const page = read('docs/integrate/fastify.md')
     expect([...page.matchAll(/app: '\.\/(.+?)'/g)].filter(([, file]) => !page.includes(`\n// ${file}\n`))).toEqual([])
   })
@@ -144,13 +144,13 @@ describe('the commands of the manual', () => {
 /** Files that the documentation instructs the reader to create. They do not exist in the repository. */
 const userFiles = new Set(['app.ts', 'app.test.ts', 'bench/NAME.bench.ts'])
 
-describe('the limits', () => {
-  test('have bounds around their default', () => {
+describe('the configurable limits', () => {
+  test('each have a default between their minimum and maximum', () => {
     const odd = Object.entries(limitTable).filter(([, { default: value, min, max }]) => !(min <= value && value <= max))
     expect(odd.map(([name]) => name)).toEqual([])
   })
 
-  test('are each read somewhere', () => {
+  test('are each used somewhere in the source', () => {
     const code = sources()
       .filter(({ name }) => name !== 'src/app/options.ts')
       .map(({ text }) => text)

@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest'
 import { filesOf, packageJson, root, sources } from './tree.ts'
 
 describe('a file', () => {
-  test('of the source opens with what it is for', () => {
+  test('in src starts with a comment that describes its purpose', () => {
     const silent = sources().filter(({ text }) => !text.replace(/^#!.*\n/, '').startsWith('/**'))
     expect(silent.map(({ name }) => name)).toEqual([])
   })
@@ -17,15 +17,15 @@ describe('a file', () => {
   })
 })
 
-describe('an entry of the package', () => {
+describe('a package entry point', () => {
   const entries = Object.values(packageJson.exports).flatMap((target) => (typeof target === 'string' ? [] : [target.default]))
 
-  test('has its source', () => {
+  test('has a source file', () => {
     const missing = entries.filter((entry) => !existsSync(path.join(root, entry.replace('./dist/', 'src/').replace(/\.js$/, '.ts'))))
     expect(missing).toEqual([])
   })
 
-  test('is what an index.ts is for: every index.ts is one', () => {
+  test('exists for every index.ts', () => {
     const indexes = sources()
       .filter(({ name }) => path.basename(name) === 'index.ts')
       .map(({ name }) => `./${name.replace('src/', 'dist/').replace(/\.ts$/, '.js')}`)

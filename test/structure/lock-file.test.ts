@@ -14,7 +14,7 @@ const lock = JSON.parse(readFileSync(path.join(root, 'package-lock.json'), 'utf8
 }
 
 describe('package-lock.json', () => {
-  test('names the optional packages of every platform, without which npm ci refuses it', () => {
+  test('lists the optional packages of every platform, which npm ci requires', () => {
     const missing = Object.entries(lock.packages).flatMap(([owner, { optionalDependencies = {} }]) =>
       Object.keys(optionalDependencies)
         .filter((name) => !isLocked(owner, name))
@@ -23,7 +23,7 @@ describe('package-lock.json', () => {
     expect(missing).toEqual([])
   })
 
-  test('names no registry, so that everybody installs from their own', () => {
+  test('contains no registry URLs, so that npm installs from the configured registry', () => {
     const fixed = Object.entries(lock.packages).filter(([, { resolved }]) => resolved !== undefined)
     expect(fixed.map(([name]) => name)).toEqual([])
   })

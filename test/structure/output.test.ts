@@ -6,7 +6,7 @@ const filesWith = (pattern: RegExp): string[] =>
     .flatMap(({ name, text }) => (pattern.test(text) ? [name] : []))
     .sort()
 
-describe('text of others', () => {
+describe('untrusted text', () => {
   test('reaches the terminal only through files that escape it', () => {
     expect(filesWith(/\b(?:stdout|stderr)\.write\(|^\s*console\.\w+\(/m)).toEqual([
       // This file writes to the terminal only to clear the screen.
@@ -17,7 +17,7 @@ describe('text of others', () => {
     ])
   })
 
-  test('is escaped in warnings of the process', () => {
+  test('is escaped in process warnings', () => {
     // The warning in this file is one of Headrace's own error objects, and contains no untrusted text.
     expect(filesWith(/\bemitWarning\((?!.*\bescapeForDisplay\()/)).toEqual(['src/connections/scoped-client.ts'])
   })

@@ -9,13 +9,13 @@ import { type Edit, editedFiles } from '../support/planted-build.ts'
 import { tableFaults } from '../tables/planted.ts'
 
 test.each<[string, readonly Edit[]]>([...Object.entries(crashFaults), ...Object.entries(simulationFaults)])(
-  'the fault %j applies to the build',
+  'the planted fault %j applies to the build',
   (_, edits) => {
     expect(editedFiles(edits).size).toBeGreaterThan(0)
   },
 )
 
-test.each(tableFaults)('the fault %j replaces a method that exists', (_, __, plant) => {
+test.each(tableFaults)('the planted fault %j replaces a method that exists', (_, __, plant) => {
   expect(() => {
     const fault = plant()
     onTestFinished(() => fault.mockRestore())
@@ -25,6 +25,6 @@ test.each(tableFaults)('the fault %j replaces a method that exists', (_, __, pla
 test.each([
   ['is missing', 'no such text'],
   ['occurs more than once', 'export'],
-])('an edit is refused if its text %s', (_, from) => {
+])('an edit is rejected if the text to replace %s', (_, from) => {
   expect(() => editedFiles([['index.js', from, '']])).toThrow('out of date')
 })

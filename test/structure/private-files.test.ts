@@ -19,7 +19,7 @@ const files = sources().filter(({ name }) => !exempt.some((path) => path.test(na
 const having = (pattern: RegExp): string[] => files.filter(({ text }) => pattern.test(text)).map(({ name }) => name)
 
 describe('files, folders and sockets', () => {
-  test('are made by src/std/os/private-files.ts, and by nothing else of node:fs', () => {
+  test('are created with node:fs only in src/std/os/private-files.ts', () => {
     const found = files.flatMap(({ name, text }) =>
       [...text.matchAll(/(?:import \{([^}]*)\} from )?'(?:node:)?fs(?:\/promises)?'/g)]
         .flatMap(([whole, names = whole]) => names.split(',').map((each) => each.trim()))
@@ -33,12 +33,12 @@ describe('files, folders and sockets', () => {
     expect(having(/\bumask\(/)).toEqual([])
   })
 
-  test('are opened by SQLite to write in one place, which makes them first', () => {
+  test('are opened for writing by SQLite only in one module, which creates them first', () => {
     expect(having(/new DatabaseSync\((?!':memory:'|[^\n]*\{ readOnly: true \})/)).toEqual(['src/connections/sqlite/file.ts'])
     expect(having(/\bawait backup\(/)).toEqual([])
   })
 
-  test('are made by jiti and by listening only where their modes are seen to', () => {
+  test('are created by jiti or by listen() only in code that sets their permissions', () => {
     expect(having(/\bcreateJiti\((?![^\n]*\bfsCache\b)/)).toEqual([])
     // The pattern skips calls that listen on a TCP port, which they pass as a number or under the name `port`.
     expect(having(/(?:[sS]erver(?:\(\))?|reject\))\.listen\((?!\d|[^\n]*\bport\b)/)).toEqual([

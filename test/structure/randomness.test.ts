@@ -21,6 +21,6 @@ test('no test takes random numbers from Math.random, from randomInt or from the 
   expect(files.filter(({ text }) => unseeded.test(text)).map(({ name }) => name)).toEqual([])
 })
 
-test('a property test without a seed of its own takes the seed of the run', () => {
+test('a property test without an explicit seed uses the seed of the test run', () => {
   expect(fc.sample(fc.integer(), 20)).toEqual(fc.sample(fc.integer(), { seed: testSeed, numRuns: 20 }))
 })

@@ -11,8 +11,8 @@ const forbiddenPatterns = [
   /!\((?:error|cause|thrown) instanceof Error\)/,
 ]
 
-describe('what was thrown', () => {
-  test('becomes a reason by errorMessage of src/std/errors/thrown.ts, and in no other way', () => {
+describe('a thrown value', () => {
+  test('is converted to a message only by errorMessage in src/std/errors/thrown.ts', () => {
     const found = sources()
       .filter(({ name }) => !name.endsWith('conformance.ts'))
       .flatMap(({ name, text }) =>

@@ -24,13 +24,13 @@ const workflows = filesOf('.github/workflows').map(({ name, text }) => ({
 const jobs = workflows.flatMap((workflow) => Object.entries(workflow.jobs).map(([name, job]) => ({ name, ...job })))
 
 describe.each(workflows)('$name', ({ text, permissions, jobs: own }) => {
-  test('pins each action by its commit, with the version beside it', () => {
+  test('pins each action to a commit hash, with the version in a comment', () => {
     const actions = [...text.matchAll(/\buses: *(?!\.\/)(\S.*)/g)].map(([, action]) => action ?? '')
     expect(actions).not.toEqual([])
     expect(actions.filter((action) => !/^[\w/-]+@[0-9a-f]{40} # v\d+\.\d+\.\d+$/.test(action))).toEqual([])
   })
 
-  test('lets its jobs only read, and leaves no credentials in a checkout', () => {
+  test('grants its jobs only read permission, and persists no credentials in a checkout', () => {
     expect(permissions).toEqual({ contents: 'read' })
     expect(text).not.toMatch(/\bsecrets\b/)
     const checkouts = Object.values(own).flatMap(({ steps = [] }) => steps.filter(({ uses }) => uses?.startsWith('actions/checkout@')))
@@ -46,16 +46,16 @@ test('every shard of test:all runs each night, and before publishing', () => {
   expect(own['shard']?.strategy?.matrix.shard).toEqual(Array.from({ length: count }, (_, index) => index + 1))
 })
 
-describe('the job that publishes', () => {
+describe('the publish job', () => {
   const { steps = [], needs } = jobs.find(({ name }) => name === 'publish') ?? {}
 
-  test('is the only one with a right of its own, and comes after the tests', () => {
+  test('is the only job with an extra permission, and runs after the tests', () => {
     const entitled = jobs.flatMap(({ name, permissions }) => (permissions === undefined ? [] : [[name, permissions]]))
     expect(entitled).toEqual([['publish', { 'id-token': 'write' }]])
     expect(needs).toEqual(['test', 'test-all', 'pack'])
   })
 
-  test('checks nothing out, installs nothing, and runs no script', () => {
+  test('does not check out the code, install packages or run scripts', () => {
     expect(steps.map(({ uses, run }) => uses?.split('@')[0] ?? run)).toEqual([
       'actions/setup-node',
       'actions/download-artifact',

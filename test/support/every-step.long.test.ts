@@ -39,18 +39,21 @@ function echoScenario(port: number, mapError: (error: unknown) => Error = unavai
   }
 }
 
-test.each(['close', 'cut', 'silence', 'silence-and-close'] as const)('passes a client that bears %s at every step', async (fault) => {
-  expect(await injectAtEveryStep(fault, echoScenario(await echoServer()))).toBeGreaterThanOrEqual(4)
-})
+test.each(['close', 'cut', 'silence', 'silence-and-close'] as const)(
+  'passes for a client that survives the fault %s at every step',
+  async (fault) => {
+    expect(await injectAtEveryStep(fault, echoScenario(await echoServer()))).toBeGreaterThanOrEqual(4)
+  },
+)
 
-test('finds an error of a socket that reaches the caller', async () => {
+test('detects a raw socket error that reaches the caller', async () => {
   const scenario = echoScenario(await echoServer(), (error) => error as Error)
   await expect(injectAtEveryStep('cut', scenario)).rejects.toThrow(
     /With 'cut' at step 0: the call fails with an error that is not a Headrace error/,
   )
 })
 
-test('finds work that begins after close(), at the one await where it can', async () => {
+test('detects work that starts after close(), even if only one await allows it', async () => {
   const open = () => {
     const lifetime = new Lifetime(closed)
     let worksLate = false
@@ -66,12 +69,12 @@ test('finds work that begins after close(), at the one await where it can', asyn
   await expect(injectAtEveryStep('close', { open })).rejects.toThrow(/With 'close' at step \d+: expected true/)
 })
 
-test('finds a call that is served after close()', async () => {
+test('detects a call that succeeds after close()', async () => {
   const open = () => ({ call: async () => {}, close: async () => {} })
   await expect(injectAtEveryStep('close', { open })).rejects.toThrow('a call after close() is served')
 })
 
-test('finds a timer that outlives close(), and says where it was set', async () => {
+test('detects a timer that outlives close(), and reports where it was set', async () => {
   const open = () => {
     const timer = setInterval(() => {}, 1000)
     onTestFinished(() => clearInterval(timer))

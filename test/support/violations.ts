@@ -105,7 +105,7 @@ export interface Engine {
 }
 
 export function defineViolationTests({ open, withFile = false, primary, foreign, invalidRows }: Engine): void {
-  it('answers each refused command at once and alone, and decides the later ones without it', async () => {
+  it('ends each command that the database refuses without a retry, and applies later commands without its writes', async () => {
     const constraints = { item_file_key: 'file-taken', item_n_check: 'too-few', 'file not null': 'no-file', [foreign]: 'no-parent' }
     const { app, add, fast } = await openShop(await open(), { constraints, withFile })
     const batches = collectEvents('headrace:batch')
@@ -138,7 +138,7 @@ export function defineViolationTests({ open, withFile = false, primary, foreign,
     expect(await again()).toEqual(first)
   })
 
-  it('runs each of many refused commands of two kinds a few times only', async () => {
+  it('runs each refused command only a few times when a batch has many of them under two command names', async () => {
     let writes = 0
     const write: ShopOptions['write'] = (shop, table, rows) => {
       writes += 1
@@ -152,7 +152,7 @@ export function defineViolationTests({ open, withFile = false, primary, foreign,
     expect(writes).toBeLessThan(5 * rows.length)
   })
 
-  it('blames no child that its batch has put ahead of a parent which came before it', async () => {
+  it('reports no foreign key violation for a child that arrived after its parent but was batched before it', async () => {
     const { app, fast, run } = await openShop(await open(), { constraints: { [foreign]: 'no-parent' }, withFile, keyOf: ({ n }) => `${n}` })
     for (const [index, [one, other]] of [[fast, run] as const, [run, fast] as const].entries()) {
       const [parent, child] = [`parent${index}`, `child${index}`]

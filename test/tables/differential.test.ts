@@ -3,5 +3,5 @@ import { describe } from 'vitest'
 import { differentialOn } from './differential.ts'
 import { repeatCount } from '../support/sample.ts'
 
-describe('on sqlite a batch gives the same results as single statements', () =>
+describe('on sqlite a batch has the same results as single statements', () =>
   differentialOn('sqlite', repeatCount({ some: 2, all: 5 }), 'test/tables/differential.test'))

@@ -6,7 +6,7 @@ import { tableFaults } from './planted.ts'
 
 const seedsMax = 100
 
-it.each(tableFaults)('finds %s', async (_, schema, plant) => {
+it.each(tableFaults)('detects %s', async (_, schema, plant) => {
   const fault = plant()
   afterTest(() => fault.mockRestore())
   const { differenceAt } = await startDifferential('sqlite', schema)

@@ -13,7 +13,7 @@ const selectedSchemas = process.env['HEADRACE_SEEDS'] === undefined ? sampled(sc
 
 describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
   const missing = serverMissing(engine)
-  describe.skipIf(missing !== null)(`a batch gives the same results as single statements${skipSuffix(missing)}`, () => {
+  describe.skipIf(missing !== null)(`a batch has the same results as single statements${skipSuffix(missing)}`, () => {
     differentialOn(engine, 5, 'test/tables/servers.long', selectedSchemas)
   })
 })

@@ -69,7 +69,7 @@ it.each<[string, () => Promise<unknown>]>([
         retriesMax: 0,
       }),
   ],
-])('%s says that the connection was refused', async (_name, call) => {
+])('%s reports that the connection was refused', async (_name, call) => {
   useSteppedClock()
   expect((await errorOf(call())).message).toContain('ECONNREFUSED')
 })

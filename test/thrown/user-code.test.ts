@@ -43,7 +43,7 @@ function memoryPino() {
 describe('an app', () => {
   const common = { input, key: () => 'k', retries: 0 }
 
-  it('makes a dead letter of a command whose handler throws, and logs it', async () => {
+  it('turns a command whose handler throws into a dead letter, and logs it', async () => {
     const run = command('odd.run', { ...common, run: ({ input }) => fail(input) })
     // Only the first time that a command's `decide` throws is the batch retried and the thrown value logged. So each value gets a
     // separate command.
@@ -59,7 +59,7 @@ describe('an app', () => {
     expect(lines.filter(({ msg }) => msg.startsWith('A command failed when run alone'))).toHaveLength(places.length)
   })
 
-  it('refuses a call whose key function, schema or query throws', async () => {
+  it('rejects a call whose key function, schema or query throws', async () => {
     const key = command('odd.key', { input, key: fail, run: () => accept() })
     const schema = command('odd.schema', { ...common, input: input.refine(fail), run: () => accept() })
     const get = query('odd.get', { input, load: fail })
@@ -71,7 +71,7 @@ describe('an app', () => {
     }
   })
 
-  it('answers with a problem, and logs it, when identify or a query throws behind HTTP', async () => {
+  it('returns an HTTP error response, and logs it, when identify or a query throws', async () => {
     const app = await startForTest(
       defineApp({
         name: 'odd',
@@ -95,7 +95,7 @@ describe('an app', () => {
   })
 })
 
-it('a consumer makes a dead letter of a message whose handler throws, and goes on', async () => {
+it('a consumer turns a message whose handler throws into a dead letter, and continues', async () => {
   const queue = closing(createQueue({ engine: sqliteQueue({ file: file() }) }))
   const topic = await queue.declare('odd', { partitions: 1 })
   await queue.consumer.run<{ at: number }>('odd', async ({ value }) => fail(value), { retries: 1, retryBaseMs: 1 })
@@ -104,7 +104,7 @@ it('a consumer makes a dead letter of a message whose handler throws, and goes o
   expect((await topic.deadLetters()).map(({ reason }) => reason.message)).toEqual(reasons)
 })
 
-describe('a run whose step throws is undone, not parked', () => {
+describe('a run whose step throws is undone instead of parked', () => {
   const once = { retriesMax: 0 }
   const step = ({ input }: { readonly input: { readonly at: number } }): never => fail(input)
   const runs = {
@@ -126,7 +126,7 @@ describe('a run whose step throws is undone, not parked', () => {
   })
 })
 
-describe('the caller gets the very thing that was thrown', () => {
+describe('the caller receives the original thrown value', () => {
   async function passesThrough(call: (run: () => never) => Promise<unknown>): Promise<void> {
     // biome-ignore lint/suspicious/noThenProperty: a promise that is resolved with it never ends
     for (const { name, make } of [...oddThrows, { name: 'a thenable', make: () => ({ then: nothing }) }]) {
@@ -138,34 +138,34 @@ describe('the caller gets the very thing that was thrown', () => {
     }
   }
 
-  it('by the load of a cache', async () => {
+  it('from the loader of a cache', async () => {
     const cache = closing(createCache({}))
     let keys = 0
     await passesThrough((run) => cache.get(`key-${keys++}`, run))
   })
 
-  it('under a lock', async () => {
+  it('from a function that runs under a lock', async () => {
     const locks = closing(createLocks(sqliteLocks({ file: file() })))
     await passesThrough((run) => locks.using('key', run))
   })
 
-  it('in a transaction of SQLite', async () => {
+  it('from a SQLite transaction', async () => {
     await passesThrough(closing(sqliteTransactions({ file: file() })).transact)
   })
 
-  it('in a transaction of a coordinator', async () => {
+  it('from a transaction of a coordinator', async () => {
     const coordinator = closing(await createCoordinator({ deployment: 'odd', databases: [sqlite('data', { file: file() })] }))
     await passesThrough((run) => coordinator.transaction({ databases: ['data'] }, run))
   })
 })
 
-it('a service answers 500 when its transaction throws', async () => {
+it('a service responds with status 500 when its transaction throws', async () => {
   const headers = { 'headrace-gid': 'odd_1', 'headrace-branch': 'a', 'headrace-operation': 'do', 'headrace-attempt': '1' }
   for (const at of places)
     expect(await receiveCall({ headers, transaction: () => fail({ at }), handlers: { do: nothing } })).toMatchObject({ status: 500 })
 })
 
-it('a client fails with an error of its own when its fetch throws', async () => {
+it('a client rejects with a ClientError when its fetch throws', async () => {
   useSteppedClock()
   const app = defineApp({
     name: 'odd',

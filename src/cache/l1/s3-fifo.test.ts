@@ -109,7 +109,7 @@ class Model {
 type Step = { readonly kind: 'ask' | 'remove' | 'replace'; readonly key: number; readonly size: number }
 
 describe('S3-FIFO', () => {
-  it('keeps what the paper says, and never more than its bounds, whatever is asked for', () => {
+  it("keeps the same entries as a model of the paper's algorithm, and stays within its limits, for any requests", () => {
     const step: fc.Arbitrary<Step> = fc.record({
       kind: fc.constantFrom('ask', 'ask', 'ask', 'ask', 'remove', 'replace'),
       key: fc.nat(60),
@@ -163,14 +163,14 @@ describe('S3-FIFO', () => {
     )
   })
 
-  it('does not take an entry that would push out a quarter of the rest', () => {
+  it('refuses an entry that is larger than a quarter of its capacity', () => {
     const cache = new S3Fifo<Node>({ bytesMax: 1_000, entriesMax: 100 }, () => {})
     expect(cache.add(new Node('large', 251))).toBe(false)
     expect(cache.add(new Node('fits', 250))).toBe(true)
     expect(cache.bytes).toBe(250)
   })
 
-  it('stays within its bytes when entries are replaced by larger ones', () => {
+  it('stays within `bytesMax` when entries are replaced by larger entries', () => {
     const index = new Map<string, Node>()
     const cache = new S3Fifo<Node>({ bytesMax: 1_000, entriesMax: 100 }, (node) => index.delete(node.key))
     for (let i = 0; i < 10; i++) {
@@ -188,7 +188,7 @@ describe('S3-FIFO', () => {
     expect([...index.values()].reduce((sum, { size }) => sum + size, 0)).toBe(cache.bytes)
   })
 
-  it('hits more often than LRU: by 4 points on Zipf 0.99, by 5 with scans, and is never half a point below on a shifting set', () => {
+  it("beats LRU's hit rate by 4 points on Zipf 0.99 and by 5 with scans, and loses under 0.5 on a shifting key set", () => {
     const capacity = 2_000
     const keys = 20_000
     const requests = 400_000

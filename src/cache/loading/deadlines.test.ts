@@ -2,7 +2,7 @@ import { expect, it, vi } from 'vitest'
 import { bufferedResponse, blockEventLoop } from '../../../test/support/process-pause.ts'
 import { Deadlines } from './deadlines.ts'
 
-it('a wait is not late that ends with what came while the process stood still', async () => {
+it('does not time out a wait whose response arrived while the process was paused', async () => {
   const reply = await bufferedResponse()
   const deadlines = new Deadlines()
   const onTimeout = vi.fn()

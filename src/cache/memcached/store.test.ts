@@ -36,7 +36,7 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
     evict: async (key) => void (await sendCommand(`delete headrace:k:${key}`)),
   })
 
-  it('keeps a stale value for staleIfErrorMs, also after a load has failed', async () => {
+  it('keeps a stale value for `staleIfErrorMs`, even after a load has failed', async () => {
     const open = () => createCache({ store: store(), storeTimeoutMs: 20_000, ttlMs: 1, staleIfErrorMs: 3_600_000, l1: false })
     const [one, other] = [open(), open()]
     await one.get('stale', () => 'value')
@@ -46,7 +46,7 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
     expect(await remainingTtlMs('main:stale')).toBeGreaterThan(3_000_000)
   })
 
-  it('lets a value with a lower version take the place of one that was cleared', async () => {
+  it('allows a value with a lower version to replace a value that was cleared', async () => {
     const cache = createCache({ store: store({ prefix: 'lower:' }), storeTimeoutMs: 20_000, l1: false })
     const get = (version: number): Promise<number> => cache.get('a', () => cached(version, { version }))
     await get(41)
@@ -55,7 +55,7 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
     await cache.close()
   })
 
-  it('loads once for several caches that ask at the same time', async () => {
+  it('loads a key once for several caches that request it concurrently', async () => {
     const caches = Array.from({ length: 4 }, () => createCache({ store: store(), storeTimeoutMs: 20_000, leaseMs: 20_000 }))
     let loads = 0
     const load = async (): Promise<number> => {
@@ -69,7 +69,7 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
     for (const cache of caches) await cache.close()
   })
 
-  it('answers in time when the server is stopped or gone, and is back by itself', async () => {
+  it('fails within its timeout while the server is paused or down, and recovers automatically', async () => {
     const one = store({ timeoutMs: 200 })
     await expect.poll(() => one.read('a')).toBe(emptyRead)
     server.pause()
@@ -85,7 +85,7 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
     await one.close()
   })
 
-  it('says that a value is too large, keeps no old one, and lets nobody wait for it', async () => {
+  it('reports a value that is too large, keeps no old value, and stops other clients from waiting for it', async () => {
     const [one, other] = [store({ itemBytesMax: 4 * 1024 ** 2 }), store()]
     const request = { key: 'large', floor: 3, minVersion: 0, leaseMs: 60_000, refresh: false, floorKeepMs }
     const lease = await one.lease(request)
@@ -108,7 +108,7 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
     await Promise.all([one.close(), other.close()])
   })
 
-  it('serves what does not fit from the load and L1', async () => {
+  it('serves a value that is too large for Memcached from the load and from L1', async () => {
     const cache = createCache({ store: store(), storeTimeoutMs: 20_000, bytesMax: 64 * 1024 ** 2, compressOverBytes: 2 ** 30 })
     const load = vi.fn(() => 'x'.repeat(1_200_000))
     expect(await cache.get('large', load)).toHaveLength(1_200_000)
@@ -117,7 +117,7 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
     await cache.close()
   })
 
-  it('too small for what is stored, it loses values, and nothing else', async () => {
+  it('still returns correct values when the server has too little memory and evicts entries', async () => {
     const small = await startMemcached({ memoryMb: 2 })
     const cache = createCache({
       store: memcachedCache({ url: small.url, timeoutMs: 20_000 }),
@@ -132,7 +132,7 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
     await small.stop()
   })
 
-  it('leaves nothing behind that does not end by itself, however short its time', async () => {
+  it('stores every item with an expiry time, even if its lifetime is below one second', async () => {
     const one = store()
     await one.fill({
       key: 'short',
@@ -148,7 +148,7 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
     await one.close()
   })
 
-  it('keeps a floor for as long as any of its caches wants', async () => {
+  it('keeps a version floor for the longest time that any of its caches has requested', async () => {
     const one = store()
     const request = { key: 'floored', floor: 3, minVersion: 0, leaseMs: 1_000, refresh: false }
     const lease = await one.lease({ ...request, floorKeepMs: 900_000 })
@@ -158,7 +158,7 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
     await one.close()
   })
 
-  it('reads what is not a record of its own as nothing', async () => {
+  it('treats an item that is not a valid cache record as a miss', async () => {
     const one = store({ prefix: 'odd:' })
     for (const odd of ['', 'x', '{"json":true}', 'H'.repeat(80)]) {
       await sendCommand(`set odd:k:a 0 60 ${odd.length}\r\n${odd}`)
@@ -167,7 +167,7 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
     await one.close()
   })
 
-  it('refuses options that are none', () => {
+  it('refuses invalid options', () => {
     for (const options of [
       { url: 'memcached://no-port' },
       { url: '127.0.0.1:11211' },

@@ -43,7 +43,7 @@ const message = (...names: string[]): BusMessage[] => [
   { namespace: 'main', changes: names.map((name) => ({ kind: 'key', name, version: 1 })) },
 ]
 
-it('a publisher is not let go by an answer about an older epoch, and keeps those about its own', async () => {
+it('a publisher ignores acknowledgements from an older epoch, and retains those from the current epoch', async () => {
   const lifetime = new Lifetime()
   const waits = new BusAcknowledgements(lifetime)
   onTestFinished(() => lifetime.close())
@@ -115,7 +115,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     return { bus, names, events, trusts: () => performance.now() < bus.trustedUntil() }
   }
 
-  it('lets a publisher go on only when every other node has applied the message', async () => {
+  it('resolves `publish` only after every other node has applied the message', async () => {
     const [writer, ...readers] = [await node(), await node(), await node(), await node()]
     for (let round = 0; round < repeatCount({ some: 40, all: 200 }); round++) {
       await writer.bus.publish(message(`k${round}`))
@@ -125,7 +125,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     expect(readers.every(({ trusts }) => trusts())).toBe(true)
   })
 
-  it('brings many messages of many publishers in one order to all', async () => {
+  it('delivers the messages of many publishers to all nodes in the same order', async () => {
     const nodes = [await node(), await node(), await node()]
     const watcher = await node()
     const second = await node()
@@ -135,7 +135,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     expect(watcher.events).toEqual(['regained, missed'])
   })
 
-  it('lets no value from before a write outlive its acknowledgement, with a store and without', async () => {
+  it('serves no value from before a write after the write is acknowledged, with and without a store', async () => {
     const { url } = server
     const open = (shared: boolean): Cache =>
       createCache({
@@ -146,7 +146,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     for (const shared of [true, false]) await assertNoStaleReads([open(shared), open(shared)], true)
   })
 
-  it('leaves alone what is no message of the bus, and starts empty when it cannot read one that is', async () => {
+  it('ignores foreign messages, and makes a node empty its cache after an unreadable bus message', async () => {
     const [writer, reader] = [await node(), await node()]
     for (const text of ['hello', '', 'a b c\n[]']) {
       await admin.publish(`bus${prefix}:changes`, text)
@@ -164,7 +164,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     ])
   })
 
-  it.each(['/1', '?keyPrefix=other:'])('leaves alone the messages of an app on %s', async (path) => {
+  it.each(['/1', '?keyPrefix=other:'])('ignores the messages of an app whose Redis URL ends in %s', async (path) => {
     const [writer, reader] = [await node(), await node()]
     await admin.hset(`bus${prefix}:{nodes}`, 'b', 0)
     await (await node({ path, trust: 100 })).bus.publish(message('theirs'))
@@ -172,7 +172,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     expect([reader.names, reader.events]).toEqual([['ours'], ['regained, missed']])
   })
 
-  it('works through a client that gives numbers as text', async () => {
+  it('works with a Redis client that returns numbers as strings', async () => {
     const client = new Redis(server.url, { stringNumbers: true })
     onTestFinished(() => client.disconnect())
     const [writer, reader] = [await node(), await node({ client })]
@@ -181,7 +181,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     expect([writer.names, reader.names, reader.events]).toEqual([['b'], ['a'], ['regained, missed']])
   })
 
-  it('has no trust left after the machine has slept', async () => {
+  it('stops trusting the local cache after the machine was suspended', async () => {
     const { trusts } = await node()
     const date = vi.spyOn(Date, 'now').mockReturnValue(Date.now() + longTrustMs + 1)
     const trusted = trusts()
@@ -189,7 +189,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     expect(trusted).toBe(false)
   })
 
-  it('is in the list of the server whenever it trusts, also when its leaving was slow', async () => {
+  it('keeps a node registered on the server whenever it trusts its cache, even if its deregistration was delayed', async () => {
     const port = await TcpProxy.to(server.port)
     const client = new Redis(port.port, '127.0.0.1')
     onTestFinished(() => port.close().then(() => client.disconnect()))
@@ -208,7 +208,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     expect(await admin.hlen(`bus${prefix}:{nodes}`)).toBe(4)
   })
 
-  it('waits, where nodes rely on it, for one that trusts a server which was replaced', async () => {
+  it('in strict mode, waits for a node whose trust was granted by a server that has since been replaced', async () => {
     const writer = await node({ trust: trustMs, strict: true })
     const cut = await node({ through: proxy, trust: trustMs })
     proxy.hold()
@@ -220,14 +220,14 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     expect(cut.trusts()).toBe(false)
   })
 
-  it('does not wait when no other node is there', async () => {
+  it('does not wait if there is no other node', async () => {
     const { bus } = await node()
     const began = performance.now()
     for (let i = 0; i < 20; i++) await bus.publish(message('a'))
     expect(performance.now() - began).toBeLessThan(longTrustMs / 2)
   })
 
-  it('waits for a node that cannot be reached until its trust is over, and no longer', async () => {
+  it('waits for an unreachable node until that node stops trusting its cache, and no longer', async () => {
     const writer = await node({ trust: trustMs })
     const cut = await node({ through: proxy, trust: trustMs })
     proxy.hold()
@@ -243,7 +243,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     expect(cut.events).toContain('lost')
   })
 
-  it('gives back trust only after every message before it was applied', async () => {
+  it('lets a node trust its cache again only after the node has applied all earlier messages', async () => {
     const writer = await node({ trust: trustMs })
     const slow = await node({ through: proxy, trust: trustMs })
     proxy.hold('down')
@@ -254,7 +254,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     expect(slow.names).toHaveLength(50)
   })
 
-  it('starts empty after its connection was cut', async () => {
+  it('makes a node empty its cache after its connection was cut', async () => {
     const writer = await node({ trust: trustMs })
     const cut = await node({ through: proxy, trust: trustMs })
     const before = cut.events.length
@@ -270,7 +270,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     await expect.poll(() => cut.names).toEqual(['heard'])
   })
 
-  it('starts empty when a message is missing, though the connection stands', async () => {
+  it('makes a node empty its cache if a message is missing, even though the connection is intact', async () => {
     const writer = await node()
     const reader = await node()
     // Simulate a lost message by incrementing the server's sequence number without publishing anything.
@@ -280,7 +280,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     expect(reader.names).toEqual(['a'])
   })
 
-  it('begins a new epoch when the server has lost its last messages, as a replica that was behind', async () => {
+  it('starts a new epoch if the server has lost its latest messages, as after a failover to a lagging replica', async () => {
     const writer = await node()
     const reader = await node()
     for (const name of ['a', 'b']) await writer.bus.publish(message(name))
@@ -289,7 +289,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     expect(reader.names).toEqual(['a', 'b', 'c'])
   })
 
-  it('does not say that all nodes have a message when it is closed while it waits for one', async () => {
+  it("rejects `publish` if the bus is closed while it waits for a node's acknowledgement", async () => {
     const writer = await node()
     await node({ through: proxy })
     proxy.hold()
@@ -302,14 +302,14 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     expect(await published).toBe('engine-unavailable')
   })
 
-  it('listens anew when the server counts messages that do not arrive', async () => {
+  it("resubscribes if the server's sequence number shows that messages are not arriving", async () => {
     const reader = await node({ trust: trustMs })
     await admin.hincrby(`bus${prefix}:{nodes}`, 's', 1)
     await expect.poll(() => reader.events.filter((event) => event === 'regained, missed').length).toBe(2)
     await expect.poll(() => reader.trusts()).toBe(true)
   })
 
-  it('starts empty when Redis lost its data, and until then holds publishers to what it can know', async () => {
+  it('makes a node empty its cache after Redis lost its data, and `publish` still waits for that node', async () => {
     const writer = await node({ trust: 6_000 })
     const reader = await node({ trust: 6_000 })
     await writer.bus.publish(message('a'))
@@ -320,7 +320,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     await expect.poll(() => admin.hlen(`bus${prefix}:{nodes}`)).toBe(5)
   })
 
-  it('does not take what a node applied before Redis lost its data for what came after', async () => {
+  it('does not count a message from before Redis lost its data as an acknowledgement in the new epoch', async () => {
     const [writer, reader] = [await node(), await node({ through: proxy, trust: trustMs, timeoutMs: 1_000 })]
     for (let n = 0; n < 5; n++) await writer.bus.publish(message(`before${n}`))
     const acks: string[] = []
@@ -342,7 +342,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     expect(reader.names.at(-1)).toBe('last')
   })
 
-  it('waits for nodes that Redis no longer knows as long as they may trust', async () => {
+  it('waits for nodes that Redis no longer lists, for as long as those nodes may trust their caches', async () => {
     const writer = await node({ trust: trustMs })
     const cut = await node({ through: proxy, trust: trustMs })
     proxy.hold()
@@ -351,7 +351,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     expect(cut.trusts()).toBe(false)
   })
 
-  it('answers in time when Redis is stopped, and is back by itself', async () => {
+  it('fails within its timeout while Redis is paused, and recovers automatically', async () => {
     const writer = await node({ timeoutMs: 300 })
     const reader = await node({ trust: trustMs })
     server.pause()
@@ -369,7 +369,7 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     await expect.poll(publishAndReceive).toBe('b')
   })
 
-  it('is back after Redis was killed and started again', async () => {
+  it('recovers after Redis is killed and restarted', async () => {
     const nodes = [await node(), await node()]
     await server.restart({ hard: true })
     await expect.poll(() => nodes.every(({ trusts }) => trusts())).toBe(true)

@@ -36,7 +36,7 @@ describe.skipIf(missing !== null)(`the cache on a Redis Cluster${missing === nul
     evict: async (key) => void (await admin.del(`headrace:cache:{${key}}`)),
   })
 
-  it('spreads keys over the nodes', async () => {
+  it("spreads keys over the cluster's nodes", async () => {
     const store = await open()
     await store.change(
       Array.from({ length: 100 }, (_, place) => ({ kind: 'key', name: `spread-${place}`, version: 1 })),
@@ -46,7 +46,7 @@ describe.skipIf(missing !== null)(`the cache on a Redis Cluster${missing === nul
     await store.close()
   })
 
-  it('brings invalidations to every node of the app, whichever node of the cluster it listens on', async () => {
+  it('delivers invalidations to every app node, regardless of the cluster node to which it subscribes', async () => {
     const nodes: Cache[] = []
     for (let i = 0; i < 4; i++) {
       const cache = createCache({

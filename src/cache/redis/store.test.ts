@@ -31,7 +31,7 @@ describe.skipIf(missing !== null)(`the cache on Redis${missing === null ? '' : `
   /** Opens a store with a long timeout, so that a busy test machine is not mistaken for a server failure. */
   const open = (options: RedisCacheOptions = {}): CacheStore => redisCache({ url: server.url, timeoutMs: 20_000, ...options })
 
-  it('wakes a waiter by push, long before its lease is over', async () => {
+  it('wakes waiters with a push notification, long before the lease expires', async () => {
     const [one, other] = [open(), open()]
     const request = { key: 'pushed', floor: 0, minVersion: 0, leaseMs: 60_000, refresh: false, floorKeepMs }
     const lease = await one.lease(request)
@@ -57,20 +57,23 @@ describe.skipIf(missing !== null)(`the cache on Redis${missing === null ? '' : `
     await Promise.all([one.close(), other.close()])
   })
 
-  it.each([{ keyPrefix: 'app:' }, { stringNumbers: true }])('leases, wakes and fills through a client with %j', async (options) => {
-    const client = new Redis(server.url, options)
-    const store = redisCache({ client, prefix: 'own:', timeoutMs: 20_000 })
-    onTestFinished(() => store.close().then(() => client.disconnect()))
-    const one = new StoreClient(store)
-    const token = await one.lease('a', { leaseMs: 600_000 })
-    const other = await one.requestLease('a')
-    if (other.state !== 'wait') throw new Error('the lease is not where it should be')
-    expect(await store.extend('a', token, 600_000)).toBe(true)
-    expect(await one.fill('a', token, 1, 'x')).toBe('stored')
-    await other.filled(600_000)
-  })
+  it.each([{ keyPrefix: 'app:' }, { stringNumbers: true }])(
+    'takes a lease, fills the key and wakes a waiter through a client with the options %j',
+    async (options) => {
+      const client = new Redis(server.url, options)
+      const store = redisCache({ client, prefix: 'own:', timeoutMs: 20_000 })
+      onTestFinished(() => store.close().then(() => client.disconnect()))
+      const one = new StoreClient(store)
+      const token = await one.lease('a', { leaseMs: 600_000 })
+      const other = await one.requestLease('a')
+      if (other.state !== 'wait') throw new Error('the lease is not where it should be')
+      expect(await store.extend('a', token, 600_000)).toBe(true)
+      expect(await one.fill('a', token, 1, 'x')).toBe('stored')
+      await other.filled(600_000)
+    },
+  )
 
-  it('leaves nothing behind that does not end by itself', async () => {
+  it('sets an expiry time on every Redis key that it writes', async () => {
     const store = open({ prefix: 'ends:' })
     const admin = new Redis(server.url)
     await store.lease({ key: 'a', floor: 3, minVersion: 0, leaseMs: 60_000, refresh: false, floorKeepMs })
@@ -101,7 +104,7 @@ describe.skipIf(missing !== null)(`the cache on Redis${missing === null ? '' : `
     await store.close()
   })
 
-  it('reads what is not a record of its own as nothing', async () => {
+  it('treats a Redis value that is not a cache record as a missing entry', async () => {
     const store = open({ prefix: 'odd:' })
     const admin = new Redis(server.url)
     for (const odd of ['', 'x', 'H', 'H\u0001', '{"json": true}'.repeat(20)]) {
@@ -114,12 +117,12 @@ describe.skipIf(missing !== null)(`the cache on Redis${missing === null ? '' : `
     await store.close()
   })
 
-  it('refuses a prefix that could change its scripts', () => {
+  it('refuses a prefix that could alter its Lua scripts', () => {
     for (const prefix of ['', "it's", 'a b', 'x'.repeat(65), 'a{b}'])
       expect(() => redisCache({ url: server.url, prefix })).toThrow(expect.objectContaining({ code: 'option-invalid' }))
   })
 
-  it('says what is wrong with the server, and prints no password', async () => {
+  it('reports a wrong password, a missing permission or a read-only replica, without revealing the password', async () => {
     const admin = new Redis(server.url)
     await admin.call('acl', 'setuser', 'reader', 'on', '>open-sesame', '~*', '&*', '+@read', '+@connection', '+subscribe', '+info')
     await admin.call('acl', 'setuser', 'writer', 'on', '>open-sesame', '~*', '&*', '+@all', '-@scripting')

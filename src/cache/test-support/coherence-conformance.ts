@@ -24,7 +24,7 @@ export function coherenceConformance({ describe, it }: TestRunner, engine: strin
 
   describe(`the cache store ${engine}: tags and names`, () => {
     it(
-      'gives all the same mark of a tag, a new stamp after a cut, and a higher floor after a raise',
+      'shares a tag among clients: an invalidation raises its floor, or changes its stamp if it has no version',
       withTwoClients(async (one, other) => {
         const tag = newKey()
         const readMark = async ({ store }: StoreClient): Promise<readonly [string, number]> => {
@@ -44,7 +44,7 @@ export function coherenceConformance({ describe, it }: TestRunner, engine: strin
     )
 
     it(
-      'tells how long ago a tag was changed, and gives a new one the stamp that is proposed',
+      'assigns the proposed stamp to a new tag, and reports how long ago a tag was changed',
       withTwoClients(async (one, other) => {
         const tag = newKey()
         const created = await one.store.mark(tag, 'proposed')
@@ -58,7 +58,7 @@ export function coherenceConformance({ describe, it }: TestRunner, engine: strin
     )
 
     it(
-      'loses no change of a tag, however many look at it and change it at once',
+      'loses no change to a tag when many clients read and change the tag concurrently',
       withTwoClients(async (one, other) => {
         const tag = newKey()
         const marks = await Promise.all([one, other, one, other].map(({ store }, index) => store.mark(tag, `stamp${index}`)))
@@ -72,7 +72,7 @@ export function coherenceConformance({ describe, it }: TestRunner, engine: strin
     )
 
     it(
-      'keeps keys, tags and names apart',
+      'stores a key, a tag and a claimed name separately, even if they are spelled the same',
       withTwoClients(async (one, other) => {
         const name = newKey()
         await one.fill(name, null, 1, 'value')
@@ -84,7 +84,7 @@ export function coherenceConformance({ describe, it }: TestRunner, engine: strin
     )
 
     it(
-      'gives a name to one of all who claim it at once, and tells the others',
+      'accepts one of several concurrent claims of a name, and returns its text to all callers',
       withTwoClients(async (one, other) => {
         const name = newKey()
         const claimed = await Promise.all([one, other, one, other].map(({ store }, index) => store.claim(name, `text ${index}`)))
@@ -93,8 +93,8 @@ export function coherenceConformance({ describe, it }: TestRunner, engine: strin
     )
   })
 
-  describe(`the cache store ${engine}: under way at once`, () => {
-    it('lets no value from before a write outlive its acknowledgement', async () => {
+  describe(`the cache store ${engine}: concurrent access`, () => {
+    it('never serves a value that is older than an acknowledged write', async () => {
       const stores = [await harness.open(), await harness.open()]
       await assertNoStaleReads(
         stores.map((store) => createCache({ l1: false, store, storeTimeoutMs: 20_000 })),
@@ -103,7 +103,7 @@ export function coherenceConformance({ describe, it }: TestRunner, engine: strin
     })
 
     it(
-      'never holds a value below its floor, whoever loads, raises and cuts at the same time',
+      'never returns a hit below the version floor during concurrent loads and invalidations',
       withTwoClients(async (one, other) => {
         const random = createRandom(testSeed)
         const key = newKey()

@@ -8,7 +8,7 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
 
   describe(`the cache store ${engine}: leases`, () => {
     it(
-      'gives one of many callers the lease, and the others the value when it is there',
+      'grants the lease to one of many callers, and wakes the other callers when the value is stored',
       withTwoClients(async (one, other) => {
         const key = newKey()
         const results = await Promise.all(Array.from({ length: 20 }, (_, index) => (index % 2 === 0 ? one : other).requestLease(key)))
@@ -28,7 +28,7 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'hands the lease on when its holder gives up',
+      'grants the lease to another caller after the holder releases it',
       withTwoClients(async (one, other) => {
         const key = newKey()
         const token = await one.lease(key)
@@ -43,7 +43,7 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'lets nobody wait for a load longer than asked, or past a signal',
+      'stops waiting for a load when the timeout expires or the signal is aborted',
       withTwoClients(async (one, other) => {
         const key = newKey()
         await one.lease(key)
@@ -60,7 +60,7 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'ends a lease that nobody extends, and lets the late holder store nothing once another has it',
+      'expires a lease that is not extended, and refuses a fill by the old holder once another caller has the lease',
       withTwoClients(async (one, other) => {
         const key = newKey()
         const first = await one.lease(key, { leaseMs: 300 })
@@ -80,7 +80,7 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'keeps a lease that is extended',
+      'does not expire a lease that was extended',
       withTwoClients(async (one, other) => {
         const leaseMs = 500
         let [key, token, inTime] = ['', '', false]
@@ -100,7 +100,7 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'gives a new lease after a raise, since the load under way may have read before it',
+      'grants a new lease after the floor is raised, because the load in flight may have read older data',
       withTwoClients(async (one, other) => {
         const key = newKey()
         const first = await one.lease(key)
@@ -112,7 +112,7 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'leaves the lease of the next one alone when an earlier one is given back late',
+      'does not release the current lease when an earlier holder releases its lease late',
       withTwoClients(async (one, other) => {
         const key = newKey()
         const first = await one.lease(key)
@@ -125,7 +125,7 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'takes no value of a load whose lease the server has forgotten',
+      'refuses a fill whose lease the server has evicted',
       withTwoClients(async (one, other) => {
         const key = newKey()
         const token = await one.lease(key)
@@ -136,7 +136,7 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'cuts the lease and the value with an invalidation that has no version',
+      'cancels the lease and deletes the value on an invalidation without a version',
       withTwoClients(async (one, other) => {
         const key = newKey()
         await one.fill(key, await one.lease(key), 3, 'three')
@@ -149,7 +149,7 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'cuts the lease of a key that has a floor, and keeps the floor',
+      'cancels the lease but preserves the version floor on an invalidation without a version',
       withTwoClients(async (one, other) => {
         const key = newKey()
         await one.raise(key, 3)
@@ -161,7 +161,7 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'leases a fresh value for an early refresh, once, and keeps serving it',
+      'grants one lease for the early refresh of a fresh value, and still serves that value',
       withTwoClients(async (one, other) => {
         const key = newKey()
         await one.fill(key, await one.lease(key), 3, 'three')
@@ -174,7 +174,7 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'lets any load at the floor replace a value whose time is over',
+      'lets any load at the version floor replace an expired value, even one with a higher version',
       withTwoClients(async (one, other) => {
         const key = newKey()
         await one.fill(key, await one.lease(key), 8, 'eight', { freshMs: 1 })

@@ -23,14 +23,14 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
 
   describe(`the cache store ${engine}: values`, () => {
     it(
-      'knows nothing of a key that nobody filled',
+      'returns an empty result for a key that was never filled',
       withTwoClients(async (one) => {
         assert.deepEqual(await one.store.read(newKey()), emptyRead)
       }),
     )
 
     it(
-      'gives what one filled to all others, byte for byte, with its version and time',
+      'returns a stored value to other clients byte for byte, with its version and remaining fresh time',
       withTwoClients(async (one, other) => {
         const key = newKey()
         const body = Buffer.from(Array.from({ length: 512 }, (_, index) => index % 256))
@@ -49,7 +49,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'takes keys of any text, and does not mix them up',
+      'accepts any text as a key, and does not confuse similar keys',
       withTwoClients(async (one, other) => {
         const start = newKey()
         const odd = ['a b', 'a\nb', 'a\0b', 'a}b{c', '{a}', 'ü', '日本語', '😀', 'a'.repeat(400), `${'a'.repeat(400)}b`, '%7d', '%257d']
@@ -59,7 +59,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'calls a value over when its time is, and keeps it to be served stale',
+      'reports a value as expired after its fresh time, but retains it so that it can be served stale',
       withTwoClients(async (one, other) => {
         const key = newKey()
         await one.fill(key, await one.lease(key), 1, 'old', { freshMs: 30, keepMs: longMs })
@@ -79,7 +79,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
 
   describe(`the cache store ${engine}: floors`, () => {
     it(
-      'refuses a fill below the floor, and takes one at it',
+      'refuses a fill below the floor, and accepts a fill at the floor',
       withTwoClients(async (one, other) => {
         const key = newKey()
         const token = await one.lease(key)
@@ -95,7 +95,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'does not call a value below the floor a hit, says since when it is below, and keeps it to be served stale',
+      'treats a value below the floor as a miss, reports how long it has been below, and retains it as stale',
       withTwoClients(async (one, other) => {
         const key = newKey()
         await one.fill(key, await one.lease(key), 3, 'three')
@@ -117,7 +117,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'lets a floor only grow, however often and in whatever order it is raised',
+      'never lowers a floor, however often and in whatever order it is raised',
       withTwoClients(async (one, other) => {
         const key = newKey()
         const random = createRandom(5)
@@ -130,7 +130,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'keeps a value that is at or above a floor raised late',
+      'still serves a value that is at or above a floor that was raised after the fill',
       withTwoClients(async (one, other) => {
         const key = newKey()
         await one.fill(key, await one.lease(key), 9, 'nine')
@@ -141,7 +141,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'takes over the floor that a caller knows',
+      'adopts a higher floor that a caller sends with a lease request',
       withTwoClients(async (one, other) => {
         const key = newKey()
         await one.fill(key, await one.lease(key), 3, 'three')
@@ -156,7 +156,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'does not take a claim of a reader for a floor',
+      'does not raise the floor to the minVersion that a reader requests',
       withTwoClients(async (one, other) => {
         const key = newKey()
         await one.fill(key, await one.lease(key), 3, 'three')
@@ -166,7 +166,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'keeps a floor for its time, whoever raises it and whatever is done with its key',
+      'retains a floor for floorKeepMs, however it was raised and whatever operation follows on its key',
       withTwoClients(async (one, other) => {
         const keepMs = 3_600_000
         const retention = { floorKeepMs: keepMs }
@@ -203,7 +203,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'keeps a value for its time, whatever is done with its key',
+      'retains a value for keepMs, whatever operation follows on its key',
       withTwoClients(async (one, other) => {
         const steps: Record<string, (key: string) => Promise<unknown>> = {
           'a raise': (key) => other.raise(key, 6),
@@ -223,7 +223,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'keeps a value for two months',
+      'can retain a value for two months',
       withTwoClients(async (one, other) => {
         const [key, keepMs] = [newKey(), 60 * 86_400_000]
         await one.fill(key, null, null, 'value', { freshMs: keepMs, keepMs })
@@ -250,7 +250,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
 
   describe(`the cache store ${engine}: set`, () => {
     it(
-      'raises the floor with its version, and ends the lease under way',
+      'raises the floor to the version of the value, and cancels the active lease',
       withTwoClients(async (one, other) => {
         const key = newKey()
         const token = await one.lease(key)
@@ -263,7 +263,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
     )
 
     it(
-      'without a version stores at the floor, whatever it is',
+      'stores a value without a version at the current floor',
       withTwoClients(async (one, other) => {
         const key = newKey()
         await one.raise(key, 4)
@@ -276,10 +276,10 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
 
   const { port } = harness
   if (port !== undefined) {
-    describe(`the cache store ${engine}: a set that comes too late`, () => {
+    describe(`the cache store ${engine}: a set that arrives after its deadline`, () => {
       for (const known of [true, false]) {
         it(
-          `stores nothing over what was stored meanwhile, ${known ? 'after others' : 'as the first of its process'}`,
+          `does not overwrite a value that was stored in the meantime, ${known ? 'after others' : 'as the first of its process'}`,
           withTwoClients(async (_, other) => {
             const proxy = await TcpProxy.to(port())
             const slow = new StoreClient(await harness.open(proxy.port))

@@ -15,8 +15,8 @@ function node(): Killable & { readonly log: string[] } {
   }
 }
 
-describe('the killer', () => {
-  it('kills as often as asked, one in each part of the run, and starts the node again each time', async () => {
+describe('the node killer', () => {
+  it('kills the node the requested number of times, once in each part of the run, and restarts it each time', async () => {
     const tryOne = async (seed: number): Promise<void> => {
       const mortal = node()
       const killer = new NodeKiller(mortal, 4, 1_000, createRandom(seed))
@@ -32,7 +32,7 @@ describe('the killer', () => {
     await Promise.all(Array.from({ length: 50 }, (_, seed) => tryOne(seed)))
   })
 
-  it('chooses other moments for another seed, and the same for the same', async () => {
+  it('chooses the same kill times for the same seed, and different times for a different seed', async () => {
     const moments = async (seed: number): Promise<number[]> => {
       const killer = new NodeKiller(node(), 3, 100_000, createRandom(seed))
       for (let completed = 1; completed <= 100_000; completed++) killer.onCompleted(completed)
@@ -43,14 +43,14 @@ describe('the killer', () => {
     expect(await moments(1)).not.toEqual(await moments(2))
   })
 
-  it('tells of a node that does not come back', async () => {
+  it('reports an error if the node does not restart', async () => {
     const killer = new NodeKiller({ kill: async () => {}, start: () => Promise.reject(new Error('port taken')) }, 1, 10, createRandom(1))
     killer.onCompleted(10)
     await expect(killer.settled()).rejects.toThrow('port taken')
     expect(killer.isDown).toBe(true)
   })
 
-  it('leaves the node alone when it is asked for no kill', async () => {
+  it('does nothing when zero kills are requested', async () => {
     const mortal = node()
     const killer = new NodeKiller(mortal, 0, 10, createRandom(1))
     killer.onCompleted(10)

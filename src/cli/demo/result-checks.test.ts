@@ -95,8 +95,8 @@ function indexOf(kind: string, code: string | null = null): number {
   throw new Error(`the sale has no ${kind} order`)
 }
 
-describe('the verdict on a flash sale', () => {
-  it('is clean for a sale that went well, with all kinds of answers in it', async () => {
+describe('the verification of a flash sale', () => {
+  it('passes for a correct sale that contains every kind of response', async () => {
     const found = await verdict()
     expect(broken(found)).toEqual([])
     expect(found.ok).toBe(true)
@@ -108,7 +108,7 @@ describe('the verdict on a flash sale', () => {
     expect(found.accepted + found.rejected).toBe(plan.orders)
   })
 
-  it('sees an order row that nobody was told of', async () => {
+  it('detects an order row that no client was notified of', async () => {
     change('orders', `insert into orders (id, sku, buyer, quantity, price, position) values ('stray', 'sku-1', 'buyer-1', 1, 100, 9999)`)
     const found = await verdict()
     expect(found.unexpected).toBe(1)
@@ -117,7 +117,7 @@ describe('the verdict on a flash sale', () => {
     )
   })
 
-  it('sees an order that was rejected and written all the same', async () => {
+  it('detects an order that was rejected but still written', async () => {
     const index = indexOf('rejected', 'sold-out')
     change(
       'orders',
@@ -126,12 +126,12 @@ describe('the verdict on a flash sale', () => {
     expect((await verdict()).unexpected).toBe(1)
   })
 
-  it('sees an order that failed and was written all the same', async () => {
+  it('detects an order that failed but was still written', async () => {
     record.set(indexOf('committed'), 'failed', 'handler-failed', null)
     expect((await verdict()).unexpected).toBe(1)
   })
 
-  it('sees an accepted order that is not in the databases', async () => {
+  it('detects an accepted order that is missing from the databases', async () => {
     const id = orderId(indexOf('committed'))
     change('orders', `delete from orders where id = '${id}'`)
     const found = await verdict()
@@ -139,7 +139,7 @@ describe('the verdict on a flash sale', () => {
     expect(found.checks.find((check) => check.name === 'each accepted order found')?.examples).toEqual([id])
   })
 
-  it('sees an accepted order whose row holds something else', async () => {
+  it('detects an accepted order whose row contains different values', async () => {
     const id = orderId(indexOf('committed'))
     for (const set of ['quantity = quantity + 1', `buyer = 'buyer-x'`, 'price = price + 1', 'position = position + 10000']) {
       change('orders', `create table kept as select * from orders where id = '${id}'; update orders set ${set} where id = '${id}'`)
@@ -149,7 +149,7 @@ describe('the verdict on a flash sale', () => {
     expect((await verdict()).ok).toBe(true)
   })
 
-  it('sees an id that was applied twice, even when stock and wallet fit', async () => {
+  it('detects an id that was applied twice, even if the stock and the wallet are consistent', async () => {
     const index = indexOf('committed')
     const { sku, buyer, quantity } = orderInput(plan, index)
     change(
@@ -167,7 +167,7 @@ describe('the verdict on a flash sale', () => {
     expect(broken(found)).toContain('each id once')
   })
 
-  it('sees an order whose wallet change is missing', async () => {
+  it('detects an order whose wallet change is missing', async () => {
     const index = indexOf('committed')
     const { buyer, quantity } = orderInput(plan, index)
     change(
@@ -179,14 +179,14 @@ describe('the verdict on a flash sale', () => {
     expect(broken(found)).toEqual(expect.arrayContaining(['money conserved', 'nothing half-written']))
   })
 
-  it('sees an order whose stock change is missing', async () => {
+  it('detects an order whose stock change is missing', async () => {
     change('stock', `update stock set remaining = remaining + 1 where sku = 'sku-2'`)
     const found = await verdict()
     expect(found.halfWritten).toBe(1)
     expect(broken(found)).toEqual(expect.arrayContaining(['stock conserved', 'nothing half-written']))
   })
 
-  it('sees two half-written orders that cancel out in the sums', async () => {
+  it('detects two half-written orders that cancel out in the totals', async () => {
     change(
       'wallet',
       `update wallet set balance = balance + 1 where buyer = 'buyer-1'; update wallet set balance = balance - 1 where buyer = 'buyer-2'`,
@@ -196,14 +196,14 @@ describe('the verdict on a flash sale', () => {
     expect(found.halfWritten).toBe(2)
   })
 
-  it('sees a SKU or a wallet that has vanished', async () => {
+  it('detects a missing SKU or wallet', async () => {
     change('wallet', `delete from wallet where buyer = 'buyer-3'`)
     expect((await verdict()).halfWritten).toBe(1)
     change('stock', `delete from stock where sku = 'sku-3'`)
     expect((await verdict()).halfWritten).toBe(2)
   })
 
-  it('sees a sale beyond the stock', async () => {
+  it('detects that more units were sold than were in stock', async () => {
     change('orders', `update orders set quantity = quantity + 1000 where number = 1`)
     change('stock', `update stock set remaining = remaining - 1000 where sku = (select 'sku-' || ${(plan.skuOf[0] as number) + 1})`)
     const found = await verdict()
@@ -211,12 +211,12 @@ describe('the verdict on a flash sale', () => {
     expect(broken(found)).toEqual(expect.arrayContaining(['nothing oversold', 'nothing below zero']))
   })
 
-  it('sees a negative balance', async () => {
+  it('detects a negative balance', async () => {
     change('wallet', `update wallet set balance = -1 where buyer = 'buyer-1'`)
     expect(broken(await verdict())).toContain('nothing below zero')
   })
 
-  it('sees rows of a SKU that were written out of order', async () => {
+  it('detects rows of a SKU that were written out of order', async () => {
     change(
       'orders',
       `create temporary table pair as select number, position from orders where sku = 'sku-1' order by number limit 2;
@@ -227,7 +227,7 @@ describe('the verdict on a flash sale', () => {
     expect(broken(found)).toContain('order per key kept')
   })
 
-  it('sees an order that overtook one which was answered before it was sent', async () => {
+  it('detects an order that was applied before another order, although it was sent after that order had completed', async () => {
     const hot = [...plan.skuOf.keys()].filter((index) => plan.skuOf[index] === 0 && record.kindOf(index) === 'rejected')
     const [first, second] = [hot.at(-2) as number, hot.at(-1) as number]
     record.set(first, 'rejected', 'sold-out', (record.positionOf[second] as number) + 0.5)
@@ -235,20 +235,20 @@ describe('the verdict on a flash sale', () => {
     expect(broken(await verdict())).toEqual(['order per key kept'])
   })
 
-  it('sees an order that was refused for lack of stock while there was stock', async () => {
+  it('detects an order that was rejected as sold out while there was stock', async () => {
     const index = indexOf('rejected', 'insufficient-funds')
     record.set(index, 'rejected', 'sold-out', record.positionOf[index] as number)
     expect((await verdict()).wronglyRejected).toBe(1)
   })
 
-  it('sees an order that was refused for lack of money while there was money', async () => {
+  it('detects an order that was rejected for insufficient funds while the buyer had enough money', async () => {
     const index = indexOf('rejected', 'insufficient-funds')
     const { buyer } = orderInput(plan, index)
     change('wallet', `update wallet set balance = 1000000000 where buyer = '${buyer}'`)
     expect((await verdict()).wronglyRejected).toBeGreaterThan(0)
   })
 
-  it('sees an order that was refused for lack of money while the stock was gone', async () => {
+  it('detects an order that was rejected for insufficient funds when it should have been rejected as sold out', async () => {
     const index = indexOf('rejected', 'sold-out')
     change('wallet', `update wallet set balance = 0 where buyer = '${orderInput(plan, index).buyer}'`)
     expect((await verdict()).wronglyRejected).toBe(0)
@@ -256,13 +256,13 @@ describe('the verdict on a flash sale', () => {
     expect((await verdict()).wronglyRejected).toBe(1)
   })
 
-  it('takes no unknown reason for a rejection', async () => {
+  it('detects a rejection with an unexpected code', async () => {
     const index = indexOf('rejected', 'sold-out')
     record.set(index, 'rejected', 'unknown-sku', record.positionOf[index] as number)
     expect((await verdict()).wronglyRejected).toBe(1)
   })
 
-  it('sees an order that has no outcome, whatever the reason', async () => {
+  it('detects an order that has no outcome, whatever the reason', async () => {
     const index = indexOf('rejected', 'sold-out')
     for (const kind of ['failed', 'pending', 'problem', 'transport'] as const) {
       record.set(index, kind, 'x', null)
@@ -270,12 +270,12 @@ describe('the verdict on a flash sale', () => {
     }
   })
 
-  it('allows the row of an order whose answer never came', async () => {
+  it('allows a row for an order whose response never arrived', async () => {
     record.set(indexOf('committed'), 'transport', 'ECONNRESET', null)
     expect((await verdict()).unexpected).toBe(0)
   })
 
-  it('sees outcomes that are gone or changed, and repeats that were answered otherwise', async () => {
+  it('detects missing or changed outcomes, and repeated requests that got a different response', async () => {
     const missing = await verdict({ outcomes: { checked: 400, missing: ['order-1'], different: [] } })
     expect(missing.lost).toBe(1)
     expect(broken(missing)).toEqual(['each outcome kept'])
@@ -285,7 +285,7 @@ describe('the verdict on a flash sale', () => {
     expect(broken(await verdict({ inDoubt: 0 }))).toEqual([])
   })
 
-  it('sees a request that failed while nodes were restarted', async () => {
+  it('detects a request that failed while nodes were restarted', async () => {
     expect(broken(await verdict({ restart: { restarted: 3, failures: [] } }))).toEqual([])
     expect(broken(await verdict({ restart: { restarted: 3, failures: ['stopping'] } }))).toEqual(['no request failed in a restart'])
   })

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { RollingRestart } from './rolling-restart.ts'
 import type { SaleNodes } from './sale-nodes.ts'
 
-test('a rolling restart ends with its signal, also when the balancer never hears of the node', async () => {
+test('a rolling restart stops when its signal is aborted, even if the balancer update never completes', async () => {
   const stop = new AbortController()
   const node = { stop: async () => {}, start: async () => 0 }
   const nodes = { all: [node, node], drain: async () => {} } as unknown as SaleNodes

@@ -5,7 +5,7 @@ import { createNotesApp, startForTest } from '../../../test/support/apps.ts'
 import { outcomeCosts } from '../../models/storage.ts'
 import { checkCapacity } from './capacity.ts'
 
-test('the doctor counts the free pages of home as room, beside a node that runs', async () => {
+test('the doctor counts the free pages in home as available capacity, while a node is running', async () => {
   const { app, dataDir } = createNotesApp()
   await startForTest(app)
   const bytesOfOne = 86_400 * outcomeCosts.sqlite.diskBytes

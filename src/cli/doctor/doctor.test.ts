@@ -28,18 +28,18 @@ beforeEach(() => {
 })
 afterEach(() => rmSync(folder, { recursive: true, force: true }))
 
-describe('the doctor on the machine', () => {
-  it('refuses a Node that is too old, and takes newer ones', () => {
+describe("the doctor's checks of the machine", () => {
+  it('refuse a Node.js version that is too old, and accept newer versions', () => {
     expect(checkNode('20.19.9').level).toBe('error')
     expect(checkNode('18.20.0').level).toBe('error')
     expect(['20.20.0', '20.21.0', '22.0.0', '24.1.2'].map((version) => checkNode(version).level)).toEqual(['ok', 'ok', 'ok', 'ok'])
   })
 
-  it('finds SQLite with threads and sessions', async () => {
+  it('find that SQLite supports threads and sessions', async () => {
     expect(await checkSqlite()).toMatchObject({ level: 'ok' })
   })
 
-  it('judges the limit of open files', () => {
+  it('report a limit on open files that is too low', () => {
     const limits = (soft: string): string =>
       `Limit                     Soft Limit           Hard Limit           Units\nMax open files            ${soft}                 1048576              files\n`
     expect(checkOpenFiles(limits('256')).level).toBe('error')
@@ -49,12 +49,12 @@ describe('the doctor on the machine', () => {
     expect(checkOpenFiles(null).level).toBe('info')
   })
 
-  it('judges memory', () => {
+  it('warn if there is too little memory', () => {
     expect(checkMemory(256 * 1024 ** 2, 1).level).toBe('warn')
     expect(checkMemory(2 * 1024 ** 3, 2)).toMatchObject({ level: 'ok', found: '2.0 GiB of memory, 2 cores' })
   })
 
-  it('sees a clock that is wrong, that jumps, and that was set back', () => {
+  it('detect a clock that is wrong, that jumps, or that was set back', () => {
     const now = Date.UTC(2030, 5, 1)
     const at = (wall: number, monotonic: number) => ({ wall, monotonic })
     expect(checkClock(at(now, 0), at(now + 500, 500), null).level).toBe('ok')
@@ -67,28 +67,28 @@ describe('the doctor on the machine', () => {
   })
 })
 
-describe('the doctor on the disk', () => {
-  it('takes a folder that can be written, and one that can be made', () => {
+describe("the doctor's checks of the disk", () => {
+  it('accept a folder that is writable or can be created', () => {
     expect(checkFolder(folder)).toMatchObject({ level: 'ok', found: folder })
     expect(checkFolder(join(folder, 'a/b'))).toMatchObject({ level: 'ok', found: expect.stringContaining('will be created') as string })
     expect(readContents(folder).files).toEqual([])
   })
 
-  it('refuses a file, and a folder that cannot be written', () => {
+  it('refuse a regular file, and a folder that is not writable', () => {
     writeFileSync(join(folder, 'file'), '')
     expect(checkFolder(join(folder, 'file')).level).toBe('error')
     // No user can create files in `/proc/self`, not even root.
     if (process.platform === 'linux') expect(checkFolder('/proc/self').level).toBe('error')
   })
 
-  it('judges the space that is left', () => {
+  it('report too little free space', () => {
     expect([1024, 500 * 1024 ** 2, 5 * 1024 ** 3].map((free) => checkSpace(folder, free).level)).toEqual(['error', 'warn', 'ok'])
     expect(checkSpace(folder).found).toMatch(/free$/)
   })
 
   const isLinux = process.platform === 'linux'
   it.runIf(isLinux)(
-    `knows file systems that forget, and those whose locks and syncs cannot be trusted${isLinux ? '' : ' (skipped: only Linux has these types of file system)'}`,
+    `detect file systems that are not persistent, or whose locks and syncs are unreliable${isLinux ? '' : ' (skipped: only Linux has these types of file system)'}`,
     () => {
       expect([0xef53, 0x01021994, 0x6969, 0x794c7630].map((type) => checkFileSystem(folder, type).level)).toEqual([
         'ok',
@@ -99,7 +99,7 @@ describe('the doctor on the disk', () => {
     },
   )
 
-  it('measures real syncs and leaves no file behind', () => {
+  it('measure real syncs and leave no file behind', () => {
     const times = measureSync(folder)
     expect(times.count).toBeGreaterThan(0)
     expect(times.p50Ms).toBeGreaterThan(0)
@@ -107,7 +107,7 @@ describe('the doctor on the disk', () => {
     expect(readContents(folder).newest).toBe(null)
   })
 
-  it('warns of syncs that no disk can do, and of slow ones', () => {
+  it('warn of syncs that are too fast for a real disk, and of slow syncs', () => {
     const times = (p50Ms: number) => ({ count: 200, p50Ms, p99Ms: p50Ms, maxMs: p50Ms })
     expect([0.002, 0.05, 2, 50].map((ms) => checkSync(times(ms)).level)).toEqual(['warn', 'ok', 'ok', 'warn'])
     expect(checkSync(times(0.002)).remedy).toContain('power cut')
@@ -115,7 +115,7 @@ describe('the doctor on the disk', () => {
   })
 })
 
-describe('the doctor on a data directory', () => {
+describe("the doctor's checks of a data directory", () => {
   async function makeHome(): Promise<string> {
     const path = join(folder, 'shop.sqlite')
     const file = { name: 'shop', path, schema: null }
@@ -126,7 +126,7 @@ describe('the doctor on a data directory', () => {
     return path
   }
 
-  it('says what home holds', async () => {
+  it('report the contents of home', async () => {
     await makeHome()
     const [found] = await checkDatabases(folder, readContents(folder), false)
     expect(found).toMatchObject({
@@ -136,7 +136,7 @@ describe('the doctor on a data directory', () => {
     })
   })
 
-  it('finds a damaged page, and a file that was cut', async () => {
+  it('detect a damaged page and a truncated file', async () => {
     const path = await makeHome()
     const file = openSync(path, 'r+')
     const { size } = statSync(path)
@@ -149,7 +149,7 @@ describe('the doctor on a data directory', () => {
     expect(await checkDatabases(folder, readContents(folder), false)).toMatchObject([{ level: 'error' }])
   })
 
-  it('finds an index that does not fit its table, though every page can be read', async () => {
+  it('detect an index that does not match its table, even though every page is readable', async () => {
     const path = join(folder, 'stock.sqlite')
     const database = new DatabaseSync(path)
     database.exec("create table t (a); create index ia on t (a); insert into t values ('needle')")
@@ -162,7 +162,7 @@ describe('the doctor on a data directory', () => {
     ])
   })
 
-  it('examines the databases of the app beside it', async () => {
+  it("also examine the app's databases other than home", async () => {
     await makeHome()
     writeFileSync(join(folder, 'stock.sqlite'), 'this is no database, though it is long enough to be taken for one')
     expect((await checkDatabases(folder, readContents(folder), false)).map(({ check, level }) => [check, level])).toEqual([
@@ -171,7 +171,7 @@ describe('the doctor on a data directory', () => {
     ])
   })
 
-  it('leaves a directory alone that a node owns', async () => {
+  it('detect that a node owns the directory, and skip the examination of its databases', async () => {
     await makeHome()
     expect(await checkOwner(folder)).toMatchObject({ level: 'ok' })
     const release = lockHome(join(folder, 'shop.sqlite'))
@@ -181,7 +181,7 @@ describe('the doctor on a data directory', () => {
     expect(await checkDatabases(folder, readContents(folder), true)).toMatchObject([{ level: 'info' }])
   })
 
-  it('has nothing to say of an empty directory', async () => {
+  it('report no problem for an empty directory', async () => {
     mkdirSync(join(folder, 'data'))
     expect(await checkDatabases(join(folder, 'data'), readContents(join(folder, 'data')), false)).toMatchObject([{ level: 'ok' }])
   })

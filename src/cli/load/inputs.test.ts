@@ -15,7 +15,7 @@ async function inputsIn(content: string | Buffer): Promise<string[]> {
   return inputs
 }
 
-test('gives the same inputs in each encoding, with each line end', async () => {
+test('the input file yields the same inputs in every encoding and with every line ending', async () => {
   const lines = ['[{"a":"ë"}]', '{"b":2}', '3']
   for (const end of ['\n', '\r\n\r\n', '\r']) {
     const text = `\ufeff${lines.join(end)}`
@@ -23,7 +23,7 @@ test('gives the same inputs in each encoding, with each line end', async () => {
   }
 })
 
-test('is refused when it has another form, or bytes that would be replaced', async () => {
+test('the input file is refused if it is not NDJSON, or contains bytes that cannot be decoded', async () => {
   await expect(inputsIn('[\n{"a":1},\n{"a":2}\n]')).rejects.toThrow('is not NDJSON at line 1: a JSON array')
   await expect(inputsIn(Buffer.from('1\n"Zoë"\n', 'latin1'))).rejects.toThrow('line 2, column 4: the byte 0xEB')
 })

@@ -83,7 +83,7 @@ async function run(
 }
 
 describe('a load run', () => {
-  it('sends every command once, with its id and input, and never more at once than it has connections', async () => {
+  it('sends every command once with its id and input, with at most one request in flight per connection', async () => {
     const seen = new Map<string, string>()
     let atOnce = 0
     let most = 0
@@ -104,13 +104,13 @@ describe('a load run', () => {
     expect(most).toBeLessThanOrEqual(4)
   })
 
-  it('ends when its time is up, though its input says nothing', async () => {
+  it('stops after its duration, even if its input source never returns an input', async () => {
     const opened = await open(({ id }, response) => json(response, 200, committed(id)))
     const { end } = await run(opened, { durationMs: 50, next: () => new Promise(() => {}) })
     expect(end.commands).toBe(0)
   })
 
-  it('sends a command again with the same id after 503, 429 and a broken connection, until it is answered', async () => {
+  it('retries a command with the same id after a 503, a 429 or a broken connection, until it has an outcome', async () => {
     const attempts = new Map<string, number>()
     const opened = await open(({ id, raw }, response) => {
       const attempt = (attempts.get(id) ?? 0) + 1
@@ -125,7 +125,7 @@ describe('a load run', () => {
     expect(statistics.retries).toBe(30)
   })
 
-  it('waits as long as Retry-After says', async () => {
+  it('waits for the time that Retry-After specifies', async () => {
     useSteppedClock(10)
     const times: number[] = []
     const opened = await open(({ number, id }, response) => {
@@ -137,7 +137,7 @@ describe('a load run', () => {
     expect((times[1] as number) - (times[0] as number)).toBeGreaterThan(950)
   })
 
-  it('gives a command up when its time for trying is over, with the last answer', async () => {
+  it('stops retrying a command after retryForMs, and records the last response', async () => {
     useSteppedClock()
     const opened = await open((_request, response) => json(response, 503, { status: 503, code: 'stopping' }))
     const { responses, statistics, end } = await run(opened, { commandsMax: 2, retryForMs: 150 })
@@ -148,7 +148,7 @@ describe('a load run', () => {
     expect(isClean(statistics.summary(end))).toBe(false)
   })
 
-  it('sends nothing again that was answered for good', async () => {
+  it('does not retry a command after a permanent error', async () => {
     let requests = 0
     const opened = await open((_request, response) => {
       requests += 1
@@ -159,7 +159,7 @@ describe('a load run', () => {
     expect(responses).toMatchObject(Array(5).fill({ response: { kind: 'problem', code: 'id-reused' } }))
   })
 
-  it('tells apart what was answered', async () => {
+  it('counts each kind of response separately', async () => {
     const replies: readonly (readonly [number, object])[] = [
       [200, committed('a')],
       [200, { status: 'rejected', code: 'sold-out', position: 2 }],
@@ -180,7 +180,7 @@ describe('a load run', () => {
     })
   })
 
-  it('counts latency in the open loop from the moment a command was due, so that a stall cannot hide what it made wait', async () => {
+  it('measures open-loop latency from the scheduled send time, so that a stall cannot hide the delay it causes', async () => {
     const stallMs = 400
     const stalling: Script = ({ number, id }, response) => {
       if (number === 20) setTimeout(() => json(response, 200, committed(id)), stallMs)
@@ -199,13 +199,13 @@ describe('a load run', () => {
       expect(closed.responses[index + 1]?.job.dueAt).toBeGreaterThan(completedAt - 1)
   })
 
-  it('keeps to the rate when answers are fast', async () => {
+  it('does not exceed the configured rate when responses are fast', async () => {
     const opened = await open(({ id }, response) => json(response, 200, committed(id)))
     const { end } = await run(opened, { commandsMax: 100, rate: 200 })
     expect(end.elapsedMs).toBeGreaterThan(490)
   })
 
-  it('stops sending when the time is up, and awaits what is in flight', async () => {
+  it('stops sending after its duration, and waits for the requests in flight', async () => {
     useSteppedClock()
     const opened = await open(({ id }, response) => setTimeout(() => json(response, 200, committed(id)), 20))
     const { end, responses } = await run(opened, { durationMs: 200 })
@@ -214,7 +214,7 @@ describe('a load run', () => {
     expect(end.elapsedMs).toBeLessThan(20_000)
   })
 
-  it('stops when it is told to, without another try', async () => {
+  it('stops without another retry when its signal is aborted', async () => {
     const stop = new AbortController()
     const opened = await open((_request, response) => {
       stop.abort()
@@ -225,7 +225,7 @@ describe('a load run', () => {
     expect(end.commands).toBeLessThanOrEqual(8)
   })
 
-  it('takes inputs that come one after the other, until they end', async () => {
+  it('reads inputs from an asynchronous source until the source is exhausted', async () => {
     const bodies: string[] = []
     const opened = await open(({ id, body }, response) => {
       bodies.push(body)
@@ -236,7 +236,7 @@ describe('a load run', () => {
     expect(new Set(bodies).size).toBe(25)
   })
 
-  it('ends with the error of its inputs', async () => {
+  it('fails with the error that its input source throws', async () => {
     const opened = await open(({ id }, response) => json(response, 200, committed(id)))
     await expect(run(opened, { next: () => Promise.reject(new Error('no such file')) })).rejects.toThrow('no such file')
     await expect(
@@ -249,8 +249,8 @@ describe('a load run', () => {
   })
 })
 
-describe('repeats with the same Idempotency-Key', () => {
-  it('are a share of all commands, some at once and some later, and counted apart', async () => {
+describe('repeated requests with the same Idempotency-Key', () => {
+  it('are sent for a fraction of the commands, some immediately and some later, and are counted separately', async () => {
     const sequence: string[] = []
     const opened = await open(({ id }, response) => {
       sequence.push(id)
@@ -267,7 +267,7 @@ describe('repeats with the same Idempotency-Key', () => {
     expect(gaps.some((gap) => gap > 200)).toBe(true)
   })
 
-  it('show a server that answers the second time otherwise', async () => {
+  it('reveal a server that returns a different response the second time', async () => {
     let position = 0
     const opened = await open(({ id }, response) => {
       position += 1
@@ -281,7 +281,7 @@ describe('repeats with the same Idempotency-Key', () => {
 })
 
 describe('bulk requests', () => {
-  it('hold many commands as lines, each with its id, and match answers to lines', async () => {
+  it('send many commands as one line each with its id, and match the responses to the lines', async () => {
     const sizes: number[] = []
     const opened = await open(({ body, raw }, response) => {
       const lines = body.trimEnd().split('\n')
@@ -306,7 +306,7 @@ describe('bulk requests', () => {
     ).toBe(true)
   })
 
-  it('send only those lines again that had no room, or no answer', async () => {
+  it('resend only the lines that were refused for lack of capacity or got no response', async () => {
     const requested: string[][] = []
     const opened = await open(({ body, number }, response) => {
       const ids = body
@@ -332,7 +332,7 @@ describe('bulk requests', () => {
     expect(responses.filter(({ response }) => response.kind === 'committed')).toHaveLength(5)
   })
 
-  it('count a line that was broken as a problem of that line alone', async () => {
+  it('count an invalid line as a problem of that line only', async () => {
     const opened = await open(({ body }, response) => {
       const ids = body
         .trimEnd()
@@ -348,7 +348,7 @@ describe('bulk requests', () => {
 })
 
 describe('a mix of commands and queries', () => {
-  it('keeps to its proportion, asks queries with GET, repeats commands alone, and counts the two apart', async () => {
+  it('follows the configured ratio, sends queries with GET, repeats only commands, and counts each kind separately', async () => {
     const seen: { method: string; url: string; id: string }[] = []
     const opened = await open(({ id, raw }, response) => {
       seen.push({ method: raw.method ?? '', url: raw.url ?? '', id })
@@ -376,7 +376,7 @@ describe('a mix of commands and queries', () => {
     expect(statisticsByKind.command.summary(end)).toMatchObject({ commands: 100, answers: { committed: 100 } })
   })
 
-  it('sends a query again after 503, and shows one that is refused as a problem', async () => {
+  it('retries a query after a 503, and counts a refused query as a problem', async () => {
     const opened = await open(({ number, raw }, response) => {
       if (number === 0) json(response, 503, { code: 'overloaded' }, { 'retry-after': '0' })
       else if (raw.url?.endsWith('sku=bad') === true) json(response, 400, { code: 'input-invalid' })

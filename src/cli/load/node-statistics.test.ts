@@ -90,8 +90,8 @@ function ranFor(seconds: number, perSecond: number, more: Partial<NodeSample> = 
 
 const watched = (last: NodeSample, between: readonly NodeSample[] = []): Observation => ({ first: empty, last, between })
 
-describe('a scrape', () => {
-  it('is read as sums over commands and labels, and is none of ours without the size of a batch', () => {
+describe('a metrics scrape', () => {
+  it('is summed over commands and labels, and is ignored if it lacks the metric for the maximum batch size', () => {
     expect(parseNodeSample(scrape, 7)).toMatchObject({
       at: 7,
       process: 1_700_000_000,
@@ -116,10 +116,10 @@ describe('a scrape', () => {
   })
 })
 
-describe('the queue of a run', () => {
+describe('the backlog statistics of a load run', () => {
   const run: BacklogRun = { rate: null, sentPerSecond: 5_000 }
 
-  it('is measured per second and per batch, with what the model says beside it', () => {
+  it('include measurements per second and per batch, and the predictions of the model', () => {
     const figures = backlogStatistics(watched(ranFor(10, 5_000)), run)
     expect(figures?.measured).toMatchObject({
       arrivalPerSecond: 5_000,
@@ -138,7 +138,7 @@ describe('the queue of a run', () => {
     expect(figures).toMatchObject({ why: null, capacityPerSecond: null, batchTime: null })
   })
 
-  it('says how many are possible only after batches that were large enough to tell', () => {
+  it('estimate the capacity only if the measured batches were large enough', () => {
     const sizes = [10, 40, 100, 300]
     let last = empty
     const between = sizes.map((size, index) => {
@@ -158,7 +158,7 @@ describe('the queue of a run', () => {
     expect(backlogStatistics(watched(small, between), run)?.capacityPerSecond).toBeNull()
   })
 
-  it('is not predicted under overload: refused, growing, or held back before the node', () => {
+  it('include no prediction under overload: refused commands, a growing queue, or a send rate below the target', () => {
     const steady = ranFor(10, 5_000)
     const why = (last: NodeSample, between: readonly NodeSample[] = [], backlogRun = run): string =>
       ((figures) => `${figures?.predicted === null} ${figures?.why}`)(backlogStatistics(watched(last, between), backlogRun))
@@ -175,7 +175,7 @@ describe('the queue of a run', () => {
     expect(why(steady, [], { rate: 5_100, sentPerSecond: 5_000 })).toBe('false null')
   })
 
-  it('is not put together over a restart, and is nothing where nothing was applied', () => {
+  it('include no prediction across a node restart, and are null if no command was applied', () => {
     expect(backlogStatistics(watched(ranFor(10, 5_000, { process: 2 })), run)).toMatchObject({
       predicted: null,
       why: expect.stringContaining('the node restarted') as string,
@@ -184,12 +184,12 @@ describe('the queue of a run', () => {
   })
 })
 
-describe('the cache of a run', () => {
+describe('the cache statistics of a load run', () => {
   const cached = (cache: Partial<CacheSample>, more: Partial<NodeSample> = {}): Observation =>
     watched({ ...empty, at: 10_000, ...more, cache: { ...noCache, ...cache } })
   const keyCounts = Array.from({ length: 100 }, () => ({ reads: 100, writes: 0 }))
 
-  it('is measured in this run alone, with what the model says beside it', () => {
+  it('include the measurements of this run only, and the predictions of the model', () => {
     const figures = cacheStatistics(
       cached({ hits: 9_890, misses: 110, joined: 10, loads: 100, loadMs: 200, entries: 100, bytes: 10_000 }),
       {
@@ -205,7 +205,7 @@ describe('the cache of a run', () => {
     expect(figures.predicted?.hitRatio).toBeCloseTo(1 - (100 * 1.02) / 10_000, 6)
   })
 
-  it('is not predicted where others asked too, where keys were not counted, or where nothing is cached', () => {
+  it('include no prediction if other clients also queried, if keys were not counted, or if nothing is cached', () => {
     const seen = cached({ hits: 9_000, misses: 1_000, loads: 1_000 })
     const why = (observation: Observation | null, overrides: Partial<CacheRun>): string =>
       ((figures) => `${figures.predicted === null} ${figures.why}`)(
@@ -218,7 +218,7 @@ describe('the cache of a run', () => {
     expect(why(cached({ hits: 1, misses: 1 }, { process: 9 }), {})).toMatch(/^true The cache is not measured: the node restarted/)
   })
 
-  it('takes a key to fall once in a batch, however many commands of it write the key, and no oftener than was measured', () => {
+  it('assume at most one invalidation per key and batch, and no more invalidations than were measured', () => {
     const keys = [
       { reads: 50, writes: 900 },
       { reads: 50, writes: 100 },

@@ -9,7 +9,7 @@ import { sqliteLocks } from '../../lock/sqlite/engine.ts'
 import { breakCommand } from './actions.ts'
 import { createTerminal } from '../shell/terminal.ts'
 
-it('takes no lock from whoever got it while the person was asked', async () => {
+it('does not break a lock that a new holder acquired while the operator was asked for confirmation', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'headrace-locks-'))
   const file = join(folder, 'locks.sqlite')
   const locks = createLocks(sqliteLocks({ file }))

@@ -3,7 +3,7 @@ import { fastify } from 'fastify'
 import { expect, test } from 'vitest'
 import { headrace } from '../../../test/cli/headrace.ts'
 
-test('a node that stands by is shown as that, however long nobody has asked it for an answer', async ({ onTestFinished }) => {
+test('a standby node is shown as standby, regardless of the lag that it reports', async ({ onTestFinished }) => {
   const server = fastify()
   onTestFinished(() => server.close())
   const node = { url: null, state: 'ready', version: '0.4.0', silentMs: 5 }

@@ -3,12 +3,12 @@ import { computePlan } from './plan.ts'
 
 const rates = { nodePerSecond: 4_000, ownerPerSecond: 15_000, batches: null }
 
-it('needs as many nodes as the HTTP of the load keeps busy', () => {
+it('computes the number of nodes that are needed to serve the HTTP load', () => {
   expect(computePlan(rates, 2_800, 0.999).nodes.needed).toBe(1)
   expect(computePlan(rates, 2_801, 0.999).nodes.needed).toBe(2)
 })
 
-it('says when no number of nodes is enough, since one owner applies all commands', () => {
+it('reports when no number of nodes is enough, because one owner applies all commands', () => {
   expect(computePlan(rates, 14_999, 0.999).ok).toBe(true)
   expect(computePlan(rates, 15_000, 0.999).ok).toBe(false)
   expect(computePlan({ ...rates, ownerPerSecond: null }, 15_000, 0.999)).toMatchObject({ ok: true, owner: null })

@@ -12,12 +12,12 @@ function planFrom(content: string | Buffer): Promise<number> {
   return plan(createTerminal(false), { available: 0.999 }, file)
 }
 
-test('is read as PowerShell writes it', async () => {
+test('the results file is read in the encodings that PowerShell writes', async () => {
   const text = '\ufeff{"commands":1,"nodes":null}\r\n'
   for (const content of [text, Buffer.from(text, 'utf16le')])
     await expect(planFrom(content)).rejects.toThrow('a node restarted or reported nothing')
 })
 
-test('is refused with the place where it is not JSON', async () => {
+test('a results file with invalid JSON is refused with the line and column of the error', async () => {
   await expect(planFrom('{\n"nodes":null,\n}')).rejects.toThrow('run.json is not JSON at line 2, column 13: a trailing comma')
 })

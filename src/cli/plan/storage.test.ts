@@ -10,17 +10,17 @@ import { homeTitles, type StoragePlan, computeStoragePlan, storageRows } from '.
 
 const dayMs = limitTable.outcomeRetentionMs.default
 
-test('the default options carry the rate that they are made for, on either home', () => {
+test('the default options sustain the rate that they are designed for, with either kind of home', () => {
   expect(homeKinds.map((home) => computeStoragePlan(defaultPerSecond, dayMs, 0)[home].options)).toEqual([{}, {}])
 })
 
-test('with the outcomesMax that is advised, no owner warns', () => {
+test('the recommended outcomesMax is high enough that the owner does not warn', () => {
   for (let rate = 100; rate < 100_000; rate *= 1.1)
     for (const { outcomes, options } of homeKinds.map((home) => computeStoragePlan(rate, dayMs, 0)[home]))
       expect(outcomes).toBeLessThan((options.outcomesMax ?? limitTable.outcomesMax.default) * outcomesWarnShare)
 })
 
-test('plans without a load run, and beside the plan of nodes', async () => {
+test('plans storage without a load run, both alone and together with the number of nodes', async () => {
   const flags = ['plan', '--rate', '10000', '--retention', '2d', '--result-bytes', String(smallResultBytes + 1_000)]
   const rates = ['--node-rate', '4000', '--owner-rate', '15000']
   const [alone, withNodes, text, tooShort] = await Promise.all([
@@ -45,7 +45,7 @@ test('plans without a load run, and beside the plan of nodes', async () => {
 })
 
 // After a change to the model, update the table with: npm test -- src/cli/plan/storage -u
-test('the table in docs/operate/capacity.md is what the model gives', async () => {
+test('the table in docs/operate/capacity.md matches the model', async () => {
   const columns = homeKinds.flatMap((home) =>
     [100, 1_000, 10_000].map((rate) => ({
       title: `${homeTitles[home]}, ${formatCount(rate)}`,

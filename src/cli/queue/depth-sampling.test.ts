@@ -18,11 +18,11 @@ const seen = (at: number, ...partitions: readonly PartitionCounts[]): DepthSampl
   groups: [{ topic: 't', group: 'g', paused: false, at, partitions }],
 })
 
-describe('rates', () => {
+describe('queue rates', () => {
   const before = seen(1_000, counts({ depth: 10, acknowledged: 100 }), counts({ partition: 1, depth: 5, acknowledged: 7 }))
   const after = seen(3_000, counts({ depth: 14, acknowledged: 130 }), counts({ partition: 1, depth: 1, acknowledged: 11 }))
 
-  test('are what came and went between two looks, by the time between them, and add up over partitions', () => {
+  test('are computed from the difference between two samples, and are summed over partitions', () => {
     const rows = partitionRows(after, before)
     expect(rows).toMatchObject([
       { partition: 0, inPerSecond: 17, outPerSecond: 15, growthPerSecond: 2 },
@@ -31,7 +31,7 @@ describe('rates', () => {
     expect(groupRows(rows)).toMatchObject([{ depth: 15, inPerSecond: 17, outPerSecond: 17, growthPerSecond: 0 }])
   })
 
-  test('are growth alone where the engine shows no acknowledgements of others', () => {
+  test('include only the growth if the engine does not report the acknowledgements of other processes', () => {
     const silent = ({ groups }: DepthSample): DepthSample => ({
       groups: groups.map((group) => ({ ...group, partitions: group.partitions.map((each) => ({ ...each, acknowledged: null })) })),
     })
@@ -40,14 +40,14 @@ describe('rates', () => {
     ])
   })
 
-  test('are unknown after one look, and for a group that was not there before', () => {
+  test('are unknown after only one sample, and for a group that is missing from the previous sample', () => {
     const unknown = { inPerSecond: null, outPerSecond: null, growthPerSecond: null }
     expect(groupRows(partitionRows(after, null))).toMatchObject([unknown])
     expect(groupRows(partitionRows(after, { groups: [] }))).toMatchObject([unknown])
   })
 })
 
-test('a group is as old as its oldest partition, and counts the partitions that somebody consumes', () => {
+test('a group reports the age of its oldest message, and counts the partitions that have a consumer', () => {
   const hourAgo = Date.now() - 3_600_000
   const rows = partitionRows(
     seen(0, counts({ depth: 1, oldestPublishedAt: hourAgo, leases: 1 }), counts({ partition: 1, depth: 1, oldestPublishedAt: Date.now() })),

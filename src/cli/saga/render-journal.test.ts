@@ -12,7 +12,7 @@ const render = (records: readonly RunRecord[]): string[] =>
   )
 
 describe('the lines of a journal', () => {
-  it('join the attempts of a call, also of calls that went side by side', () => {
+  it('combine the attempts of a call into one line, even if several calls ran concurrently', () => {
     expect(
       render([
         call('flight', 'do', 1),
@@ -27,7 +27,7 @@ describe('the lines of a journal', () => {
     ).toEqual(['1 flight do 1–1 done', '3 hotel do 1–2 failed', '4 car do 1–1 done', '8 back'])
   })
 
-  it('say what was parked, and tell what came after a redrive apart', () => {
+  it('show that a run was parked, and list the attempts after a redrive separately', () => {
     const lines = [
       call('flight', 'undo', 1),
       call('flight', 'undo', 2),
@@ -39,7 +39,7 @@ describe('the lines of a journal', () => {
     expect(journalLines(lines)[2]).toMatchObject({ at: 5 })
   })
 
-  it('tell a no that changed nothing from a failure that may have', () => {
+  it('distinguish a refusal, which changed nothing, from a failure, which may have had an effect', () => {
     const refused = { kind: 'failed', branch: 'a', operation: 'do', error: error('a', 'do', 'no'), certain: true } as const
     expect(journalLines([call('a', 'do', 1), refused])).toMatchObject([{ end: 'refused', error: { code: 'no' } }])
   })

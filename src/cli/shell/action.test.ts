@@ -13,19 +13,19 @@ it.each([
   'postgres://app:a@b hunter2@db/shop',
   "postgres://db/shop?password=my'hunter2",
   'postgres://db/shop?sslmode={"passphrase":"hunter2"}',
-])('no message and no proposed command shows the password of %s', (url) => {
+])('error messages and suggested commands hide the password in %s', (url) => {
   expect(withoutPasswords(`unknown option '--ulr=${url}'`, [`--ulr=${url}`])).not.toContain('hunter2')
   expect(suggestCommand({ url }, 'mail', ['redrive'])).not.toContain('hunter2')
 })
 
 it.each(['host=db password=hunter2', 'postgres://app:my?hunter2@db/shop', 'postgres://app:1/hunter2@db'])(
-  'no message shows the password of %s, which is no url',
+  'error messages hide the password in %s, which is not a valid URL',
   (text) => {
     expect(withoutPasswords(text)).not.toContain('hunter2')
   },
 )
 
-it('a url without a password is shown whole', () => {
+it('a URL without a password is shown unchanged', () => {
   const url = 'postgres://app@db:5432/shop?ssl={"rejectUnauthorized":true}&sslkey=client.key'
   expect(withoutPasswords(url)).toBe(url)
   const words = 'Cannot reach http://127.0.0.1:8080: see node_modules/@scope/x'

@@ -15,7 +15,7 @@ const typed = (text: string, isTTY = true): PassThrough & { isTTY: boolean } => 
   return input
 }
 
-describe('what cannot be taken back', () => {
+describe('an irreversible action', () => {
   it.each([
     ['y\n', true],
     ['YES\n', true],
@@ -23,13 +23,13 @@ describe('what cannot be taken back', () => {
     ['\n', false],
     ['yesterday\n', false],
     ['', false],
-  ])('is asked for on a terminal, and %j means %s', async (input, meaning) => {
+  ])('prompts for confirmation on a terminal, and the input %j means %s', async (input, meaning) => {
     const { terminal, stderrText } = terminalOf()
     expect(await confirmAction(terminal, { action: 'Undo it', yes: undefined }, typed(input))).toBe(meaning)
     expect(stderrText()).toContain('Undo it?')
   })
 
-  it('is not asked for with --yes', async () => {
+  it('does not prompt for confirmation with --yes', async () => {
     const { terminal, stderrText } = terminalOf({ tty: false })
     expect(await confirmAction(terminal, { action: 'Undo it', yes: true }, typed('n\n', false))).toBe(true)
     expect(stderrText()).toBe('')

@@ -8,7 +8,7 @@ import { runPreflight } from '../load/preflight.ts'
 import { createTransport } from '../load/transport.ts'
 import { requestNode } from './node-requests.ts'
 
-test('a redirect that spoils a request is named with the right address, and any other is followed', async () => {
+test('a redirect that breaks a request is reported with the correct URL, and other redirects are followed', async () => {
   const shop = await startShop()
   const server = createServer((request, response) => response.writeHead(301, { location: shop.url + request.url }).end())
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))

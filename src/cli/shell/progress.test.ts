@@ -13,7 +13,7 @@ function terminalOf(isTTY: boolean): { readonly terminal: Terminal; readonly out
   return { terminal: createTerminal(true, streams as unknown as TerminalStreams), out, err }
 }
 
-test('a copy tells a log now and then how far it is, and the time that is left of its phase', async () => {
+test('without a terminal, a copy periodically logs its progress and the remaining time of its phase', async () => {
   vi.useFakeTimers()
   const { terminal, out, err } = terminalOf(false)
   await withCopyProgress(terminal, async (onProgress) => {
@@ -34,7 +34,7 @@ test('a copy tells a log now and then how far it is, and the time that is left o
   expect(out).toEqual([])
 })
 
-test('the line of a copy has its bar within 80 columns, and keeps its width', () => {
+test('the progress line of a copy, including its bar, fits in 80 columns and has a constant width', () => {
   const { terminal } = terminalOf(true)
   const total = 900 * gib
   const lines = [0, 1000 * 1024, 20 * gib, total].map((done) =>

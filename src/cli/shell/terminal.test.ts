@@ -31,7 +31,7 @@ describe('the terminal', () => {
     expect(red(streams(true, { TERM: 'dumb' }))).toBe('x\n')
   })
 
-  it('takes no colour and no line from a text, though it has colours itself', () => {
+  it('escapes colour codes and line breaks in a text, even when its own colours are enabled', () => {
     const written = streams(true)
     const terminal = createTerminal(false, written)
     terminal.print(terminal.style('red', 'a\u001b[39m\n'))
@@ -40,19 +40,19 @@ describe('the terminal', () => {
     expect(written.err).toBe('\\u001b[32mb\\r\n')
   })
 
-  it('aligns columns with escapes, accents and wide letters in them', () => {
+  it('aligns columns that contain escaped characters, accents and wide characters', () => {
     const lines = formatTable(['a\n', 'e\u0301', '東京', '🙂', 'abcde'].map((cell) => [cell, '|']))
     expect(lines).toEqual(['  a\\n    |', '  e\u0301      |', '  東京   |', '  🙂     |', '  abcde  |'])
   })
 
-  it('cuts a long text, and says so', () => {
+  it('truncates a long text, and marks the truncation with an ellipsis', () => {
     expect(truncateText('x'.repeat(50), 10)).toBe(`${'x'.repeat(9)}…`)
     expect(truncateText('x'.repeat(10), 10)).toBe('x'.repeat(10))
     expect(truncateText('🙂'.repeat(50), 4)).toBe('🙂🙂🙂…')
     expect([...truncateText('\u0000'.repeat(5_000_000), 10)]).toHaveLength(10)
   })
 
-  it('keeps standard output for JSON with --json, and for results without it', () => {
+  it('writes only JSON to standard output with --json, and only text results without it', () => {
     const json = streams(false)
     const terminal = createTerminal(true, json)
     terminal.print('words')
@@ -68,7 +68,7 @@ describe('the terminal', () => {
     expect(plain.out).toBe('words\n')
   })
 
-  it('aligns columns by what is seen, colours left out', () => {
+  it('aligns columns by their visible width, ignoring colour codes', () => {
     const red = createTerminal(false, streams(true)).style('red', 'ab')
     expect(widthOf(red)).toBe(2)
     expect(
@@ -88,7 +88,7 @@ describe('the terminal', () => {
     ).toBe(`  ${red}   x`)
   })
 
-  it('writes numbers as people read them', () => {
+  it('formats numbers in a human-readable form', () => {
     expect(formatCount(1234567)).toBe('1,234,567')
     expect(pluralize(1, 'batch', 'batches')).toBe('1 batch')
     expect(pluralize(2, 'batch', 'batches')).toBe('2 batches')

@@ -23,15 +23,15 @@ describe('a sample input', () => {
       }),
     ],
     ['a default', z.object({ size: z.string().default('large') })],
-  ])('fits its schema: %s', (_name, schema) => {
+  ])('is valid for its schema: %s', (_name, schema) => {
     expect(schema.safeParse(sampleInput(inputSchema(schema))).error).toBeUndefined()
   })
 
-  it('tells which field a text is', () => {
+  it('includes the name of the field in a string value', () => {
     expect(sampleInput({ type: 'object', required: ['sku'], properties: { sku: { type: 'string' } } })).toEqual({ sku: 'sku-1' })
   })
 
-  it('ends for a schema that holds itself, and for one that says nothing', () => {
+  it('is generated for a recursive schema, and is null without a schema', () => {
     const tree: Record<string, unknown> = { type: 'object', required: ['child'] }
     tree['properties'] = { child: tree }
     expect(JSON.stringify(sampleInput(tree))).toContain('null')

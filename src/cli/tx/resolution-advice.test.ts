@@ -29,25 +29,25 @@ async function render(others: Record<string, 'away' | 'committed'>, { home = nul
   return { advice, text, offered: [...text.matchAll(/tx resolve g (\w+)/g)].map(([, verdict]) => verdict) }
 }
 
-it('calls no verdict safe while home may only not have been found', async () => {
+it('recommends no verdict as safe while home was not found but may still exist', async () => {
   const { advice, text, offered } = await render({})
   expect(advice).toMatchObject({ verdict: null, ifHomeIsLost: 'abort' })
   expect(text).toMatch(/No verdict is safe while home may exist.*Only if home is lost for good:\n/s)
   expect(offered).toEqual(['abort'])
 })
 
-it('leaves the verdict open where a SQLite file of the app may have committed its part', async () => {
+it('recommends no verdict if a SQLite file of the app may have committed its branch', async () => {
   const { advice, text, offered } = await render({}, { mayHaveFiles: true })
   expect(advice).toMatchObject({ verdict: null, ifHomeIsLost: null })
   expect(text).toContain('SQLite file')
   expect(offered).toEqual(['commit', 'abort'])
 })
 
-it('names the verdict that a database proves', async () => {
+it('recommends the verdict that a committed branch proves', async () => {
   expect(await render({ wallet: 'committed' })).toMatchObject({ advice: { verdict: 'commit' }, offered: ['commit'] })
 })
 
-it('offers no verdict that would be refused since a database does not answer', async () => {
+it('offers no verdict that would be refused because a database does not respond', async () => {
   const text = expect.stringContaining('No verdict is safe: the transaction may have ended in an unreachable database') as string
   expect(await render({ wallet: 'away' })).toMatchObject({ text, offered: [] })
   expect(await render({ wallet: 'away', orders: 'away' }, { home: 'orders' })).toMatchObject({ text, offered: [] })

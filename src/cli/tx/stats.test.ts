@@ -17,17 +17,17 @@ headrace_other{quoted="a\\"b\\\\c\\nd"} 1
 not a sample
 `
 
-describe('the figures of a scrape', () => {
+describe('the transaction statistics from a metrics scrape', () => {
   const { databases, sets, protocols } = computeStatistics(parseSamples(scrape, 'headrace_transaction_'), 1)
 
-  it('count what each database ended, over all tries it took part in', () => {
+  it('count the failures of each database over all attempts that it took part in', () => {
     expect(databases).toEqual([
       { database: 'stock', attempts: 200, failures: { statement: 10, prepare: 0, commit: 0 }, success: 1 - 10 / 200 },
       { database: 'wallet', attempts: 120, failures: { statement: 0, prepare: 15, commit: 0 }, success: 1 - 15 / 120 },
     ])
   })
 
-  it('put the model beside what was measured, tries and transactions apart, and leave out what was withdrawn', () => {
+  it('compare predicted and measured success per attempt and per transaction, excluding withdrawn attempts', () => {
     const both = sets.find((set) => set.databases.length === 2)
     expect(both).toMatchObject({ attempts: 120, commits: 95, withdrawn: 30, transactions: 100, measured: { share: 0.95 } })
     expect(both?.measuredTry.share).toBeCloseTo(95 / 120)
@@ -36,7 +36,7 @@ describe('the figures of a scrape', () => {
     expect(protocols).toEqual({ 'last-resource': 150, 'one-phase': 80 })
   })
 
-  it('read labels as they were written', () => {
+  it('parse label values that contain escape sequences', () => {
     expect(parseSamples(scrape, 'headrace_other')).toEqual([{ name: 'headrace_other', labels: { quoted: 'a"b\\c\nd' }, value: 1 }])
   })
 })

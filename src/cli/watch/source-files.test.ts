@@ -27,7 +27,7 @@ test.each([
   ["readFileSync(new URL('./sql/shop.sql', import.meta.url))", 'sql/shop.sql'],
   ["const file = join(import.meta.dirname, 'shop.sql')\nload(file)", 'shop.sql'],
   ["import { a } from './a.ts'\nthis is { no TypeScript", 'a.ts'],
-])('a program that says %j is made of %s, too', (text, file) => {
+])('a program that contains %j also depends on %s', (text, file) => {
   const { write, changed } = project({ 'app.ts': text, [file]: '1' })
   expect(changed()).toEqual([])
   write(file, '22')
@@ -35,7 +35,7 @@ test.each([
   expect(changed()).toEqual([])
 })
 
-test('follows imports of imports, in a circle too, and lets go of what is imported no more', () => {
+test('follows transitive and circular imports, and stops watching files that are no longer imported', () => {
   const { write, changed } = project({ 'app.ts': "import './a.ts'", 'a.ts': "import './b.ts'", 'b.ts': "import './app.ts'" })
   write('b.ts', "import './app.ts' // changed")
   expect(changed()).toEqual(['b.ts'])
@@ -45,7 +45,7 @@ test('follows imports of imports, in a circle too, and lets go of what is import
   expect(changed()).toEqual([])
 })
 
-test('sees a file that is made after its import, removed, replaced, or given another ending', () => {
+test('detects an imported file that is created later, removed, replaced, or renamed to another extension', () => {
   const { at, write, changed } = project({ 'app.ts': "import './a'" })
   write('a.js', '1')
   expect(changed()).toEqual(['a.js'])
@@ -58,7 +58,7 @@ test('sees a file that is made after its import, removed, replaced, or given ano
   expect(changed()).toEqual(['a.ts'])
 })
 
-test('leaves alone what the program writes and what is installed, but not a package of the same workspace', () => {
+test('ignores installed packages and files that the program writes, but watches packages of the same workspace', () => {
   const { at, write, changed } = project({
     'app.ts': "import 'pg'\nimport 'node:fs'\nwriteFileSync('./state.json', '')\nwriteFileSync('./dump.sql', '')",
     'state.json': '',
@@ -76,7 +76,7 @@ test('leaves alone what the program writes and what is installed, but not a pack
   expect(changed()).toEqual(['packages/rules/index.js'])
 })
 
-test('finds an import whatever stands before and after its line', () => {
+test('finds an import regardless of the text before and after its line', () => {
   const text = fc.string({ unit: fc.constantFrom('from', 'import', 'require', '(', ' ', '\n', '"', "'", '`', '\0', '.sql', './', 'ä') })
   fc.assert(
     fc.property(text, text, (before, after) => {

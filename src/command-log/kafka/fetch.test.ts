@@ -5,7 +5,7 @@ import { committedRecordsOf } from './fetch.ts'
 /** Producer 0 writes without transactions. */
 const write = fc.record({ producer: fc.integer({ min: 0, max: 3 }), does: fc.constantFrom(1, 2, 3, 'commit', 'abort') })
 
-it('gives the records of committed transactions alone, from any offset, however transactions interleave', () => {
+it('committedRecordsOf returns only committed records, from any offset and however transactions interleave', () => {
   const run = (writes: readonly { producer: number; does: number | string }[], start: number): void => {
     const batches: { firstOffset: bigint; lastOffsetDelta: number; producerId: bigint; attributes: number; records: object[] }[] = []
     const aborted: { producerId: bigint; firstOffset: bigint; end: number }[] = []

@@ -38,7 +38,7 @@ import {
 import { toRocketmqMessage } from './message.ts'
 import { BrokerTopic } from './broker-topic.ts'
 
-describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
+describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
   let broker: RocketmqServer
   let folder = ''
   const certificate = (): string => join(folder, 'proxy.crt')
@@ -73,10 +73,10 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
     return proxy
   }
 
-  describe('its reader', () => {
+  describe('the reader', () => {
     trackConcurrentTests()
 
-    test('gives what a writer has published, in order per message group', async () => {
+    test('returns the published messages in order within each message group', async () => {
       const app = await appWith(200, 5)
       const entries = await take(await readerOf(logAt(broker.url), app), 200)
       expect(byCounter(new Set(entries.map(idOf)))).toEqual(byCounter(steps(200, 5).map(({ id }) => id)))
@@ -90,7 +90,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       })
     })
 
-    test.concurrent('leaves to the next reader what it has not acknowledged, under the same ids, and nothing else', async () => {
+    test.concurrent('leaves only its unacknowledged messages to the next reader, with unchanged ids', async () => {
       const app = await appWith(3, 1)
       const first = await readerOf(logAt(broker.url, { invisibleMs: 5_000 }), app)
       const delivered = await take(first, 3, { keeps: true })
@@ -101,7 +101,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       expect(again.map(({ message }) => message)).toEqual(delivered.slice(1).map(({ message }) => message))
     })
 
-    test.concurrent('gives a message once while it waits, however often it comes, and acknowledges its last delivery', async () => {
+    test.concurrent('returns an unacknowledged message only once despite redeliveries, and acknowledges the latest delivery', async () => {
       const app = await appWith(2, 1)
       const reader = await readerOf(logAt(broker.url, { invisibleMs: 4_000 }), app)
       const delivered = await take(reader, 2, { keeps: true })
@@ -114,7 +114,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       expect((await take(reader, 1)).map(idOf)).toEqual(['c0-4'])
     })
 
-    test.concurrent('is not settled before what an earlier reader has left has come again', async () => {
+    test.concurrent('leaves settledAt null until the unacknowledged messages of an earlier reader have been redelivered', async () => {
       const app = await appWith(1, 1)
       const first = await readerOf(logAt(broker.url, { invisibleMs: 6_000 }), app)
       await take(first, 1, { keeps: true })
@@ -130,7 +130,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       expect(reader.settledAt).toBeLessThan(performance.now())
     })
 
-    test.concurrent('reads several topics, and names each as the app does', async () => {
+    test.concurrent('reads several topics, and reports each topic under the name that the app uses', async () => {
       const app = await appWith(1, 1)
       const log = logAt(broker.url, { topics: [`${app}.commands`, `${app}_events`] })
       await publish(log, `${app}.events`, [step('other', 1)])
@@ -138,7 +138,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       expect(entries.map(({ message }) => message?.topic).toSorted()).toEqual(log.commandTopics(app).toSorted())
     })
 
-    test('gives odd messages as they are meant: packed, with any id, of 4 MiB', async () => {
+    test('handles compressed bodies, unusual message ids and a body of 4 MiB', async () => {
       const app = await newApp(broker, 1)
       const url = rocketmqUrl(broker.url, [])
       const session = new Session(url, 30_000)
@@ -168,7 +168,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       expect(new Set(messages.map((message) => /^[!-~]{1,128}$/.exec(message?.id ?? '')?.[0])).size).toBe(cases.length)
     })
 
-    test('tells of a lost connection, and goes on by itself', async () => {
+    test('reports a lost connection, and resumes reading automatically', async () => {
       const app = await newApp(broker)
       const proxy = await proxied()
       const reader = await readerOf(logAt(urlAt(broker, proxy.port), { invisibleMs: 2_000 }), app)
@@ -181,7 +181,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       while (reader.trouble !== null) await reader.read()
     })
 
-    test('reads nothing more from a group that has stopped keeping order', async () => {
+    test('stops reading when its consumer group is no longer ordered', async () => {
       const app = await newApp(broker)
       const proxy = await proxied()
       const reader = await readerOf(logAt(urlAt(broker, proxy.port)), app)
@@ -194,7 +194,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       expect(await readFor(reader, 600)).toEqual([])
     })
 
-    test('is given nothing by a proxy that it has not joined, which would not know that its group keeps order', async () => {
+    test('fails to receive from a proxy that it has not joined, because that proxy would not preserve the order', async () => {
       const app = await appWith(1, 1)
       const session = new Session(rocketmqUrl(broker.url, []), 30_000)
       afterTest(() => session.lifetime.end())
@@ -204,7 +204,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       await expect(source.receive()).rejects.toThrow(`RocketMQ could not read the topic '${app}_commands'`)
     })
 
-    test('warns of a group that gives commands up', async () => {
+    test('warns if its consumer group gives up on a command after a limited number of deliveries', async () => {
       const app = await newApp(broker)
       const notices = collectEvents('headrace:notice')
       await readerOf(logAt(broker.url), app)
@@ -215,8 +215,8 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
     })
   })
 
-  describe('its writer', () => {
-    test('publishes no event again for another one of its page that is refused', async () => {
+  describe('the writer', () => {
+    test('does not republish an event when another event of the same page is refused', async () => {
       const name = await newApp(broker)
       const topic = `${name}.events`
       const reader = await eventsReaderOf(broker, name)
@@ -232,7 +232,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       expect((await take(reader, 5)).map(({ message }) => `${message?.body}`).slice(0, 5)).toEqual(['0', '2', '4', '6', '8'])
     })
 
-    test('keeps the order of keys that are no message groups', async () => {
+    test('preserves the order of keys that are not valid message group names', async () => {
       const app = await newApp(broker)
       const keys = ['k'.repeat(63), 'k'.repeat(64), 'ü'.repeat(40), ' ', 'a\nb', '\ud800', 'größe 😀']
       const events = [1, 2, 3].flatMap((n) => keys.map((key, index) => ({ ...step(`k${index}`, n), key })))
@@ -250,7 +250,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
       ['message-invalid', 'no body', { body: '' }],
       ['message-invalid', "a header of RocketMQ's own", { headers: { TAGS: 'a' } }],
       ['message-invalid', 'a line break in a header', { headers: { note: 'a\nb' } }],
-    ])('names an event as %s for %s, and sends no later one of its key', async (code, _, odd) => {
+    ])('fails with %s for %s, identifies the event, and sends no later event with the same key', async (code, _, odd) => {
       const app = await newApp(broker)
       const log = logAt(broker.url)
       const publishing = publish(log, `${app}.events`, [step('c', 1), { ...step('c', 2), ...odd }, step('c', 3)])
@@ -260,8 +260,8 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
     })
   })
 
-  describe('its start', () => {
-    test('refuses a topic or a group that is missing or keeps no order', async () => {
+  describe('startup', () => {
+    test('refuses a topic or a consumer group that is missing or does not preserve order', async () => {
       const app = await newApp(broker)
       await broker.makeTopic('plain', { type: 'NORMAL' })
       await broker.makeGroup('unordered', { isOrdered: false })
@@ -278,26 +278,29 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
         )
     })
 
-    test.each(['key-of-tests:hunter2@', 'hunter2:hunter2@', ''])("refuses the login '%s', and does not show it", async (login) => {
-      const app = await newApp(broker)
-      const error: unknown = await readerOf(logAt(`rocketmq://${login}127.0.0.1:${broker.port}`), app).catch((thrown) => thrown)
-      expect(error).toMatchObject({ code: 'engine-refused', message: expect.stringContaining('access key and secret') })
-      expect(inspect(error, { depth: 9, showHidden: true })).not.toMatch(/hunter2|key-of-tests/)
-    })
+    test.each(['key-of-tests:hunter2@', 'hunter2:hunter2@', ''])(
+      "fails for the credentials '%s', and does not reveal them in the error",
+      async (login) => {
+        const app = await newApp(broker)
+        const error: unknown = await readerOf(logAt(`rocketmq://${login}127.0.0.1:${broker.port}`), app).catch((thrown) => thrown)
+        expect(error).toMatchObject({ code: 'engine-refused', message: expect.stringContaining('access key and secret') })
+        expect(inspect(error, { depth: 9, showHidden: true })).not.toMatch(/hunter2|key-of-tests/)
+      },
+    )
 
-    test('passes over a proxy that is away', async () => {
+    test('skips a proxy that refuses connections', async () => {
       const app = await appWith(1, 1)
       await take(await readerOf(logAt(broker.url.replace('@', `@${refusingAddress},`)), app), 1)
     })
 
-    test('ends in time at a proxy that is silent, and at a port that is no proxy', async () => {
+    test('times out if the proxy does not respond, and fails if the port does not belong to a proxy', async () => {
       const proxy = await proxied()
       proxy.hold()
       await expect(readerOf(logAt(urlAt(broker, proxy.port), { timeoutMs: 1_000 }), 'a')).rejects.toMatchObject({ code: 'engine-timeout' })
       await expect(readerOf(logAt(urlAt(broker, broker.cluster.port)), 'a')).rejects.toThrow('must point to the gRPC port of a proxy')
     })
 
-    test('checks the certificate and its name, and sends nothing in plain text', async () => {
+    test('verifies the TLS certificate and its host name, and never falls back to plain text', async () => {
       const app = await appWith(1, 1)
       const trusted = `sslrootcert=${certificate()}`
       const byName = broker.url.replace('127.0.0.1', 'localhost')
@@ -310,7 +313,7 @@ describe.skipIf(skipped !== '')(`the bridge to RocketMQ${skipped}`, () => {
   })
 
   const faults: Fault[] = ['close', 'silence-and-close', ...sampled<Fault>(['cut', 'silence'], 1)]
-  test.each(faults)("ends each call, and leaves nothing behind, at '%s' at every step", async (fault) => {
+  test.each(faults)("finishes every call and leaks nothing when the fault '%s' is injected at each step", async (fault) => {
     const app = await newApp(broker)
     await injectAtEveryStep(fault, {
       port: broker.port,

@@ -7,7 +7,7 @@ import { rocketmqLog } from './engine.ts'
 const url = `rocketmq://${refusingAddress}`
 
 describe('rocketmqLog', () => {
-  test('reads proxies, the login and TLS from its url', () => {
+  test('reads the proxy addresses, credentials and TLS mode from the URL', () => {
     expect(rocketmqUrl('rocketmq://key:s%40%3F:t@one,[::1]:9/?sslmode=require\n', [])).toMatchObject({
       proxies: [
         { host: 'one', port: 8081 },
@@ -18,7 +18,7 @@ describe('rocketmqLog', () => {
     })
   })
 
-  test('takes the topics of commands from its options, its url, or the name of the app', async () => {
+  test('takes the command topics from the options, else from the URL, else from the app name', async () => {
     expect(rocketmqLog({ url: `${url}?topics=a`, topics: ['b'] }).commandTopics('shop')).toEqual(['b'])
     expect((await logFromUrl(`${url}?topics=a.b,c`))?.commandTopics('shop')).toEqual(['a.b', 'c'])
     expect(rocketmqLog({ url }).commandTopics('shop')).toEqual(['shop.commands'])
@@ -41,12 +41,12 @@ describe('rocketmqLog', () => {
     [{ url, topics: ['a b'] }, /topics of rocketmqLog has a name/],
     [{ url, group: '' }, /group of rocketmqLog has a name/],
     [{ url, grup: 'a' }, /group/],
-  ])('refuses %j, and shows no secret', (options, message) => {
+  ])('refuses %j without revealing the secret', (options, message) => {
     expect(() => rocketmqLog(options)).toThrow(message)
     expect(() => rocketmqLog(options)).not.toThrow(/hunter2/)
   })
 
-  test('says where nobody listens, and refuses calls after close()', async () => {
+  test('names the unreachable address in its error, and refuses calls after close()', async () => {
     const log = rocketmqLog({ url })
     await expect(log.writer({ app: 'shop', topic: 'a' })).rejects.toMatchObject({
       code: 'engine-unavailable',

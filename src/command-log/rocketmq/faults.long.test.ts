@@ -77,7 +77,7 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
     }
   }
 
-  test("takes a command of RocketMQ's own producer under the id of its message, and sets aside what is no command", async () => {
+  test('applies a command from the official RocketMQ client under its message id, and dead-letters invalid messages', async () => {
     const { app, node, send, applied } = await scene()
     const { url } = await node()
     const other = await promisify(execFile)(process.execPath, [script('official-client.mjs'), broker.url, app], { timeout: 120_000 })
@@ -101,22 +101,25 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
     await expect.poll(newDeadLetters, pollOptions).toMatchObject([{ topic: `${app}.commands`, key: 'c', code: 'body-not-json' }])
   })
 
-  test.each(['log.after-commit:2', 'log.after-page:1'])('loses and repeats no command when its owner is killed at %s', async (point) => {
-    const { node, send, applied, mustHave } = await scene()
-    const sent = steps(120, 6)
-    const first = await node({ HEADRACE_CRASH_POINT: point })
-    const [owner] = partsOf(first.child.pid as number, 'owner')
-    await send(sent)
-    await expect.poll(() => partsOf(first.child.pid as number, 'owner'), pollOptions).not.toContain(owner)
-    const { stdout } = await first.stop('SIGKILL')
-    const appliedBefore = await applied()
-    await node()
-    const repeated = await mustHave(sent)
-    expect(appliedBefore, `The owner ended before it applied a command:\n${stdout}`).not.toEqual([])
-    if (point.startsWith('log.after-page')) expect(repeated).toBeGreaterThan(0)
-  })
+  test.each(['log.after-commit:2', 'log.after-page:1'])(
+    'neither loses nor repeats a command when the owner is killed at %s',
+    async (point) => {
+      const { node, send, applied, mustHave } = await scene()
+      const sent = steps(120, 6)
+      const first = await node({ HEADRACE_CRASH_POINT: point })
+      const [owner] = partsOf(first.child.pid as number, 'owner')
+      await send(sent)
+      await expect.poll(() => partsOf(first.child.pid as number, 'owner'), pollOptions).not.toContain(owner)
+      const { stdout } = await first.stop('SIGKILL')
+      const appliedBefore = await applied()
+      await node()
+      const repeated = await mustHave(sent)
+      expect(appliedBefore, `The owner ended before it applied a command:\n${stdout}`).not.toEqual([])
+      if (point.startsWith('log.after-page')) expect(repeated).toBeGreaterThan(0)
+    },
+  )
 
-  test('applies thousands of commands once and in order, on two nodes, through faults of owner and broker', {
+  test('applies thousands of commands once and in order on two nodes, despite owner and broker faults', {
     timeout: 900_000,
   }, async () => {
     const { node, way: proxy, send, applied, mustHave } = await scene()

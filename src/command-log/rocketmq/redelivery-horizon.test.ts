@@ -10,16 +10,16 @@ function settledAfter(receive: Partial<ReceiveResult>, failedAt = 0): number {
   return settled.at([0, 1])
 }
 
-describe('the time up to which nothing comes again', () => {
-  test('is that of a call which found nothing, less what a killed broker forgets', () => {
+describe('the time up to which all redeliveries have arrived', () => {
+  test('is the start of an empty receive call, minus the period in which a killed broker can lose acknowledgements', () => {
     expect(settledAfter({})).toBe(90_000)
   })
 
-  test('is no later than a message that a queue gives was stored', () => {
+  test('is no later than the time at which the last delivered message of a queue was stored', () => {
     expect(settledAfter({ ages: new Map([[1, 70_000]]) })).toBe(20_000)
   })
 
-  test('is not known while a queue may be silent for another reason than being empty', () => {
+  test('is unknown if a queue may have returned nothing although it is not empty', () => {
     expect(settledAfter({ hadCapacity: false })).toBe(Number.NEGATIVE_INFINITY)
     expect(settledAfter({ busy: new Set([1]) })).toBe(Number.NEGATIVE_INFINITY)
     expect(settledAfter({}, 90_000)).toBe(Number.NEGATIVE_INFINITY)

@@ -37,7 +37,7 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
     return proxy
   }
 
-  it('fails at once where no member listens, names the address, and shows no password', async () => {
+  it('fails immediately if no member is listening, and names the address but not the password', async () => {
     const from = performance.now()
     const error = await failureOf(write(open(`etcd://app:s3cret@${refusingAddress},${refusingAddress}`, 60_000)))
     expect(performance.now() - from).toBeLessThan(30_000)
@@ -53,7 +53,7 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
     ['HTTP/1', () => createServer(), 'engine-unavailable'],
     ['HTTP/2', () => createHttp2Server((_, response) => response.writeHead(404).end('Not found')), 'engine-failed'],
     ['HTTP/2 that answers everything', () => createHttp2Server((_, response) => response.end('<html></html>')), 'engine-failed'],
-  ])('says to correct the url when it names a server of %s', async (_, create, code) => {
+  ])('advises correcting the URL if the URL points to a server for %s', async (_, create, code) => {
     const other = create().listen(0, '127.0.0.1')
     onTestFinished(() => {
       other.close()
@@ -63,7 +63,7 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
     await expect(write(open(url))).rejects.toMatchObject({ code, message: expect.stringContaining('its url') })
   })
 
-  it('passes over a member that is dead and one that is silent, and leaves the connection to the silent one', async () => {
+  it('skips a dead member and an unresponsive member, and closes the connection to the unresponsive member', async () => {
     const proxy = await proxied()
     const connection = open(`etcd://${refusingAddress},127.0.0.1:${proxy.port},127.0.0.1:${server.port}`)
     await write(connection)
@@ -72,14 +72,14 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
     await expect.poll(() => proxy.connections).toBe(0)
   })
 
-  it('sends a request again whose answer was lost, and says so', async () => {
+  it('resends a request whose response was lost, and reports that it was retried', async () => {
     const relay = await startRequestProxy(server.port)
     const [catching, writing] = [relay.intercept('twice'), write(open(relay.url), 'twice')]
     ;(await catching).cut()
     expect((await writing).wasRetried).toBe(true)
   })
 
-  it('ends every call at its time limit, also those that wait for their turn, and serves again', async () => {
+  it('fails every call at its timeout, including queued calls, and works again afterwards', async () => {
     const proxy = await proxied()
     const connection = open(`etcd://127.0.0.1:${proxy.port}`, 300)
     proxy.hold()
@@ -92,7 +92,7 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
     await expect.poll(() => failureOf(write(connection))).toHaveProperty('response')
   })
 
-  it('ends a call at close(), and tells that it may have been applied', async () => {
+  it('fails an in-flight call on close(), and reports that the call may have been applied', async () => {
     const relay = await startRequestProxy(server.port)
     const connection = open(relay.url)
     const [catching, writing] = [relay.intercept('closing'), failureOf(write(connection, 'closing'))]
@@ -102,7 +102,7 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
     expect(await failureOf(write(connection))).toMatchObject({ code: 'engine-unavailable', details: { mayBeApplied: false } })
   })
 
-  it('hears the answer to a try after it has begun the next', async () => {
+  it('accepts a late response to an attempt after the next attempt has started', async () => {
     const [relay, silent] = [await startRequestProxy(server.port), await proxied()]
     silent.hold()
     const connection = open(`${relay.url},127.0.0.1:${silent.port}`)
@@ -112,7 +112,7 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
     expect(await connection.write('writing', onlyOnce)).toMatchObject({ response: { succeeded: true } })
   })
 
-  it('ends a watch on a member that its requests have left, where nobody would notice silence', async () => {
+  it('ends a watch when requests move to another member, because a failure of the old member would go unnoticed', async () => {
     const etcd = connectHttp2(`http://127.0.0.1:${server.port}`).on('error', () => {})
     const onlyWatches = createHttp2Server().listen(0, '127.0.0.1')
     onlyWatches.on('stream', (stream, headers) => {
@@ -132,11 +132,11 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
     expect(await withTimeout(ended, 10_000)).not.toBe(timedOut)
   })
 
-  it('takes a password before etcd asks for one', async () => {
+  it('accepts a URL with a password while authentication is not yet enabled in etcd', async () => {
     expect((await write(open(server.url.replace('//', '//app:s3cret@')))).response.succeeded).toBe(true)
   })
 
-  it('never falls back to plain text', async () => {
+  it('never falls back to an unencrypted connection', async () => {
     await expect(write(open(`${server.url}?sslmode=require`))).rejects.toMatchObject({
       code: 'engine-unavailable',
       message: expect.stringMatching(/turn TLS off in the url/),

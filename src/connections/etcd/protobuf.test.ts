@@ -23,14 +23,14 @@ function piecesOf(random: Random, bytes: Buffer): Buffer[] {
   return pieces
 }
 
-describe(`the bytes of gRPC (HEADRACE_SEED=${seed})`, () => {
-  it('are those of the examples in the guide of protobuf', () => {
+describe(`the gRPC wire format (HEADRACE_SEED=${seed})`, () => {
+  it('matches the examples in the protobuf encoding guide', () => {
     expect(encode([[1, 150]]).toString('hex')).toBe('089601')
     expect(encode([[2, 'testing']]).toString('hex')).toBe('120774657374696e67')
     expect(encode([[1, -2]]).toString('hex')).toBe('08feffffffffffffffff01')
   })
 
-  it('give back what was written', () => {
+  it('decodes the values that were encoded', () => {
     const random = createRandom(seed)
     for (let round = 0; round < 500; round++) {
       const [number, integer, bytes] = [random.between(1, 5_000), integerOf(random), bytesOf(random, random.int(300))]
@@ -39,11 +39,11 @@ describe(`the bytes of gRPC (HEADRACE_SEED=${seed})`, () => {
     }
   })
 
-  it('may have fields of fixed width, which a later etcd could add', () => {
+  it('skips fixed-width fields, which a later etcd version could add', () => {
     expect(new Message(Buffer.from('09010203040506070815010203041807', 'hex')).integer(3)).toBe(7n)
   })
 
-  it('give the same messages, however the stream is cut into pieces', () => {
+  it('decodes the same messages however the stream is split into chunks', () => {
     const random = createRandom(seed)
     for (let round = 0; round < 200; round++) {
       const messages = Array.from({ length: random.int(6) }, () => bytesOf(random, random.chance(0.2) ? 0 : random.int(100)))
@@ -52,7 +52,7 @@ describe(`the bytes of gRPC (HEADRACE_SEED=${seed})`, () => {
     }
   })
 
-  it('are read, or refused with engine-failed, however they are damaged', () => {
+  it('either decodes damaged input or fails with engine-failed', () => {
     const random = createRandom(seed)
     const ends = new Set<string>()
     for (let round = 0; round < 3_000; round++) {
@@ -75,11 +75,11 @@ describe(`the bytes of gRPC (HEADRACE_SEED=${seed})`, () => {
     ['a field that is longer than its message', '0a0561'],
     ['a number without an end', '0880'],
     ['a number of eleven bytes', `08${'80'.repeat(10)}01`],
-  ])('are refused with %s', (_, hex) => {
+  ])('refuses %s', (_, hex) => {
     expect(() => new Message(Buffer.from(hex, 'hex'))).toThrow(/cannot be read/)
   })
 
-  it('are refused at the head of a message that is too long', () => {
+  it('refuses an oversized message as soon as its frame header arrives', () => {
     const head = Buffer.alloc(5)
     head.writeUInt32BE(messageBytesMax + 1, 1)
     expect(() => createFrameDecoder().read(head)).toThrow(/more than/)

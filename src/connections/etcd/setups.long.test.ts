@@ -67,7 +67,7 @@ describe.skipIf(missing !== null)(`etcd${missing === null ? '' : ` (${missing})`
   })
   afterAll(() => folder.drop())
 
-  it('with users refuses a wrong password, a missing one and a foreign prefix, and shows no password', async () => {
+  it('with authentication refuses a wrong or missing password and a forbidden prefix, and errors show no password', async () => {
     const server = await started()
     await addUser((...args) => etcdctl(server, ...args))
     for (const [locks, message] of [
@@ -85,22 +85,25 @@ describe.skipIf(missing !== null)(`etcd${missing === null ? '' : ` (${missing})`
     await log.forget(['a_1'])
   })
 
-  it.each(['simple', 'jwt'])('with %s tokens serves on when they expire, when rights change, and after a restart', async (kind) => {
-    const jwt = `jwt,pub-key=${file('app.pub')},priv-key=${file('app.key')},sign-method=ES256,ttl=3s`
-    const server = await started({ args: kind === 'jwt' ? ['--auth-token', jwt] : ['--auth-token-ttl', '2'] })
-    const [one, other] = [locksAt(as(server)), locksAt(as(server))]
-    await handOver(one, other)
-    await addUser((...args) => etcdctl(server, ...args))
-    await handOver(one, other)
-    await pause(4_000)
-    await handOver(other, one)
-    await etcdctl(server, '--user', 'root:root', 'role', 'add', 'another')
-    await handOver(one, other)
-    await server.restart({ hard: true })
-    await handOver(one, other)
-  })
+  it.each(['simple', 'jwt'])(
+    'with %s tokens keeps working after the tokens expire, after permissions change, and after a restart',
+    async (kind) => {
+      const jwt = `jwt,pub-key=${file('app.pub')},priv-key=${file('app.key')},sign-method=ES256,ttl=3s`
+      const server = await started({ args: kind === 'jwt' ? ['--auth-token', jwt] : ['--auth-token-ttl', '2'] })
+      const [one, other] = [locksAt(as(server)), locksAt(as(server))]
+      await handOver(one, other)
+      await addUser((...args) => etcdctl(server, ...args))
+      await handOver(one, other)
+      await pause(4_000)
+      await handOver(other, one)
+      await etcdctl(server, '--user', 'root:root', 'role', 'add', 'another')
+      await handOver(one, other)
+      await server.restart({ hard: true })
+      await handOver(one, other)
+    },
+  )
 
-  it('with TLS is checked, asks for a certificate of the client, and takes its name as the user', async () => {
+  it("with TLS has its certificate verified, requires a client certificate, and uses that certificate's name as the user", async () => {
     const own = ['--cert-file', file('server.crt'), '--key-file', file('server.key')]
     const server = await started({ secure: true, args: [...own, '--client-cert-auth', '--trusted-ca-file', file('authority.crt')] })
     const trusted = `sslrootcert=${file('authority.crt')}`
@@ -124,7 +127,7 @@ describe.skipIf(missing !== null)(`etcd${missing === null ? '' : ` (${missing})`
     expect(await locksAt(`${misnamed}?${trusted}&${client}&sslmode=verify-ca`).tryAcquire('key')).not.toBe(null)
   })
 
-  it('that takes four streams at once serves a thousand callers at once', async () => {
+  it('with a limit of four concurrent streams serves over a thousand concurrent callers', async () => {
     const server = await started({ args: ['--max-concurrent-streams', '4'] })
     const locks = locksAt(server.url)
     const leases = await Promise.all(Array.from({ length: 1_100 }, (_, key) => locks.tryAcquire(`key:${key}`)))

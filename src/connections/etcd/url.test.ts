@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { parseUrl } from './url.ts'
 
-it('reads the members, the user and the password of a url', () => {
+it('parses the members, the user and the password from a URL', () => {
   const { members, account } = parseUrl('etcd://app:p%40ss:w,rd@one,10.0.0.2:2479,[::1]:1/\n')
   expect(members).toEqual([
     { host: 'one', port: 2379, address: 'one:2379', tls: null },
@@ -11,7 +11,7 @@ it('reads the members, the user and the password of a url', () => {
   expect(account).toEqual({ user: 'app', password: 'p@ss:w,rd' })
 })
 
-it('checks the certificate of each member by its own name', () => {
+it("verifies each member's certificate against that member's host name", () => {
   expect(parseUrl('etcd://one,two?sslmode=require').members.map(({ tls }) => tls)).toMatchObject([
     { servername: 'one', rejectUnauthorized: true },
     { servername: 'two', rejectUnauthorized: true },
@@ -30,6 +30,6 @@ it.each([
   ['etcd://app:1?s3cret@one', 'option-unknown'],
   ['etcd://app:s3cret@one?sslmod=require', 'option-unknown'],
   [`etcd://${Array(17).fill('one').join()}`, 'option-invalid'],
-])('refuses %s, and shows no password', (url, code) => {
+])('refuses %s without showing the password', (url, code) => {
   expect(() => parseUrl(url)).toThrow(expect.objectContaining({ code, message: expect.not.stringContaining('s3cret') }))
 })

@@ -6,7 +6,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { unsupportedNodeReason } from './client.ts'
 import { kafkaUrl } from './url.ts'
 
-it('names brokers as people write them', () => {
+it('parses a broker list with spaces, default ports and IPv6 addresses', () => {
   expect(kafkaUrl(' KAFKA://one, two.internal:9093,[::1]:9094/\r\n', [])).toEqual({
     brokers: [
       { host: 'one', port: 9092 },
@@ -19,7 +19,7 @@ it('names brokers as people write them', () => {
   })
 })
 
-it('takes a password with slashes and at signs as it is, and escapes too', () => {
+it('accepts a password with unescaped slashes and at signs, and decodes percent escapes', () => {
   const { sasl, tls, brokers } = kafkaUrl('kafka://me%40shop:a/b+c@d:e%3F@one:1?mechanism=SCRAM_SHA_256&ssl=true', [])
   expect(sasl).toEqual({ mechanism: 'SCRAM-SHA-256', username: 'me@shop', password: 'a/b+c@d:e?' })
   expect([tls?.check, brokers]).toEqual(['name', [{ host: 'one', port: 1 }]])
@@ -41,11 +41,11 @@ it.each([
   ['kafka://one?topics=a,a', /has 'a' twice/],
   ['kafka://one?topics=a b', /letters, digits/],
   ['kafka://one?topics=orders:', /no valid command name/],
-])('refuses %s with the cause', (url, message) => {
+])('refuses %s and states the reason', (url, message) => {
   expect(() => kafkaLog({ url })).toThrow(message)
 })
 
-it('reads or refuses any text, and never shows a password or takes it for a host', () => {
+it('parses or refuses any password, and never shows the password or mistakes it for a host', () => {
   const pieces = fc.array(fc.constantFrom(...':/?#@&=,%[] 1a'.split(''), 'secret', 'sslmode=require'), { maxLength: 6 })
   const password = fc.tuple(pieces, pieces).map(([before, after]) => `${before.join('')}secret${after.join('')}`)
   const check = (text: string): void => {
@@ -59,7 +59,7 @@ it('reads or refuses any text, and never shows a password or takes it for a host
   fc.assert(fc.property(password, check), { seed: 34, numRuns: repeatCount({ some: 500, all: 3_000 }) })
 })
 
-it('says which Node.js the client needs', () => {
+it('supports only the Node.js versions that the Kafka client supports', () => {
   expect(
     ['20.20.2', '22.21.0', '22.22.0', '23.11.0', '24.5.0', '24.6.0', '26.0.0'].filter((each) => unsupportedNodeReason(each) === null),
   ).toEqual(['22.22.0', '24.6.0', '26.0.0'])
@@ -67,6 +67,6 @@ it('says which Node.js the client needs', () => {
 
 const onNewer = unsupportedNodeReason() === null ? ' (skipped: only before Node.js 22.22)' : ''
 
-it.skipIf(onNewer)(`is refused on an older one${onNewer}`, () => {
+it.skipIf(onNewer)(`refuses to create a Kafka log on an older Node.js version${onNewer}`, () => {
   expect(() => kafkaLog({ url: 'kafka://one' })).toThrow(/^Kafka needs Node.js 22.22 .* This is Node.js \d/)
 })

@@ -26,11 +26,11 @@ it.each([
   ['127.0.0.1/shop?allowPublicKeyRetrieval=false', false],
   ['127.example.com/shop', false],
   ['10.0.0.1/shop', false],
-])('lets the client ask for the key of the server only where nobody is in between: %s', (place, isLet) => {
+])("lets the client request the server's public key only on loopback addresses, where it cannot be intercepted: %s", (place, isLet) => {
   expect('allowPublicKeyRetrieval' in mysqlTarget('MySQL', `mysql://shop:secret@${place}`).options(driver)).toBe(isLet)
 })
 
-it('names TLS as the remedy elsewhere, and blames no command', () => {
+it('recommends TLS if the client refuses to request the public key, and blames no command', () => {
   const message =
     "Server requested authentication using caching_sha2_password, which needs the server's RSA public key. Connect over TLS, or set `allowPublicKeyRetrieval` to `true` to accept this risk."
   const error = mysqlError(Object.assign(new Error(message), { fatal: true }), { name: 'shop', address: 'db:3306/shop', connecting: true })

@@ -147,7 +147,7 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
       return { proxy, write: user.write }
     }
 
-    it('are lost with every error that is FATAL, and not used again', async () => {
+    it('are treated as lost after any FATAL error, and are not reused', async () => {
       const { proxy, write } = await opened()
       await write()
       for (const code of ['XX000', '25P04', '40001']) {
@@ -159,7 +159,7 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
       }
     })
 
-    it('are away while a pooler is full, and refused for a wrong password or database', async () => {
+    it('fail as unavailable while a pooler is full, and as refused for a wrong password or database', async () => {
       const { proxy, write } = await opened()
       for (const [state, code] of Object.entries({ 'XX000': 'engine-unavailable', '28P01': 'engine-refused', '3D000': 'engine-refused' })) {
         proxy.nextResponse = errorResponse('FATAL', state)
@@ -167,7 +167,7 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
       }
     })
 
-    it('are away when they answer read-only, and not used again', async () => {
+    it('fail as unavailable after a read-only error, and are not reused', async () => {
       stopClock()
       const { proxy, write } = await opened()
       await whileReadOnly(() => expect(write()).rejects.toMatchObject({ code: 'engine-unavailable', details: { readOnly: true } }))
@@ -176,7 +176,7 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
     })
   })
 
-  it('that only read for a queue or for locks are replaced when their server has turned read-only', async () => {
+  it('that a queue or locks use only for reading are replaced when their server has become read-only', async () => {
     const advance = stopClock()
     const readOnlyCheck = 'pg_is_in_recovery() or'
     const proxy = { connections: 0, isOld: false }
@@ -199,7 +199,7 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
     }
   })
 
-  it('are greeted and listened to once when a pool hands out bare wrappers', async () => {
+  it('are initialized and get their listeners only once if a pool returns minimal wrappers around its clients', async () => {
     const pool = poolOfApp(url)
     const user = locks({ pool: poolWrapper(pool) })
     const listeners: number[] = []
@@ -209,7 +209,7 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
     expect(new Set(listeners).size).toBe(1)
   })
 
-  it('keep the statements of two copies of Headrace apart', async () => {
+  it('keep the prepared statements of two copies of Headrace separate', async () => {
     const pool = poolOfApp(url)
     const text = 'select 1'
     for (let copy = 0; copy < 2; copy++) {
@@ -223,7 +223,7 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
     expect((await pool.query('select from pg_prepared_statements where statement = $1', [text])).rowCount).toBe(2)
   })
 
-  it('keep their statements apart when a pool wraps each client anew', async () => {
+  it('track their prepared statements correctly if a pool returns a new wrapper for the same client each time', async () => {
     const pool = poolOfApp(url)
     const user = locks({ pool: { ...poolWrapper(pool), connect: async () => new Proxy(await pool.connect(), {}) } })
     try {
@@ -235,14 +235,14 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
     expect((await pool.query('select from pg_prepared_statements')).rowCount).toBe(1)
   })
 
-  it('of a fenced write do not go back to the pool when they answer read-only', async () => {
+  it('of a fenced write are not returned to the pool after a read-only error', async () => {
     const pool = poolOfApp(url)
     const write = (): Promise<void> => postgresFenced(pool, { tokens: new Map([['k', 1]]) }, async () => {})
     await whileReadOnly(() => expect(write()).rejects.toMatchObject({ code: '25006' }))
     await write()
   })
 
-  it('that listen are replaced when their server is read-only, and the gap is told', async () => {
+  it('that listen for notifications are replaced if their server is read-only, and the listener reports the gap', async () => {
     vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
     const lifetime = new Lifetime()
     const pool = ConnectionPool.open({ connectionString: url }, { name: 'main', connectTimeoutMs: timeoutMs, statementsMax: 0 })

@@ -19,7 +19,7 @@ import { participantSagaLog } from '../../transaction/orchestrator/participant-l
 import { postgresSagaSql } from '../../transaction/orchestrator/tables.ts'
 import { ServerEncoding, unescapedJson } from './encoding.ts'
 
-it('stores any text in the characters of the encoding, and reads the same text back', () => {
+it("encodes any text using only characters of the server's encoding, and decodes it to the same text", () => {
   const encoding = new ServerEncoding(new Set(['é']))
   const pieces = ['\\', '"', 'u', '\\u20AC', '\\uD83D\\uDE00', '\0', '\ud83d', '\ude00', 'é', '€', '😀', 'headrace-json:']
   fc.assert(
@@ -38,8 +38,8 @@ const missing = serverMissing('postgres')
 const text = 'é € ¥ 日 😀 \\uD83D\\uDE00 \\😀'
 const json = JSON.stringify({ text })
 
-describe.skipIf(missing !== null).each(['WIN1252', 'EUC_JP'])(`in a database in %s${skipSuffix(missing)}`, (name) => {
-  it('home keeps commands, outcomes, dead letters and events with any character', async () => {
+describe.skipIf(missing !== null).each(['WIN1252', 'EUC_JP'])(`in a database with the encoding %s${skipSuffix(missing)}`, (name) => {
+  it('home stores commands, outcomes, dead letters and events that contain any character', async () => {
     const at = await newStore(await newDatabaseIn(name))
     onTestFinished(() => at.remove())
     const home = await opened(at.open())
@@ -78,7 +78,7 @@ describe.skipIf(missing !== null).each(['WIN1252', 'EUC_JP'])(`in a database in 
     expect(await at.sql(`select from headrace.headrace_blocked_key where key = '"é"'`)).toHaveLength(1)
   })
 
-  it('the queue keeps messages, statuses and dead letters with any character', async () => {
+  it('the queue stores messages, statuses and dead letters that contain any character', async () => {
     const engine = postgresQueue({ url: await newDatabaseIn(name), timeoutMs: 20_000 })
     onTestFinished(() => engine.close())
     const topic = await engine.declare({ name: 'sold', partitions: 1, messagesMax: 10, groups: ['mail'] })
@@ -103,7 +103,7 @@ describe.skipIf(missing !== null).each(['WIN1252', 'EUC_JP'])(`in a database in 
   }
   const lacking = { message: expect.stringContaining(name) }
 
-  it('the saga log keeps records and errors with any character, and refuses only the input that it cannot store', async () => {
+  it('the saga log stores records and errors with any character, and refuses only an input that it cannot store', async () => {
     const log = participantSagaLog(await connected(postgresSagaSql))
     onTestFinished(() => log.close())
     const start = (id: string, input: string) => log.start({ id, name: 'saga/trip', gid: `shop_${id}`, input, owner: 'one' })
@@ -116,7 +116,7 @@ describe.skipIf(missing !== null).each(['WIN1252', 'EUC_JP'])(`in a database in 
     expect(await log.records('1')).toEqual([json, json])
   })
 
-  it('the outbox refuses a message that it cannot store, and keeps any reason of a dead letter', async () => {
+  it("the outbox refuses a message that it cannot store, and stores a dead letter's reason with any character", async () => {
     const coordinator = await createCoordinator({
       deployment: 'shop',
       databases: [await connected(outboxSchema.postgres)],
@@ -133,7 +133,7 @@ describe.skipIf(missing !== null).each(['WIN1252', 'EUC_JP'])(`in a database in 
     expect(await feed.listDeadLetters(0, 10)).toMatchObject([refusal])
   })
 
-  it('locks refuse only the key that they cannot store', async () => {
+  it('locks refuse only a key that the encoding cannot represent', async () => {
     const locks = createLocks(postgresLocks({ url: await newDatabaseIn(name), timeoutMs: 20_000 }))
     onTestFinished(() => locks.close())
     const leases = await Promise.allSettled(['a', '😀', 'é'].map((key) => locks.acquire(key)))

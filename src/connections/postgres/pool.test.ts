@@ -48,41 +48,44 @@ const calls: Readonly<Record<string, (url: string) => Call | Promise<Call>>> = {
   },
 }
 
-describe.skipIf(missing !== null)(`a session that PostgreSQL ends as it begins${missing === null ? '' : ` (${missing})`}`, () => {
-  it.each(Object.keys(calls))('does not end the process of %s', async (name) => {
-    const url = await newDatabase('postgres')
-    const address = new URL(url)
-    const proxy = await TcpProxy.to(Number(address.port))
-    address.port = String(proxy.port)
-    const admin = new pg.Client(url)
-    await admin.connect()
-    const [run, close] = await (calls[name] as (url: string) => Call | Promise<Call>)(address.href)
-    const unhandled: unknown[] = []
-    const onUnhandled = (error: unknown): unknown => unhandled.push(error)
-    process.on('uncaughtException', onUnhandled)
-    const others = `from pg_stat_activity where datname = current_database() and backend_type = 'client backend' and pid <> pg_backend_pid()`
-    const sessions = async (): Promise<number[]> => (await admin.query(`select pid ${others}`)).rows.map(({ pid }) => pid)
-    try {
-      const before = await sessions()
-      proxy.hold('down')
-      const running = run().catch(() => null)
-      await expect.poll(async () => (await sessions()).some((pid) => !before.includes(pid))).toBe(true)
-      await admin.query(`select pg_terminate_backend(pid) ${others}`)
-      await expect.poll(sessions).toEqual([])
-      // The message that the session is ready and the termination error reach the client together.
-      proxy.heal()
-      await running
-      expect(unhandled).toEqual([])
-    } finally {
-      process.off('uncaughtException', onUnhandled)
-      await Promise.all([close(), admin.end()])
-      await proxy.close()
-    }
-  })
-})
+describe.skipIf(missing !== null)(
+  `a session that PostgreSQL terminates right after it starts${missing === null ? '' : ` (${missing})`}`,
+  () => {
+    it.each(Object.keys(calls))('does not crash the process when it was opened for %s', async (name) => {
+      const url = await newDatabase('postgres')
+      const address = new URL(url)
+      const proxy = await TcpProxy.to(Number(address.port))
+      address.port = String(proxy.port)
+      const admin = new pg.Client(url)
+      await admin.connect()
+      const [run, close] = await (calls[name] as (url: string) => Call | Promise<Call>)(address.href)
+      const unhandled: unknown[] = []
+      const onUnhandled = (error: unknown): unknown => unhandled.push(error)
+      process.on('uncaughtException', onUnhandled)
+      const others = `from pg_stat_activity where datname = current_database() and backend_type = 'client backend' and pid <> pg_backend_pid()`
+      const sessions = async (): Promise<number[]> => (await admin.query(`select pid ${others}`)).rows.map(({ pid }) => pid)
+      try {
+        const before = await sessions()
+        proxy.hold('down')
+        const running = run().catch(() => null)
+        await expect.poll(async () => (await sessions()).some((pid) => !before.includes(pid))).toBe(true)
+        await admin.query(`select pg_terminate_backend(pid) ${others}`)
+        await expect.poll(sessions).toEqual([])
+        // The message that the session is ready and the termination error reach the client together.
+        proxy.heal()
+        await running
+        expect(unhandled).toEqual([])
+      } finally {
+        process.off('uncaughtException', onUnhandled)
+        await Promise.all([close(), admin.end()])
+        await proxy.close()
+      }
+    })
+  },
+)
 
 it.skipIf(missing !== null)(
-  `a pool that is doubted hands out no old connection, and closes only those that wait in vain${missing === null ? '' : ` (${missing})`}`,
+  `after markSuspect(), a pool reuses no old connection, and closes only those still waiting for a response${missing === null ? '' : ` (${missing})`}`,
   async () => {
     const url = new URL(await newDatabase('postgres'))
     const proxy = await TcpProxy.to(Number(url.port))

@@ -37,8 +37,8 @@ async function session() {
   }
 }
 
-describe.skipIf(missing !== null)(`the schema of tables in PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
-  it('is one of their own for each search path, which stays as it is', async () => {
+describe.skipIf(missing !== null)(`the PostgreSQL schema of Headrace's tables${missing === null ? '' : ` (${missing})`}`, () => {
+  it('is separate for each search path, and a migration does not change the search path', async () => {
     const { sql, migrate, where } = await session()
     await sql('create schema shop; create schema "Odd $$ one"; begin')
     for (const [path, schema] of [
@@ -54,7 +54,7 @@ describe.skipIf(missing !== null)(`the schema of tables in PostgreSQL${missing =
     }
   })
 
-  it('is found without its name, and never guessed among two', async () => {
+  it('is found without being configured, but is never guessed if the tables exist in two schemas', async () => {
     const { sql, migrate, where } = await session()
     await migrate('Ops')
     await migrate('second')
@@ -65,7 +65,7 @@ describe.skipIf(missing !== null)(`the schema of tables in PostgreSQL${missing =
     expect(await where('second')).toMatchObject({ schema: 'second', isMade: true })
   })
 
-  it('changes by a move, which drops only tables that were never used', async () => {
+  it('can be changed by a move, which drops only tables that were never used', async () => {
     const { sql, role, move, where } = await session()
     await sql(`${postgresScript(tables)} insert into headrace_note values (1); grant select on headrace_note to ${role};
       create function headrace_note_one(a int) returns int language sql as 'select 1'`)
@@ -82,13 +82,13 @@ describe.skipIf(missing !== null)(`the schema of tables in PostgreSQL${missing =
     expect(await sql('select id from headrace_note')).toEqual([{ id: 1 }])
   })
 
-  it('is not one in which another search path has its tables', async () => {
+  it('cannot be a schema that already contains the tables of another search path', async () => {
     const { sql, migrate } = await session()
     await sql(`create schema headrace; set search_path = headrace; ${postgresScript(tables)} reset search_path`)
     await expect(migrate()).rejects.toThrow('The schema headrace has the notes, but not for this search path')
   })
 
-  it('is not told by a note of an account that could not have made the tables in the search path', async () => {
+  it('is not taken from a comment whose author could not have created the tables in the search path', async () => {
     const { sql, role, migrate, where } = await session()
     await sql(`revoke create on schema public from public; create schema guest authorization ${role}; set role ${role}`)
     await migrate('guest')
@@ -100,7 +100,7 @@ describe.skipIf(missing !== null)(`the schema of tables in PostgreSQL${missing =
     expect(await where()).toMatchObject({ byPath: ['ops'] })
   })
 
-  it('changes only for the owner of the tables, whom an open policy does not stop', async () => {
+  it("can be changed only by the tables' owner, and under row-level security only with a policy that allows all rows", async () => {
     const { sql, role, move } = await session()
     await sql(`${postgresScript(tables)} grant all on headrace_note to ${role}; create schema ops authorization ${role}; set role ${role}`)
     await expect(move('ops')).rejects.toThrow(new RegExp(`GRANT \\w+ TO ${role};`))
@@ -112,7 +112,7 @@ describe.skipIf(missing !== null)(`the schema of tables in PostgreSQL${missing =
     expect(await move('ops')).toHaveLength(1)
   })
 
-  it('is that of the search path for an account that may make none, unless one is named', async () => {
+  it("falls back to the search path's schema if the account cannot create schemas and no schema is configured", async () => {
     const { sql, role, migrate, where } = await session()
     await sql(`grant create on schema public to ${role}; set role ${role}`)
     await expect(migrate('ops')).rejects.toThrow(`CREATE SCHEMA ops AUTHORIZATION ${role};`)
@@ -122,7 +122,7 @@ describe.skipIf(missing !== null)(`the schema of tables in PostgreSQL${missing =
     expect(await where()).toMatchObject({ schema: 'public', isMade: true })
   })
 
-  it('has row-level security that counts unless it lets the account through', async () => {
+  it('is reported as having row-level security unless the account can access all rows', async () => {
     const { sql, role, migrate } = await session()
     await migrate()
     const on = 'on headrace.headrace_note'

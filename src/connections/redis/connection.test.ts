@@ -32,7 +32,7 @@ async function withConnection<T>(options: RedisConnectionOptions, use: (connecti
 }
 
 describe('the options of a Redis connection', () => {
-  it('refuses what is not a Redis url, without repeating it', () => {
+  it('refuse a URL that is not a Redis URL, without including it in the error', () => {
     for (const url of [`http://u:${password}@h`, `${password}@@`, `redis//${password}`]) {
       let error: unknown
       try {
@@ -45,7 +45,7 @@ describe('the options of a Redis connection', () => {
     }
   })
 
-  it('refuses bounds that are none', () => {
+  it('refuse a timeoutMs that is out of range or not a whole number', () => {
     for (const timeoutMs of [0, -1, 1.5, Number.NaN, 1e9])
       expect(() => new RedisConnection({ timeoutMs })).toThrow(/timeoutMs must be a whole number/)
   })
@@ -62,7 +62,7 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
   const responds = (connection: RedisConnection): Promise<void> =>
     expect.poll(() => ping(connection).catch(() => 'not yet'), { interval: 20 }).toBe('PONG')
 
-  it('tells a wrong password apart, and never prints it', async () => {
+  it('reports a wrong or missing password as engine-refused, and never prints the password', async () => {
     const wrong = 'wrong-sesame-0815'
     const url = server.url.replace(encodeURIComponent(password), wrong)
     const error = await withConnection({ url }, (connection) => failure(ping(connection)))
@@ -77,7 +77,7 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
     })
   })
 
-  it('bounds every call while the server is stopped, and goes on by itself afterwards', async () => {
+  it('times out every call while the server is paused, and recovers automatically afterwards', async () => {
     await withConnection({ url: server.url, timeoutMs: 150 }, async (connection) => {
       await responds(connection)
       server.pause()
@@ -90,7 +90,7 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
     })
   })
 
-  it('takes no answer for missing that came while the process stood still', async () => {
+  it('does not time out a call whose response arrived while the process was paused', async () => {
     await withConnection({ url: server.url, timeoutMs: 150 }, async (connection) => {
       await responds(connection)
       const response = ping(connection)
@@ -103,7 +103,7 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
     })
   })
 
-  it('answers at once when the server is gone, and connects again when it is back', async () => {
+  it('fails calls immediately while the server is down, and reconnects when the server is back', async () => {
     await withConnection({ url: server.url, timeoutMs: 10_000 }, async (connection) => {
       await ping(connection)
       server.pause()
@@ -118,7 +118,7 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
     })
   })
 
-  it('answers what is under way when it closes, also on a client of the app', async () => {
+  it('fails in-flight calls when it closes, also on a client that the app supplied', async () => {
     const client = new Redis(server.url)
     const connection = new RedisConnection({ client, timeoutMs: 60_000 })
     await ping(connection)
@@ -131,7 +131,7 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
     client.disconnect()
   })
 
-  it('says what a refused call lacks: rights, scripts, a primary, memory', async () => {
+  it('reports why a call was refused: no permission for scripts, a read-only replica, or full memory', async () => {
     const admin = new Redis(server.url)
     await admin.call('acl', 'setuser', 'reader', 'on', '>pw', '~*', '+@read', '+ping', '+info', '+hello')
     const eval1 = (connection: RedisConnection): Promise<unknown> =>
@@ -158,7 +158,7 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
     admin.disconnect()
   })
 
-  it('leaves no rejected promise to the process when it closes as a subscriber has come back', async () => {
+  it('causes no unhandled rejection if it closes just after a subscriber has reconnected', async () => {
     const admin = new Redis(server.url)
     const proxy = await TcpProxy.to(server.port)
     const unhandled: unknown[] = []
@@ -186,13 +186,13 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
     }
   })
 
-  it('opens no subscriber once it is closed', async () => {
+  it('refuses to open a subscriber after it is closed', async () => {
     const connection = new RedisConnection({ url: server.url })
     await connection.close()
     expect(() => connection.subscriber().disconnect()).toThrow(/is closed/)
   })
 
-  it('leaves a client of yours open, and closes its own subscribers', async () => {
+  it('closes its own subscribers, and leaves a client that the app supplied open', async () => {
     const client = new Redis(server.url)
     const connection = new RedisConnection({ client })
     const subscriber = connection.subscriber()

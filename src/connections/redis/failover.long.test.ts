@@ -64,8 +64,8 @@ function join(context: TestContext, url: string) {
   return { trusts: () => until(() => expect(bus.trustedUntil()).toBeGreaterThan(performance.now())) }
 }
 
-describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === null ? '' : ` (${missing})`}`, () => {
-  it('follows a failover behind one address, with its subscription', async (context) => {
+describe.skipIf(missing !== null).concurrent(`a Redis client${missing === null ? '' : ` (${missing})`}`, () => {
+  it('follows a failover behind one address, and moves its subscription to the new primary', async (context) => {
     const [old, next] = await Promise.all([redis(context), redis(context)])
     const { url, proxy } = await addressOf(context, old.port)
     const locks = createLocks(redisLocks({ url, timeoutMs: 20_000 }), { ttlMs: 60_000, waitMs: 30_000 })
@@ -80,7 +80,7 @@ describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === nul
     expect((await waiting).held).toBe(true)
   })
 
-  it.for(['url', 'client'])('brings locks, cache and bus to the new primary, by %s', async (by, context) => {
+  it.for(['url', 'client'])('moves the locks, the cache and the bus to the new primary when configured with a %s', async (by, context) => {
     const [old, next] = await Promise.all([redis(context), redis(context)])
     const { url, proxy } = await addressOf(context, old.port)
     const options = () => {
@@ -106,7 +106,7 @@ describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === nul
   it.for([
     ['READONLY', 'yes'],
     ['MASTERDOWN', 'no'],
-  ] as const)('waits for the primary when its first lock is answered with %s', async ([error, servesStale], context) => {
+  ] as const)('waits for the primary if its first lock request fails with %s', async ([error, servesStale], context) => {
     const [old, next] = await Promise.all([redis(context), redis(context)])
     const { url, proxy } = await addressOf(context, old.port)
     await next.admin.config('SET', 'repl-diskless-sync-delay', '600')
@@ -122,7 +122,7 @@ describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === nul
     expect(lease.held).toBe(true)
   })
 
-  it('does not disconnect a client of the app that would not connect again', async (context) => {
+  it("does not disconnect an app's client that is configured not to reconnect", async (context) => {
     const [old, next] = await Promise.all([redis(context), redis(context)])
     await old.admin.replicaof('127.0.0.1', next.port)
     const client = new Redis(old.url, { retryStrategy: () => null })
@@ -132,7 +132,7 @@ describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === nul
     expect(await client.ping()).toBe('PONG')
   })
 
-  it('takes its subscription along when a client of the app has found the new primary', async (context) => {
+  it("moves its subscription when the app's client has reconnected to the new primary", async (context) => {
     const [old, next] = await Promise.all([redis(context), redis(context)])
     const { url, proxy } = await addressOf(context, old.port)
     const client = new Redis(url)
@@ -144,7 +144,7 @@ describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === nul
     await until(async () => expect(await next.admin.pubsub('CHANNELS')).toHaveLength(1))
   })
 
-  it('leaves a connection that has fallen silent for good', async (context) => {
+  it('replaces a connection that has permanently stopped responding', async (context) => {
     const { url, dropTraffic } = await addressOf(context, (await redis(context)).port)
     const locks = createLocks(redisLocks({ url, timeoutMs: 200, connectTimeoutMs: 500 }))
     context.onTestFinished(() => locks.close())
@@ -153,7 +153,7 @@ describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === nul
     await until(() => locks.list())
   })
 
-  it('has its waiters ask again after a subscription that was answered late', async (context) => {
+  it('reports a notification gap to the lock waiters after a subscription was confirmed late', async (context) => {
     const { port, admin } = await redis(context)
     const { url, proxy } = await addressOf(context, port)
     const engine = redisLocks({ url, timeoutMs: 300 })
@@ -166,13 +166,13 @@ describe.skipIf(missing !== null).concurrent(`a client of Redis${missing === nul
     await until(() => expect(gap).toHaveBeenCalled())
   })
 
-  it('joins the bus when its subscription is answered late', async (context) => {
+  it('joins the cache bus even if its subscription is confirmed late', async (context) => {
     const { url, proxy } = await addressOf(context, (await redis(context)).port)
     proxy.subscribeDelayMs = 600
     await join(context, url).trusts()
   })
 
-  it('joins the bus when the right to listen is given later', async (context) => {
+  it('joins the cache bus once the permission to subscribe is granted', async (context) => {
     const { port, admin } = await redis(context)
     await admin.call('acl', 'setuser', 'mute', 'on', '>pw', '~*', 'resetchannels', '+@all')
     const { trusts } = join(context, `redis://mute:pw@127.0.0.1:${port}`)

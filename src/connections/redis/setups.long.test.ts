@@ -103,7 +103,7 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
     return forTest(new Cluster(nodes, options as object))
   }
 
-  describe('through a client of the app', () => {
+  describe('through a client that the app supplied', () => {
     it.each<RedisOptions>([
       { enableAutoPipelining: true },
       { keyPrefix: 'app[1]:' },
@@ -111,7 +111,7 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
       { protocol: 2, db: 3, lazyConnect: true },
       { protocol: 3, replyMapping: 'resp3' },
       { enableOfflineQueue: false, enableReadyCheck: false, maxRetriesPerRequest: null },
-    ])('serves locks, cache and bus with %j', async (options) => {
+    ])('supports locks, cache and bus with the client options %j', async (options) => {
       const client = forTest(new Redis(server.url, options as object))
       if (options.enableOfflineQueue === false) await once(client, 'ready')
       await useAll({ client })
@@ -122,7 +122,7 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
       { keyPrefix: 'app:' },
       { redisOptions: { keyPrefix: '{app}:', stringNumbers: true } },
       { enableOfflineQueue: false },
-    ])('serves them in a cluster with %j', async (options) => {
+    ])('supports locks, cache and bus in a cluster with the client options %j', async (options) => {
       const client = clusterClient(options)
       await once(client, 'ready')
       // A cluster client connects to each node only on the first call, so ping every node to open the connections.
@@ -130,7 +130,7 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
       await useAll({ client })
     })
 
-    it('keeps a lock behind the keyPrefix, where every release looks for it', async () => {
+    it("stores a lock under the client's keyPrefix, where every Headrace release looks for it", async () => {
       await locksOn({ client: forTest(new Redis(server.url, { keyPrefix: 'app:' })) }).acquire('placed')
       expect(await admin.keys('*placed*')).toEqual(['app:headrace:lock:{placed}'])
     })
@@ -141,13 +141,13 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
       expect(listed).toContainEqual(expect.objectContaining({ key: 'listed' }))
     })
 
-    it('reads cached values from masters, whatever scaleReads says', async () => {
+    it('reads cached values from masters, regardless of scaleReads', async () => {
       const scaleReads = vi.fn((nodes: Redis[]) => nodes[0])
       await useCache({ client: clusterClient({ scaleReads }) })
       expect(scaleReads.mock.calls.length).toBe(0)
     })
 
-    it('leaves no listener on the client', async () => {
+    it('leaves no event listener on the client', async () => {
       const client = forTest(new Redis(server.url))
       await client.ping()
       const listeners = () => client.eventNames().map((name) => [name, client.listenerCount(name)])
@@ -157,7 +157,7 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
     })
   })
 
-  it('says what to pass in place of the url of a node of a cluster', async () => {
+  it('recommends a Cluster client if the URL points to one node of a cluster', async () => {
     // The hash slot of this key belongs to the last node of the cluster, and the URL points to the first node.
     await expect(locksOn({ url: cluster.servers[0]?.url }).acquire('a')).rejects.toMatchObject({
       code: 'engine-refused',
@@ -165,7 +165,7 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
     })
   })
 
-  describe('with the rights that the manual names', () => {
+  describe('with the documented ACL permissions', () => {
     /**
      * Returns the commands that the server denied, except CLIENT SETINFO. Redis 7.0 has no permission for that command,
      * and the client works without it.
@@ -173,25 +173,25 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
     const denied = async (node: Redis) =>
       ((await node.call('acl', 'log')) as unknown[][]).filter((entry) => !entry.includes('client|setinfo'))
 
-    it('denies nothing on one server', async () => {
+    it('denies no command on a single server', async () => {
       await admin.call('acl', 'setuser', 'headrace', ...privileges)
       await useAll({ url: `redis://headrace:password@127.0.0.1:${server.port}/2` })
       expect(await denied(admin)).toEqual([])
     })
 
-    it('denies nothing in a cluster', async () => {
+    it('denies no command in a cluster', async () => {
       for (const node of cluster.admins) await node.call('acl', 'setuser', 'headrace', ...privileges, ...clusterPrivileges)
       await useAll({ client: clusterClient({ redisOptions: { username: 'headrace', password: 'password' } }) })
       for (const node of cluster.admins) expect(await denied(node)).toEqual([])
     })
 
-    it('allows the commands in rare branches of the scripts, too', () => {
+    it('also allows the commands in rarely executed branches of the Lua scripts', () => {
       const scripts = [lockScripts({ prefix: '', cluster: false, waitersMax: 1, memoryMs: 1 }), cacheScripts(''), busScripts('')]
       const commands = JSON.stringify(scripts).match(/(?<=redis\.p?call\(')\w+/g)
       expect(commands?.filter((command) => !privileges.includes(`+${command.toLowerCase()}`))).toEqual([])
     })
 
-    it('points to the manual when a script lacks one of them', async () => {
+    it('refers to the documentation if a script lacks a permission', async () => {
       await admin.call('acl', 'setuser', 'timeless', ...privileges, '-time')
       await expect(locksOn({ url: `redis://timeless:password@127.0.0.1:${server.port}` }).acquire('k')).rejects.toMatchObject({
         code: 'engine-refused',
@@ -200,7 +200,7 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
     })
   })
 
-  describe('with a limit on its memory', () => {
+  describe('with a memory limit', () => {
     function captureWarnings(): () => unknown[] {
       const warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
       onTestFinished(() => warn.mockRestore())
@@ -220,7 +220,7 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
       return own.url
     }
 
-    it('gets a warning from locks if it evicts, though it forbids CONFIG, and none from the cache', async () => {
+    it('triggers an eviction warning from locks but not from the cache, even if CONFIG is disabled', async () => {
       const url = await urlOf('--maxmemory-policy', 'volatile-lru', '--rename-command', 'CONFIG', 'hidden')
       const warnings = captureWarnings()
       await useCache({ url })
@@ -228,7 +228,7 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
       await expect.poll(warnings).toEqual([warningOf(Number(new URL(url).port))])
     })
 
-    it('is asked again on a new connection, and named once', async () => {
+    it('has its eviction policy checked on each new connection, and triggers only one warning', async () => {
       const warnings = captureWarnings()
       const client = forTest(new Redis(server.url))
       await locksOn({ client }).using('k', () => {})
@@ -242,7 +242,7 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
       }
     })
 
-    it('is asked on every master of a cluster', async () => {
+    it('has its eviction policy checked on every master of a cluster', async () => {
       const warnings = captureWarnings()
       for (const node of cluster.admins.slice(1)) await evictOn(node)
       const client = clusterClient()
@@ -252,14 +252,14 @@ describe.skipIf(missing !== null)(`Redis${missing === null ? '' : ` (${missing})
       expect(warnings()).toHaveLength(2)
     })
 
-    it('serves locks without a warning if it forbids INFO', async () => {
+    it('supports locks without a warning if INFO is disabled', async () => {
       const warnings = captureWarnings()
       const client = forTest(new Redis(await urlOf('--rename-command', 'INFO', 'hidden'), { enableReadyCheck: false }))
       await useLocks({ client }, 'k')
       expect(warnings()).toEqual([])
     })
 
-    it('is not advised to evict locks when it is full', async () => {
+    it('fails lock requests when it is full, with an error that advises keeping noeviction', async () => {
       await expect(locksOn({ url: await urlOf('--maxmemory', '1') }).acquire('k')).rejects.toMatchObject({
         code: 'engine-refused',
         message: expect.stringMatching(/is full.*keep .*noeviction/),

@@ -13,13 +13,13 @@ afterAll(() => rmSync(folder, { recursive: true }))
 
 const soon = (ms: number): number => performance.now() + ms
 
-describe('a SQLite file that another process writes to', () => {
+describe('a SQLite file that another process is writing to', () => {
   const path = join(folder, 'busy.sqlite')
   const mine = openDatabase('busy', path, { synchronous: 'normal', busyTimeoutMs: 1 })
   const other = openDatabase('busy', path, { synchronous: 'normal' })
   const begin = (): void => mine.exec('begin immediate')
 
-  it('is waited for, with the event loop free', async () => {
+  it('is retried until it is unlocked, without blocking the event loop', async () => {
     other.exec('begin immediate')
     const begun = retryWhileBusy('busy', soon(10_000), begin)
     await new Promise(setImmediate)
@@ -28,7 +28,7 @@ describe('a SQLite file that another process writes to', () => {
     mine.exec('commit')
   })
 
-  it('is waited for when it is new, and has no log yet', async () => {
+  it('can be opened after a wait if it is new and not yet in WAL mode', async () => {
     const file = join(folder, 'new.sqlite')
     makeDatabaseFile(file)
     const writer = new Worker(
@@ -45,7 +45,7 @@ describe('a SQLite file that another process writes to', () => {
     opened.close()
   })
 
-  it('is given up at the deadline, or when the signal ends it, and other errors are not repeated', async () => {
+  it('is retried only until the deadline or an abort, and never after an error other than busy', async () => {
     other.exec('begin immediate')
     await expect(retryWhileBusy('busy', soon(20), begin)).rejects.toMatchObject({ code: 'sql-busy', retryable: true })
     const controller = new AbortController()

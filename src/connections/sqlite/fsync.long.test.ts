@@ -34,7 +34,7 @@ describe.skipIf(noStrace !== null)(`nothing is written to a SQLite file after a 
     ['of its log', '-wal', 9],
     ['of a checkpoint', '', 3],
   ])('%s', (_, ending, n) => {
-    it.each(['queue', 'locks', 'saga log', 'transactions', 'participant'])('by its %s', async (user) => {
+    it.each(['queue', 'locks', 'saga log', 'transactions', 'participant'])('when the writer is the %s', async (user) => {
       const file = join(folder, `${user}${n}.sqlite`)
       const writes = Writes.start(user, file, file + ending, n)
       await writes.ended()

@@ -25,21 +25,21 @@ function open(file: string, options: Partial<WriterOptions> = {}): SqliteWriter 
 const add = ({ database }: SqliteWriter, n: number, bytes = 0): void => database.exec(`insert into item values (${n}, zeroblob(${bytes}))`)
 const items = ({ database }: SqliteWriter): unknown => database.prepare('select group_concat(n) as ns from item').get()?.ns
 
-describe('the set-up of a SQLite file', () => {
-  it('waits for no writer when the file is up to date', () => {
+describe('the setup of a SQLite file', () => {
+  it('does not wait for another writer if the file is up to date', () => {
     open('ready').begin()
     expect(items(open('ready'))).toBeNull()
   })
 
-  it('leaves nothing when it fails halfway', () => {
+  it('is rolled back if it fails halfway', () => {
     const run: SetUp['run'] = (database) => database.exec('create table item (half); nonsense')
     expect(() => open('half', { setUp: { ...setUp, run } })).toThrow(expect.objectContaining({ code: 'sql-failed' }))
     expect(items(open('half'))).toBeNull()
   })
 })
 
-describe('a writer of a SQLite file', () => {
-  it.each(['main', 'attached'])('keeps the log of the %s file short', async (which) => {
+describe('a SQLite writer', () => {
+  it.each(['main', 'attached'])('keeps the WAL of the %s file small', async (which) => {
     const writer = open(`${which}-main`)
     if (which === 'attached')
       writer.database.exec(`drop table item; attach '${join(folder, 'attached-attached')}' as other;
@@ -51,7 +51,7 @@ describe('a writer of a SQLite file', () => {
     expect(statSync(join(folder, `${which}-${which}-wal`)).size).toBeLessThan(8 * 1024 ** 2)
   })
 
-  it('ends its turn also when its commit is refused, or it is closed', async () => {
+  it('lets the next writer proceed when its commit fails or it is closed', async () => {
     const [one, two, three] = [open('turn'), open('turn'), open('turn')]
     const wait = { gid: null, waitMs: 10_000 }
     await one.beginInTurn(wait)
@@ -68,10 +68,10 @@ describe('a writer of a SQLite file', () => {
   })
 })
 
-describe('the calls of a group', () => {
+describe('calls in a group commit', () => {
   const options = { groupCallsMax: 3, timeoutMs: 10_000 }
 
-  it('share a commit up to their bound, and one that fails halfway leaves nothing and harms no other', async () => {
+  it('share one commit up to groupCallsMax, and a failing call is rolled back without affecting the other calls', async () => {
     const writer = open('groups')
     const commits: number[][] = []
     const groups = new GroupCommit<number>(writer, { ...options, committed: (group) => commits.push(group.map(({ note }) => note)) })
@@ -85,7 +85,7 @@ describe('the calls of a group', () => {
     expect(items(writer)).toBe('1,3,4')
   })
 
-  it('are refused when the lifetime ends, whether they wait for the file or in line', async () => {
+  it("are rejected when the lifetime ends, whether they wait for the file's lock or in the queue", async () => {
     const lifetime = new Lifetime(() => new Error('over'))
     const writer = open('over', { lifetime })
     open('over').begin()

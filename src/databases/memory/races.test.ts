@@ -9,13 +9,13 @@ function open(options: Partial<MemoryOptions> = {}): MemoryParticipant {
 
 const begin = (participant: MemoryParticipant, gid: string) => participant.begin({ gid, statementTimeoutMs: 60_000 })
 
-it('keeps no session of a begin whose answer was lost', async () => {
+it('leaves no session open when the response to begin is lost', async () => {
   const shop = open({ fault: () => 'lost-after' })
   await expect(begin(shop, 'one')).rejects.toMatchObject({ code: 'engine-unavailable' })
   expect(shop.store.sessions.size).toBe(0)
 })
 
-it('keeps no session of a client that is killed in its commit', async () => {
+it('leaves no session open when the client is killed during its commit', async () => {
   const shop: MemoryParticipant = open({
     fault(call) {
       if (call === 'commit') shop.kill()
@@ -26,7 +26,7 @@ it('keeps no session of a client that is killed in its commit', async () => {
   expect(shop.store.sessions.size).toBe(0)
 })
 
-it('looks again at a row that it has waited for', async () => {
+it("rechecks the condition on a row after waiting for the row's lock", async () => {
   const shop = open()
   const [holder, waiter] = [await begin(shop, 'one'), await begin(shop, 'two')]
   await holder.database.updateMany('item', 'id', [{ id: 'a', state: 'sold' }])
@@ -36,7 +36,7 @@ it('looks again at a row that it has waited for', async () => {
   expect(await waiting).toEqual([[], 0])
 })
 
-it('takes dates of one second for different keys', async () => {
+it('treats dates within the same second as different keys', async () => {
   const { database } = await begin(open(), 'dates')
   const ids = [new Date(100), new Date(200)]
   for (const id of ids) await database.insertMany('item', [{ id }])

@@ -32,7 +32,7 @@ async function thenAbort<T>(branch: { abort(): Promise<void> }, work: Promise<T>
   }
 }
 
-describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`the pitfalls of MariaDB${missing === null ? '' : ` (${missing})`}`, () => {
   let server: Server
   let proxy: TcpProxy
   let admin: mysql2.Connection
@@ -86,7 +86,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await server?.stop()
   })
 
-  it('a lock wait timeout undoes only the statement, and the server would prepare the rest: the branch refuses', async () => {
+  it('a branch cannot prepare or commit after a lock wait timeout, although the server undid only one statement', async () => {
     const one = await open()
     const [first, locked] = [newId(), newId()]
     await add(one, first, locked)
@@ -106,7 +106,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await one.prepared('t_')).toEqual([])
   })
 
-  it('the server keeps the session of an owner that lost its power: the next owner ends it, and nobody else', async () => {
+  it('the next owner terminates the session that an owner left behind in a power cut, and no other session', async () => {
     const [dead, next] = [await open(), await open()]
     const owned = (epoch: number, deployment = 'power') => [{ deployment, partition: 0, epoch }]
     const branch = await begin(dead, newGid(), { epochs: owned(1) })
@@ -127,7 +127,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await hasty.raiseEpochs(owned(4), true)
   })
 
-  it('branches and named locks are those of the whole server: a copy of the database ends nothing of the original', async () => {
+  it('a copy of the database ends no branch or session of the original, although XA ids and named locks are global', async () => {
     await admin.query('create database staging')
     const url = `mysql://root@127.0.0.1:${server.port}/staging`
     const [original, dead, copy] = [await open(), await open({ url }), await open({ url })]
@@ -152,7 +152,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await living.commit()
   })
 
-  it('a deadlock undoes the branch: no savepoint rescues it, it cannot be prepared, and its connection serves on', async () => {
+  it('a deadlock rolls back the whole branch despite a savepoint, and its connection stays usable', async () => {
     const one = await open({ poolMax: 2 })
     const [a, b] = [newId(), newId()]
     await add(one, a, b)
@@ -177,7 +177,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
   })
 
   it.skipIf(onlyOn('MariaDB'))(
-    `while the session that prepared lives, another is told to come again, and then ends the branch${onlyOn('MariaDB')}`,
+    `another session gets sql-busy until the session that prepared the branch ends, and then commits it${onlyOn('MariaDB')}`,
     async () => {
       const [one, other] = [await open(), await open()]
       const [gid, id] = [newGid(), newId()]
@@ -193,7 +193,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     },
   )
 
-  it('a process that stands still with a prepared branch is disconnected, and the branch ended within 5 seconds', async () => {
+  it('a paused process with a prepared branch is disconnected, and the branch is resolved within 5 seconds', async () => {
     const [one, other] = [await open({ proxied: true }), await open()]
     for (const end of ['commitPrepared', 'rollbackPrepared'] as const) {
       const [gid, id] = [newGid(), newId()]
@@ -209,7 +209,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     }
   })
 
-  it('a session that hangs before its commit is disconnected by who settles the branch, and undone', async () => {
+  it('settle disconnects a session that hangs before its commit, and rolls back its branch', async () => {
     const [one, other] = [await open({ proxied: true }), await open()]
     const [gid, id] = [newGid(), newId()]
     const branch = await begin(one, gid)
@@ -227,7 +227,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await numberOf(id)).toBe(undefined)
   })
 
-  it('a branch that only read stays prepared when its connection ends, since it has its marker', async () => {
+  it('a branch that only read stays prepared after its connection closes, because it wrote its marker', async () => {
     const [one, other] = [await open(), await open()]
     const gid = newGid()
     const branch = await begin(one, gid)
@@ -240,7 +240,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await other.marker(gid)).toBe('committed')
   })
 
-  it('the connection of a prepared branch is not reset, and serves the next branch', async () => {
+  it('the connection of a prepared branch is not reset, and is reused for the next branch', async () => {
     const one = await open({ poolMax: 1 })
     const sessions = new Set<number>()
     for (let n = 0; n < 5; n++) {
@@ -255,7 +255,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(sessions.size).toBe(1)
   })
 
-  it('prepared branches give their connections up when others need them, and are ended all the same', async () => {
+  it('prepared branches release their connections when other branches need them, and can still be committed', async () => {
     const one = await open({ poolMax: 2 })
     const gids = Array.from({ length: 5 }, newGid)
     for (const gid of gids) {
@@ -268,7 +268,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     for (const gid of gids) expect(await numberOf(gid)).toBe(1)
   })
 
-  it('a branch that is prepared while another one waits gives its connection up, too', async () => {
+  it('a branch also releases its connection if it is prepared while another branch is already waiting', async () => {
     const one = await open({ poolMax: 1 })
     const first = await begin(one)
     const waiting = begin(one)
@@ -280,23 +280,18 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
   it.each<[string, (branch: Branch) => Promise<unknown>, unknown]>([
     ['a verb', ({ database }) => database.insertMany('item', [{ id: newId(), n: 1 }]), { code: 'engine-unavailable' }],
     ['the raw client', ({ client }) => (client as mysql2.PoolConnection).query("insert into item values ('raw', 1)"), { errno: 1290 }],
-  ])(
-    'a connection on which %s has found the server read-only is not used again: the address may lead to a new primary',
-    async (_, write, error) => {
-      await admin.query(
-        `create user if not exists plain@'%', plain@localhost; grant select, insert on test.* to plain@'%', plain@localhost`,
-      )
-      const one = await open({ url: `mysql://plain@127.0.0.1:${server.port}/test`, poolMax: 1 })
-      const refused = await begin(one)
-      const session = await sessionOf(refused)
-      await withDefaults({ read_only: 1 })
-      await expect(write(refused)).rejects.toMatchObject(error as object)
-      await refused.abort()
-      expect(await sessionOf(await begin(one))).not.toBe(session)
-    },
-  )
+  ])('a connection is discarded after %s found the server read-only, because there may be a new primary', async (_, write, error) => {
+    await admin.query(`create user if not exists plain@'%', plain@localhost; grant select, insert on test.* to plain@'%', plain@localhost`)
+    const one = await open({ url: `mysql://plain@127.0.0.1:${server.port}/test`, poolMax: 1 })
+    const refused = await begin(one)
+    const session = await sessionOf(refused)
+    await withDefaults({ read_only: 1 })
+    await expect(write(refused)).rejects.toMatchObject(error as object)
+    await refused.abort()
+    expect(await sessionOf(await begin(one))).not.toBe(session)
+  })
 
-  it('a connection on which a fence has found the server read-only does not go back to its pool', async () => {
+  it('a connection is not returned to its pool after a fence found the server read-only', async () => {
     await admin.query(
       `create user if not exists plain@'%', plain@localhost; grant select, insert, update on test.* to plain@'%', plain@localhost`,
     )
@@ -311,7 +306,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await session()).not.toBe(before)
   })
 
-  it('reads go on while a server is read-only, but over new connections', async () => {
+  it('reads continue while the server is read-only, but on new connections', async () => {
     const one = await open()
     const session = async (): Promise<unknown> => {
       await pause(readOnlyCheckIntervalMs + 5)
@@ -324,7 +319,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await session()).not.toBe(before)
   })
 
-  it('recovery leaves a server that has turned read-only', async () => {
+  it('recovery reconnects when the server has become read-only', async () => {
     const one = await open()
     const connections = async (): Promise<unknown> => {
       await one.prepared('none')
@@ -340,7 +335,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
   it.each([
     ['account lock', 'account unlock'],
     ['password expire', "identified by ''"],
-  ])('no command is to blame after %s, and the account works again afterwards', async (shut, undo) => {
+  ])('a write fails as a rejected connection after %s, and succeeds once the account is restored', async (shut, undo) => {
     const alter = (how: string) => admin.query(`alter user guest@'127.0.0.1' ${how}`)
     await admin.query(`drop user if exists guest@'127.0.0.1'; create user guest@'127.0.0.1'; grant all on test.* to guest@'127.0.0.1'`)
     await alter(shut)
@@ -350,14 +345,14 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await add(one, newId())
   })
 
-  it('a function may write, whatever its name', async () => {
+  it('a call of a stored function counts as a write, even if its name is not ASCII', async () => {
     await admin.query('create function списать() returns int return 1')
     const branch = await begin(await open())
     await branch.database.sql`select списать()`
     expect(branch.wrote).toBe(true)
   })
 
-  it('a statement is ended on the server while slow reads have all their connections', async () => {
+  it('a statement is killed on the server even while slow reads occupy all reader connections', async () => {
     const one = await open({ statementTimeoutMs: 600_000 })
     const reads = Array.from({ length: 8 }, () => codeOf(one.reader.sql`select sleep(60) as slow_read`))
     const slow = () => rows("select id from information_schema.processlist where info like 'select sleep(60) as slow_read'")
@@ -377,7 +372,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     for (const { id } of await slow()) await admin.query(`kill ${Number(id)}`).catch(() => undefined)
   })
 
-  it('a table that was refused for its engine is written to once it is InnoDB', async () => {
+  it('a table that was refused for its storage engine accepts writes once it is converted to InnoDB', async () => {
     await admin.query('create table converted (id int primary key) engine=MyISAM')
     const one = await open()
     const write = async (): Promise<string> => {
@@ -391,7 +386,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await write()).toBe('nothing')
   })
 
-  it('KILL CONNECTION after XA PREPARE keeps the branch, and it is committed by another connection', async () => {
+  it('a branch survives KILL CONNECTION after XA PREPARE, and is committed on another connection', async () => {
     const one = await open()
     const [gid, id] = [newGid(), newId()]
     const branch = await begin(one, gid)
@@ -403,7 +398,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await numberOf(id)).toBe(1)
   })
 
-  it('KILL CONNECTION before it undoes the branch, and says so', async () => {
+  it('KILL CONNECTION before XA PREPARE rolls back the branch, and its later calls fail', async () => {
     const one = await open()
     const [gid, id] = [newGid(), newId()]
     const branch = await begin(one, gid)
@@ -416,7 +411,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await numberOf(id)).toBe(undefined)
   })
 
-  it('a prepare whose answer is lost fails without waiting for its server, and nothing stays prepared', async () => {
+  it('a prepare whose response is lost fails without waiting for the server, and leaves nothing prepared', async () => {
     const [one, other] = [await open({ proxied: true }), await open()]
     const [gid, id] = [newGid(), newId()]
     const branch = await begin(one, gid)
@@ -433,7 +428,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await numberOf(id)).toBe(undefined)
   })
 
-  it('a gid that is open on the server already is taken', async () => {
+  it('a gid that is already open on the server fails with gid-taken', async () => {
     const [one, other] = [await open(), await open()]
     const gid = newGid()
     const id = newId()
@@ -450,7 +445,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await numberOf(outside)).toBeUndefined()
   })
 
-  it('writes nothing outside of a transaction where the server refuses XA START', async () => {
+  it('nothing is written outside a transaction when the server refuses XA START', async () => {
     const pool = mysql2.createPool({ uri: server.url, multipleStatements: true })
     // Make every XA START fail, as it does on a Galera node.
     pool.on('connection', (connection) => {
@@ -492,7 +487,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     }
   })
 
-  it('whoever finds its gid taken does not undo the prepared branch of that gid', async () => {
+  it('a branch that fails with gid-taken does not roll back the prepared branch that has that gid', async () => {
     const pool = mysql2.createPool({ uri: server.url })
     const attempts: Record<string, (other: Participant, gid: string) => Promise<unknown>> = {
       'at its first statement': async (other, gid) => {
@@ -535,7 +530,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     }
   })
 
-  it('a branch that is given up while it is being prepared does not stay prepared', async () => {
+  it('a branch that is aborted during its prepare does not stay prepared', async () => {
     const [one, other] = [await open({ proxied: true }), await open()]
     const [gid, id] = [newGid(), newId()]
     const branch = await begin(one, gid)
@@ -551,7 +546,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await add(other, id)
   })
 
-  it('a table whose comments speak of its counter is not taken to change with each row', async () => {
+  it('a table whose comments mention AUTO_INCREMENT is not considered altered after each insert', async () => {
     const one = await open()
     await admin.query(`create table counted (id int auto_increment primary key comment 'begins with AUTO_INCREMENT=1000', n int)
       comment = 'it''s AUTO_INCREMENT=1' auto_increment = 1000`)
@@ -563,7 +558,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await rows('select id from counted')).toEqual([{ id: 1000 }, { id: 1001 }, { id: 1002 }])
   })
 
-  it('a statement that fails since it was made for the table as it was is a conflict, and its repetition works', async () => {
+  it('a statement that fails because of an outdated table definition is a conflict, and its retry succeeds', async () => {
     const one = await open()
     await admin.query("create table town (id varchar(9) primary key, w float) character set latin1; insert into town values ('Köln', 1)")
     const find = async () => {
@@ -580,7 +575,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await codeOf(find())).toBe('sql-failed')
   })
 
-  describe.each(['addMany', 'updateMany'] as const)('%s with keys that the server must group, while it waits for a row', (method) => {
+  describe.each(['addMany', 'updateMany'] as const)('%s with keys that the server must group, while it waits for a row lock', (method) => {
     /**
      * Runs the update until it blocks on the locked row `Zoë`, calls `meanwhile`, and then releases the lock. Returns
      * the update's row count.
@@ -605,17 +600,17 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
       return () => admin.query('drop table person')
     })
 
-    it('counts no row that came after it had passed the key', async () => {
+    it('does not count a row that was inserted after the update had passed its key', async () => {
       expect.soft(await waiting(['Abe', 'Bob', 'Zoë'], insert('Abe'))).toBe(2)
       expect(await codeOf(waiting(['Ada', 'ADA', 'Bob', 'Zoë'], insert('Ada')))).toBe('sql-conflict')
     })
 
-    it('has locked in the order of the rows, not in that of the collation', async () => {
+    it('locks rows in the order of the input, not in the order of the collation', async () => {
       expect(await waiting(['Bob', 'Zoë', 'ann'], () => rows("select n from person where id = 'ann' for update nowait"))).toBe(3)
     })
   })
 
-  it('a FLOAT has all its digits in a statement of the app, also under a lock', async () => {
+  it("a FLOAT keeps all its digits in the app's raw SQL, even with FOR UPDATE", async () => {
     await admin.query(`create table reading (id int primary key, f float, cents float(10,2), note varchar(9));
       insert into reading values (1, 16777215, 0.1, 'why?'), (2, 1234567.5, null, null), (3, 0.1, null, null), (4, null, null, null)`)
     const branch = await begin(await open())
@@ -632,14 +627,14 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     ])
   })
 
-  it('bytes may follow an introducer in a statement of the app', async () => {
+  it("a byte array may follow a character set introducer in the app's raw SQL", async () => {
     const branch = await begin(await open())
     const bytes = new Uint8Array(9).fill(65)
     const read = branch.database.sql`select length(_binary ${bytes}) n, _utf8mb4${bytes} t`
     expect(await thenAbort(branch, read)).toEqual([{ n: 9, t: 'AAAAAAAAA' }])
   })
 
-  it('long bytes, texts and JSON are stored whole by every verb, in one row and among others', async () => {
+  it('every method stores long bytes, text and JSON completely, in a single row and among other rows', async () => {
     await admin.query('create table document (id varchar(9) collate utf8mb4_unicode_ci primary key, b longblob, t longtext, j json)')
     const branch = await begin(await open())
     const { database } = branch
@@ -679,7 +674,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await branch.abort()
   })
 
-  it('a table that others changed after a savepoint was rolled back is looked at again', async () => {
+  it('a table definition is checked again if the table was altered after a rollback to a savepoint', async () => {
     const one = await open()
     await admin.query('create table moved (id int primary key, code int)')
     const branch = await begin(one)
@@ -691,7 +686,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await branch.abort()
   })
 
-  it('a pool of the user gets a connection back that comes too late, and branches leave one to recovery', async () => {
+  it("a connection that arrives after its timeout returns to the user's pool, and branches leave one for recovery", async () => {
     const pool = mysql2.createPool({ uri: `mysql://root@127.0.0.1:${proxy.port}/test`, connectionLimit: 2 })
     try {
       const one = await open({ url: undefined, pool, connectTimeoutMs: 300 })
@@ -708,7 +703,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     }
   })
 
-  it('a participant that closes gives a pool of the user all of its connections back', async () => {
+  it("closing a participant returns all connections to the user's pool", async () => {
     const pool = mysql2.createPool({ uri: server.url, connectionLimit: 2 })
     try {
       for (const state of ['beginning', 'open', 'prepared']) {
@@ -729,7 +724,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     }
   })
 
-  it('a statement that runs out of time is ended on the server, and no savepoint rescues its branch', async () => {
+  it('a statement that times out is killed on the server, and its branch fails despite a savepoint', async () => {
     const one = await open({ poolMax: 1 })
     const branch = await begin(one, newGid(), { statementTimeoutMs: 1_000 })
     const session = await sessionOf(branch)
@@ -744,7 +739,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await next.abort()
   })
 
-  it('a call under way ends at once when its participant is closed', async () => {
+  it('an in-flight call fails immediately when its participant is closed', async () => {
     const one = await open()
     const branch = await begin(one)
     const session = await sessionOf(branch)
@@ -754,7 +749,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await errorCode).toBe('engine-unavailable')
   })
 
-  it('a row is waited for a second less than a statement, and not at all by whoever may wait for less than a second', async () => {
+  it('the lock wait timeout is a second less than the statement timeout, and a sub-second lockTimeoutMs means no wait', async () => {
     const one = await open({ poolMax: 1 })
     for (const [overrides, seconds] of [
       [{ statementTimeoutMs: 5_000 }, 4],
@@ -779,7 +774,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
   const transaction = mysqld() === null ? 'tx' : 'transaction'
   const template = (text: string): TemplateStringsArray => Object.assign([text], { raw: [text] })
 
-  it('the defaults of the server change nothing of how a branch works', async () => {
+  it("the server's default settings do not affect how a branch works", async () => {
     await admin.query("drop user if exists usual@'127.0.0.1'; create user usual@'127.0.0.1'; grant all on test.* to usual@'127.0.0.1'")
     await withDefaults({
       ...{ sql_mode: '', time_zone: '+05:00', [`${transaction}_isolation`]: 'SERIALIZABLE', autocommit: 0 },
@@ -810,7 +805,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await rows(`select gid from headrace_decision where gid = '${gid}'`)).toHaveLength(1)
   })
 
-  it('statements of the app mean what they mean in the SQL mode of the server, and values stay values', async () => {
+  it("the app's raw SQL follows the server's SQL mode, and values are still escaped correctly", async () => {
     await withDefaults({ sql_mode: 'ANSI,NO_BACKSLASH_ESCAPES' })
     const one = await open()
     await one.migrate()
@@ -826,7 +821,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await branch.abort()
   })
 
-  it('a server that makes every transaction read-only is away, and its connection is not used again', async () => {
+  it('a server whose transactions are read-only by default counts as unavailable, and the connection is discarded', async () => {
     const one = await open({ poolMax: 1 })
     await withDefaults({ [`${transaction}_read_only`]: 1 })
     const refused = await begin(one)
@@ -836,7 +831,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await add(one, newId())
   })
 
-  it('a branch whose signal is given between its last call and its commit is not committed', async () => {
+  it('a branch is not committed if its signal aborts between its last call and its commit', async () => {
     const one = await open()
     const [id, controller] = [newId(), new AbortController()]
     const branch = await begin(one, newGid(), { signal: controller.signal })
@@ -847,7 +842,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await numberOf(id)).toBeUndefined()
   })
 
-  it('the raw client and its statements run no more when the branch has ended, and their promises say so', async () => {
+  it('the raw client and its prepared statements reject with transaction-closed after the branch has ended', async () => {
     const one = await open()
     const [id, late] = [newId(), newId()]
     const branch = await begin(one, newGid())
@@ -861,7 +856,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect([await numberOf(id), await numberOf(late)]).toEqual([1, undefined])
   })
 
-  it('what is sent through the raw client is part of the branch, also when nothing was sent before', async () => {
+  it("a statement on the raw client is part of the branch, even if it is the branch's first statement", async () => {
     const one = await open()
     const [gid, id] = [newGid(), newId()]
     const branch = await begin(one, gid)
@@ -872,7 +867,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(await numberOf(id)).toBeUndefined()
   })
 
-  it('a branch that finds its gid taken lets go of everything at once, before anybody aborts it', async () => {
+  it('a branch that fails with gid-taken releases its locks immediately, before it is aborted', async () => {
     const [one, other] = [await open(), await open()]
     for (const end of ['commit', 'prepare'] as const) {
       const [gid, id] = [newGid(), newId()]
@@ -890,7 +885,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     }
   })
 
-  it('a missing row that is selected for update makes nobody wait who inserts beside it', async () => {
+  it('selecting a missing row for update does not block inserts of neighbouring keys', async () => {
     const one = await open()
     const [a, b] = [newId(), newId()]
     const [left, right] = [await begin(one), await begin(one)]
@@ -902,7 +897,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     await right.commit()
   })
 
-  it('a table that no transaction can undo is refused before anything is written to it', async () => {
+  it('a write to a non-transactional table is refused before anything is written', async () => {
     const one = await open()
     const writes: ((branch: Branch) => Promise<unknown>)[] = [
       ({ database }) => database.insertMany('scratch', [{ id: 'a', n: 1 }]),
@@ -926,7 +921,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     expect(found).toMatchObject({ level: 'error', message: expect.stringContaining('scratch (MyISAM)') })
   })
 
-  it('a migration keeps its version and the rows of the schema when the server has autocommit off, also beside another one', async () => {
+  it("concurrent migrations commit the version and the schema's rows when the server has autocommit off", async () => {
     await admin.query('set global autocommit = 0; create database other')
     try {
       const schema = 'create table if not exists t (id int primary key); insert ignore into t values (1)'
@@ -948,7 +943,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     }
   })
 
-  it('tables of Headrace are InnoDB whatever the default of the server, and a newer version of them is left alone', async () => {
+  it("Headrace's tables use InnoDB regardless of the server's default, and a newer version of them is not changed", async () => {
     await admin.query("set global default_storage_engine = 'MyISAM'; create database other")
     try {
       const other = await open({
@@ -972,7 +967,7 @@ describe.skipIf(missing !== null)(`the traps of MariaDB${missing === null ? '' :
     }
   })
 
-  it('check tells of branches that stay prepared, and of settings that lose commits', async () => {
+  it('check reports branches that remain prepared, and settings that can lose commits', async () => {
     const one = await open()
     // Simulate a concurrent check, which has started a branch with the XA id that `check` uses.
     const checking = await mysql2.createConnection(server.url)

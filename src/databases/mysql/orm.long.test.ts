@@ -22,7 +22,7 @@ const tablesWith = (other: string): string => `
   create table keyless (note text)`
 
 describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user whose ids go in steps of 7'])(
-  `MariaDB over %s${missing === null ? '' : ` (skipped: ${missing})`}`,
+  `MariaDB with %s${missing === null ? '' : ` (skipped: ${missing})`}`,
   (poolKind) => {
     let participant: Participant
     let other: string
@@ -61,7 +61,7 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user whos
       return branch.database
     }
 
-    it('names the key that a row of an upsert meets, and has left the row of that key as it was', async () => {
+    it('names the other unique key that an upserted row violates, and leaves the existing row unchanged', async () => {
       const database = await begun()
       await database.insertMany('stat', [{ id: 'a', name: 'ann', calls: 1 }])
       await expect(database.upsertMany('stat', 'id', [{ id: 'b', name: 'Ann', calls: 2 }])).rejects.toThrow(
@@ -70,7 +70,7 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user whos
       expect(await database.sql`select calls from stat`).toEqual([{ calls: 1 }])
     })
 
-    it('keeps keys of every type as they are while it guards them, and returns all digits of a float', async () => {
+    it('leaves key columns of every type unchanged in an upsert, and returns all digits of a FLOAT', async () => {
       const database = await begun()
       const rows = [1, 1234567.5].map((share) => ({ flag: 1, kind: 'a', share }))
       for (const key of [
@@ -80,7 +80,7 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user whos
         expect(await database.upsertMany('odd', key, rows, { returning: ['flag', 'kind', 'share'] })).toEqual([rows[1], rows[1]])
     })
 
-    it('returns the row of a key that its columns round', async () => {
+    it('returns the right row when the columns round the values of its key', async () => {
       const database = await begun()
       const moments = [1_149, 1_150, 86_399_499, 86_399_999, 86_400_000].map((ms) => new Date(ms))
       const rows = moments.flatMap((moment, at) => [
@@ -95,7 +95,7 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user whos
       }
     })
 
-    it('waits for no locked row for an empty list', async () => {
+    it('does not wait for a locked row when an IN list is empty', async () => {
       const database = await begun()
       await database.insertMany('stat', [{ id: 'a' }])
       const other = await participant.begin({ gid: newGid(), statementTimeoutMs: 2_000 })
@@ -104,7 +104,7 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user whos
       await other.database.sql`update stat set calls = 1 where id in (${['b']}) or (stat.id in (${[]}))`
     })
 
-    it('finds a new row whose key was changed by its id, and says so where it cannot', async () => {
+    it('finds an inserted row by its id when a trigger changed its key, and fails clearly when that is impossible', async () => {
       const database = await begun()
       const rows = [{ mail: ' a' }]
       expect(await database.insertMany('trimmed', rows, { onConflict: 'ignore', returning: ['mail'] })).toEqual([{ mail: 'a' }])
@@ -114,7 +114,7 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user whos
       )
     })
 
-    it("lets the app's own statement write to another database", async () => {
+    it("lets the app's raw SQL write to another database", async () => {
       const database = await begun()
       await database.run({ sql: `insert into \`${other}\`.\`Invoice\` (cents) values (1)`, params: [] })
       await database.run({ sql: `update ${other}.Invoice set cents = 2`, params: [] })

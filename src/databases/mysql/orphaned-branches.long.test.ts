@@ -14,7 +14,7 @@ const unknownXid = 1397
 /** The maximum number of attempts to create an orphaned branch. About one attempt in three succeeds. */
 const attemptsMax = 500
 
-describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`an orphaned branch in MariaDB${missing === null ? '' : ` (${missing})`}`, () => {
   let server: Server
   let admin: mysql2.Connection
   const watchers: mysql2.Connection[] = []
@@ -115,7 +115,7 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
     await server?.stop()
   })
 
-  it('is not taken for one that others have committed, and whose marker they have dropped since', async () => {
+  it('is not confused with a committed branch whose marker another process has since deleted', async () => {
     const [one, pool] = [await open(), mysql2.createPool({ uri: server.url, connectionLimit: 4 })]
     const gid = 'dropped_1'
     await prepare(one, gid)
@@ -129,21 +129,24 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
     await Promise.all([other.close(), third.close(), pool.end()])
   })
 
-  it.skipIf(onlyOn('MariaDB'))(`is not taken for committed while another process has it back already${onlyOn('MariaDB')}`, async () => {
-    const [one, pool] = [await open(), mysql2.createPool({ uri: server.url, connectionLimit: 4 })]
-    const gid = 'recalled_1'
-    await prepare(one, gid)
-    await one.close()
-    let lies = 1
-    // Fake a successful response to the first XA COMMIT. The branch stays prepared, and the server still lists its XA id.
-    onCommits(pool, (send, callback) => (lies-- > 0 ? callback(null, {}, undefined) : send(callback)))
-    const other = await mysql('wallet', { pool }).connect()
-    await retry(() => other.commitPrepared(gid))
-    expect([lies, await isThere(gid)]).toEqual([-1, true])
-    await Promise.all([other.close(), pool.end()])
-  })
+  it.skipIf(onlyOn('MariaDB'))(
+    `is not assumed to be committed when another process has already recovered its XA id${onlyOn('MariaDB')}`,
+    async () => {
+      const [one, pool] = [await open(), mysql2.createPool({ uri: server.url, connectionLimit: 4 })]
+      const gid = 'recalled_1'
+      await prepare(one, gid)
+      await one.close()
+      let lies = 1
+      // Fake a successful response to the first XA COMMIT. The branch stays prepared, and the server still lists its XA id.
+      onCommits(pool, (send, callback) => (lies-- > 0 ? callback(null, {}, undefined) : send(callback)))
+      const other = await mysql('wallet', { pool }).connect()
+      await retry(() => other.commitPrepared(gid))
+      expect([lies, await isThere(gid)]).toEqual([-1, true])
+      await Promise.all([other.close(), pool.end()])
+    },
+  )
 
-  it('is looked for, in vain, and nobody who has the connection next reads what is not committed', async () => {
+  it('is searched for without leaving the connection in READ UNCOMMITTED, even if the search fails', async () => {
     const pool = mysql2.createPool({ uri: server.url.replace(/test$/, 'mysql'), connectionLimit: 4 })
     const one = await mysql('wallet', { pool }).connect()
     await expect(one.prepared('t_1')).rejects.toThrow('headrace_branch')
@@ -158,7 +161,7 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
     await Promise.all([one.close(), pool.end()])
   })
 
-  it('ends without harm to a session that has the number of its own since the server was restarted', async () => {
+  it('is committed without killing an unrelated session that reuses its session id after a server restart', async () => {
     const one = await open()
     await prepare(one, 'restarted_1')
     const [[last]] = await admin.query<mysql2.RowDataPacket[]>('select max(id) as id from information_schema.processlist')
@@ -177,7 +180,7 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
     for (const connection of innocents.slice(1)) connection.destroy()
   })
 
-  describe.skipIf(onlyOn('MariaDB'))(`on a server whose sessions are often listed${onlyOn('MariaDB')}`, () => {
+  describe.skipIf(onlyOn('MariaDB'))(`on a server whose process list is read frequently${onlyOn('MariaDB')}`, () => {
     beforeAll(async () => {
       // A long process list that is read frequently delays disconnecting sessions, which makes the race more likely.
       for (let index = 0; index < 300; index++) watchers.push(await mysql2.createConnection(server.url))
@@ -187,7 +190,7 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
         })().catch(() => undefined)
     })
 
-    it('is committed all the same', async () => {
+    it('can still be committed', async () => {
       const one = await open()
       const gid = await createOrphan('commit')
       const longer = `${gid}_1`
@@ -201,7 +204,7 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
       await one.close()
     })
 
-    it('is undone all the same, and keeps no lock', async () => {
+    it('can still be rolled back, which releases its locks', async () => {
       const one = await open()
       const gid = await createOrphan('rollback')
       await retry(() => one.rollbackPrepared(gid))
@@ -211,7 +214,7 @@ describe.skipIf(missing !== null)(`a branch that MariaDB forgets${missing === nu
       await one.close()
     })
 
-    it('is none of those that another process ends right after the one that prepared them has gone', async () => {
+    it('is not created when a participant commits a branch right after the preparing process has disconnected', async () => {
       const other = await open()
       await retry(() => other.forget(['headrace_known']))
       const gids = Array.from({ length: 10 }, (_, index) => `left_${index}`)

@@ -15,7 +15,7 @@ const schema = `
   create table if not exists pair (a varchar(100), b bigint, n bigint not null, primary key (a, b));`
 
 for (const pool of ['its own pool', 'a pool of the user', 'a pool that takes one statement at a time'] as const) {
-  describe.skipIf(missing !== null)(`MariaDB on ${pool}${missing === null ? '' : ` (${missing})`}`, () => {
+  describe.skipIf(missing !== null)(`MariaDB with ${pool}${missing === null ? '' : ` (${missing})`}`, () => {
     let server: Server
     let proxy: TcpProxy
     const pools: mysql2.Pool[] = []

@@ -15,7 +15,7 @@ import { mysql } from './database.ts'
 const missing = serverMissing('mariadb')
 
 it.skipIf(missing !== null)(
-  `ends no session of a stranger for a branch that has outlived its own${missing === null ? '' : ` (skipped: ${missing})`}`,
+  `does not kill an unrelated session when a prepared branch has outlived its own session${missing === null ? '' : ` (skipped: ${missing})`}`,
   async () => {
     const server = await startMariadb()
     onTestFinished(() => server.stop())
@@ -66,7 +66,7 @@ it.skipIf(missing !== null)(
   },
 )
 
-it.skipIf(missing !== null)('ends no statement of a stranger on the server that its address has moved to', async () => {
+it.skipIf(missing !== null)("does not kill an unrelated statement after the server's address has moved to another server", async () => {
   const [old, next] = await Promise.all([startMariadb(), startMariadb()])
   onTestFinished(async () => void (await Promise.all([old.stop(), next.stop()])))
   // This proxy acts like a DNS name: after the target changes, open connections stay on the old server.

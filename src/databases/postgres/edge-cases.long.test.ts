@@ -30,7 +30,7 @@ async function refusal(running: Promise<unknown>): Promise<HeadraceError> {
   throw new Error('It was not refused.')
 }
 
-describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`PostgreSQL edge cases${missing === null ? '' : ` (${missing})`}`, () => {
   let server: Server
   let admin: pg.Pool
   const opened: Participant[] = []
@@ -80,7 +80,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await server.stop()
   })
 
-  it('PREPARE TRANSACTION in a failed transaction answers ROLLBACK: the branch is not prepared', async () => {
+  it('a branch is not prepared if PREPARE TRANSACTION returns ROLLBACK because the transaction had failed', async () => {
     const one = await ready()
     const gid = newGid()
     const branch = await one.begin({ gid, ...start })
@@ -94,7 +94,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     expect(await one.reader.selectIn('item', 'id', ['failed'])).toEqual([])
   })
 
-  it('a transaction that was ended through the raw client is neither prepared nor committed under a marker', async () => {
+  it('a transaction that was rolled back through the raw client cannot prepare or commit, and leaves no marker', async () => {
     const one = await ready()
     for (const end of ['prepare', 'commit'] as const) {
       const gid = newGid()
@@ -105,7 +105,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     }
   })
 
-  it('an error of the marker keeps the statements after it from running', async () => {
+  it('a failure to insert the commit marker prevents the following statements from running', async () => {
     const one = await ready()
     const gid = newGid()
     const branch = await one.begin({ gid, ...start })
@@ -116,7 +116,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     expect(await one.reader.selectIn('item', 'id', [gid])).toEqual([])
   })
 
-  it('as many prepared transactions as it may hold is back-pressure, and passes', async () => {
+  it('reaching max_prepared_transactions causes a retryable error until a prepared transaction finishes', async () => {
     const one = await ready()
     const gids = [newGid(), newGid(), newGid()]
     const branches: Branch[] = []
@@ -133,7 +133,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await one.commitPrepared(gids[1] as string)
   })
 
-  it('max_prepared_transactions = 0 is said before anything fails, and one phase goes on', async () => {
+  it('check() reports max_prepared_transactions = 0 in advance, and one-phase commits still work', async () => {
     await using zero = await startPostgres({ maxPreparedTransactions: 0 })
     const one = await open('left', { url: zero.url, schema })
     await one.migrate()
@@ -149,7 +149,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await one.close()
   })
 
-  it('branches of two databases of one cluster under one gid and name do not meet', async () => {
+  it('branches with the same gid in two databases of one cluster do not affect each other', async () => {
     const left = await ready()
     const right = await open('right', { url: urlOf(server, 'other'), schema })
     await right.migrate()
@@ -174,7 +174,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
   it.each([
     { where: 'another schema of the database', database: 'shop', account: 'postgres', headraceSchema: 'copy_of_left' },
     { where: 'another database, under a role of its own', database: 'staging', account: 'staging', headraceSchema: 'headrace' },
-  ])('a copy in $where neither lists nor ends a branch of the original', async ({ database, account, headraceSchema }) => {
+  ])('a copy in $where cannot list, commit or roll back a branch of the original', async ({ database, account, headraceSchema }) => {
     const original = await ready()
     if (database === 'shop') {
       await admin.query('create schema staging')
@@ -196,7 +196,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     expect(await original.reader.selectIn('item', 'id', [gid])).toHaveLength(1)
   })
 
-  it('a session commits on disk, also when synchronous_commit is turned off while it is open', async () => {
+  it('a commit is durable even if synchronous_commit is turned off while the session is open', async () => {
     const one = await ready({ poolMax: 1 })
     await admin.query(`create table durable (setting text);
       create function note_durability() returns trigger language plpgsql as $$
@@ -211,7 +211,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     }
   })
 
-  it('deferred constraints fail at the vote, and nothing is left', async () => {
+  it('a deferred constraint fails the prepare or the commit, and leaves no row or marker', async () => {
     const one = await ready()
     await admin.query(
       'create table if not exists child (id text primary key, item text references item (id) deferrable initially deferred)',
@@ -226,7 +226,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     }
   })
 
-  it('a session that the server ends between statements ends nobody’s process, and its branch', async () => {
+  it('a session that the server terminates between statements aborts its branch, and does not crash the process', async () => {
     const one = await ready()
     const gid = newGid()
     const branch = await one.begin({ gid, ...start })
@@ -241,7 +241,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await next.commit()
   })
 
-  it('deadlocks are conflicts that pass', async () => {
+  it('a deadlock is reported as a retryable conflict', async () => {
     const one = await ready()
     const [a, b] = [newGid(), newGid()]
     const fill = await one.begin({ gid: newGid(), ...start })
@@ -262,7 +262,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await Promise.all(branches.map((branch) => branch.abort()))
   })
 
-  it('a comment within a comment does not hide a COMMIT', async () => {
+  it('a COMMIT is refused even if it follows a nested SQL comment', async () => {
     const one = await ready()
     for (const attempt of [
       (branch: Branch) => branch.database.sql`/* /* */ */ commit`,
@@ -279,7 +279,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await branch.abort()
   })
 
-  it('a call that is refused before it is sent is a vote to abort like any other', async () => {
+  it('a call that is refused before it is sent fails the branch like any other failed statement', async () => {
     const one = await ready()
     const gid = newGid()
     const branch = await one.begin({ gid, ...start })
@@ -289,7 +289,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     expect(await one.marker(gid)).toBe(null)
   })
 
-  it('a signal ends the statement in the server too, not only the wait for it', async () => {
+  it("an abort signal cancels the statement on the server, and not only the client's wait", async () => {
     const one = await ready()
     const id = newGid()
     const holder = await one.begin({ gid: newGid(), ...start })
@@ -311,7 +311,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     ['smallint', 1, 'text', 'many'],
     ['smallint', 1, 'integer', 70_000],
     ['date', '2026-01-01', 'text', 'soon'],
-  ])('types of columns are read anew when a table was changed: %s %s, then %s %s', async (old, before, type, after) => {
+  ])('column types are reloaded after a table is altered: %s %s, then %s %s', async (old, before, type, after) => {
     const one = await ready()
     await admin.query(`drop table if exists shape; create table shape (id text primary key, v ${old})`)
     const first = await one.begin({ gid: newGid(), ...start })
@@ -328,7 +328,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await third.commit()
   })
 
-  it('a value is never cast to the type that a column had before: a date that became a moment keeps its time', async () => {
+  it("a value is never cast to a column's old type: a date column changed to timestamptz stores the time", async () => {
     const one = await ready()
     await admin.query('drop table if exists shape; create table shape (id text primary key, at date)')
     const first = await one.begin({ gid: newGid(), ...start })
@@ -349,7 +349,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     expect(await one.reader.selectIn('shape', 'at', [at], { columns: ['id'] })).toEqual([{ id: 'b' }])
   })
 
-  it('a type that a migration replaces ends one transaction, as a conflict that passes', async () => {
+  it('a migration that replaces a type fails at most one transaction, with a retryable conflict', async () => {
     const replaced = `alter table bill alter column s type state using s::text::state; drop type state_old`
     for (const preparedStatementsMax of [100, 0]) {
       const one = await ready({ preparedStatementsMax })
@@ -382,7 +382,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     }
   })
 
-  it('an operator of an extension such as intarray stands in no verb’s way', async () => {
+  it('an operator added by an extension such as intarray does not break the database methods', async () => {
     const one = await ready()
     await admin.query(`drop table if exists small; create table small (id smallint primary key, n integer);
       create function overlap(integer[], integer[]) returns boolean language sql as 'select true';
@@ -402,7 +402,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     }
   })
 
-  it('a table whose changes a rule writes down takes every verb, as it does without Headrace', async () => {
+  it('the database methods work on a table whose changes are logged by a rule, as plain SQL does', async () => {
     const one = await ready()
     const noted = ['insert', 'update', 'delete'].map((change) => {
       const row = change === 'delete' ? 'old' : 'new'
@@ -435,7 +435,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     ])
   })
 
-  it('values come back as they went in, of whatever type', async () => {
+  it('values of every type are read back as they were written', async () => {
     const one = await ready()
     await admin.query(
       'create table if not exists kinds (id integer primary key, t timestamp, z timestamptz, d date, b bytea, x boolean, f double precision, m numeric(30, 2), j jsonb, c char(3), v varchar(3))',
@@ -463,7 +463,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await branch.abort()
   })
 
-  it('rows for one key count in their order, as one statement', async () => {
+  it('several rows with the same key are applied in their order, in one statement', async () => {
     const one = await ready()
     const branch = await one.begin({ gid: newGid(), ...start })
     const { database } = branch
@@ -490,7 +490,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await branch.abort()
   })
 
-  it('orphans of minutes are a warning, under whatever name', async () => {
+  it('the orphan check ignores a new prepared transaction, and finds one that exceeds the age limit', async () => {
     const one = await ready()
     const gid = newGid()
     const branch = await one.begin({ gid, ...start })
@@ -515,7 +515,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     }
   }
 
-  it('a session that is read-only is not used again: the address may lead to a new primary', async () => {
+  it('a read-only session is not reused, because the address may lead to a new primary', async () => {
     await ready()
     const one = await open('left', { url: urlOf(server, 'shop'), poolMax: 1 })
     const write = async (): Promise<void> => {
@@ -535,7 +535,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await write()
   })
 
-  it('reads go on while a server is read-only, but over new connections: the address may lead to a new primary', async () => {
+  it('reads from a read-only server succeed, but on new connections, because the address may lead to a new primary', async () => {
     const one = await ready()
     const sessions = async (): Promise<unknown[]> => {
       await pause(readOnlyCheckIntervalMs + 5)
@@ -548,7 +548,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     expect((await refusal(one.reader.sql`select * from item for update`)).code).toBe('statement-refused')
   })
 
-  it('recovery leaves a server that has turned read-only, or it would look at the old primary for ever', async () => {
+  it('recovery disconnects from a server that has become read-only, so that it does not keep polling the old primary', async () => {
     const calls = [
       (one: Participant) => one.prepared('none'),
       (one: Participant) => one.marker('none'),
@@ -567,7 +567,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await expect.poll(async () => (await sessions()).filter(({ pid }) => before.some((old) => old.pid === pid))).toEqual([])
   })
 
-  it('a function may write, whatever its name', async () => {
+  it("a call to a user-defined function counts as a write, whatever the function's name", async () => {
     const one = await ready()
     const names = ['списать', 'public.round', 'éround']
     for (const name of names) {
@@ -581,7 +581,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     }
   })
 
-  it('branches leave a connection to the end of a prepared one, whose rows they may all wait for', async () => {
+  it('new branches leave one connection free for finishing a prepared branch, whose locks they may be waiting for', async () => {
     const one = await ready({ poolMax: 2 })
     const begin = () => one.begin({ gid: newGid(), ...start })
     const first = await begin()
@@ -591,7 +591,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     for (const next of waiting) await (await next).abort()
   })
 
-  it('branches leave a connection to recovery once it has found a prepared one', async () => {
+  it('new branches leave one connection free for recovery after recovery has found a prepared branch', async () => {
     const crashed = await begun(await ready())
     await crashed.prepare()
     const one = await ready({ poolMax: 2 })
@@ -601,7 +601,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     for (const next of waiting) await (await next).abort()
   })
 
-  it('branches get all of a pool that has a connection for each of them', async () => {
+  it('branches can use the whole pool if the pool has a connection for every possible branch', async () => {
     await ready()
     const theirs = new pg.Pool({ connectionString: urlOf(server, 'shop'), max: 2 })
     const one = await postgres('left', { pool: theirs }).connect({ branchesMax: 2 })
@@ -616,7 +616,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     }
   })
 
-  it('the short wait of a branch for locks does not hold for what is asked in its session afterwards', async () => {
+  it('the lock timeout of a branch does not apply to later statements in the same session', async () => {
     const one = await ready({ poolMax: 1 })
     for (const usesClient of [false, true]) {
       const branch = await one.begin({ gid: newGid(), ...start, lockTimeoutMs: 50 })
@@ -626,7 +626,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     }
   })
 
-  it('a migration locks no table of home that is as it should be', async () => {
+  it("a migration does not lock home's tables if they are already up to date", async () => {
     await ready()
     const locks = `create table seen as select relation::regclass::text from pg_locks where pid = pg_backend_pid() and mode ~ '^(Share|Exclusive|AccessEx)'`
     await ready({ schema: locks })
@@ -634,7 +634,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     expect((await admin.query(`select from pg_indexes where indexname = 'headrace_command_parked'`)).rowCount).toBe(1)
   })
 
-  it('a full pool keeps nobody waiting for ever', async () => {
+  it('waiting for a connection from a full pool times out', async () => {
     const theirs = new pg.Pool({ connectionString: urlOf(server, 'shop'), max: 1 })
     const one = await open('left', { pool: theirs, connectTimeoutMs: 200 })
     const branch = await begun(one)
@@ -648,7 +648,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await theirs.end()
   })
 
-  it('who waits for other transactions and then for other users of the pool has one time limit for both', async () => {
+  it('one timeout covers both the wait for other branches and the wait for other users of the pool', async () => {
     await ready()
     const theirs = new pg.Pool({ connectionString: urlOf(server, 'shop'), max: 1 })
     const one = await open('left', { pool: theirs, connectTimeoutMs: 1_000 })
@@ -665,7 +665,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await theirs.end()
   })
 
-  it('the server keeps the session of an owner that lost its power: the next owner ends it, and nobody else', async () => {
+  it('a new owner terminates the session left by an owner that lost power, and no other session', async () => {
     const [dead, next] = [await ready(), await ready({ lockTimeoutMs: 100 })]
     const owned = (epoch: number, deployment = 'power') => [{ deployment, partition: 0, epoch }]
     for (const deployment of ['power', 'neighbour']) await dead.raiseEpochs(owned(1, deployment))
@@ -700,7 +700,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await raising
   })
 
-  it('tables of another version are refused by name', async () => {
+  it('tables of another version are refused with tables-outdated', async () => {
     const one = await ready()
     await admin.query("update headrace.headrace_meta set value = 99 where name = 'tables'")
     const other = await open('left', { url: urlOf(server, 'shop') })
@@ -713,7 +713,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     await (await other.begin({ gid: newGid(), ...start })).abort()
   })
 
-  describe('who may not', () => {
+  describe('privileges and refused access', () => {
     const grants = (account: string): string => `
       grant select, insert, delete on headrace.headrace_branch, headrace.headrace_decision to ${account};
       grant select, insert, update on headrace.headrace_epoch to ${account};
@@ -721,7 +721,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
       grant select on headrace.headrace_meta to ${account};
       grant select, insert, update, delete on item to ${account}`
 
-    it('the rights of the documentation are enough, and migrate needs more', async () => {
+    it('the documented privileges are enough for transactions, but not for migrate()', async () => {
       await ready()
       await admin.query(`create role clerk login; ${grants('clerk')}`)
       const clerk = await open('left', { url: urlOf(server, 'shop', 'clerk'), schema })
@@ -744,7 +744,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
       expect((await refusal(clerk.migrate())).code).toBe('engine-refused')
     })
 
-    it('a missing right is named with the grant that gives it', async () => {
+    it('a missing privilege is reported together with the GRANT statement that fixes it', async () => {
       await ready()
       await admin.query(
         'create role guest login; grant usage on schema headrace to guest; grant select on headrace.headrace_meta, headrace.headrace_branch to guest',
@@ -759,7 +759,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
       expect(error.message).toContain('headrace_branch')
     })
 
-    it('a prepared branch of another account is refused, and says so', async () => {
+    it('committing the prepared branch of another account fails with engine-refused', async () => {
       const one = await ready()
       const gid = newGid()
       const branch = await one.begin({ gid, ...start })
@@ -772,7 +772,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
       await one.commitPrepared(gid)
     })
 
-    it('a wrong password is refused, and never shown', async () => {
+    it('a wrong password is refused, and never appears in errors or findings', async () => {
       await using strict = await startPostgres()
       const client = new pg.Client({ connectionString: strict.url })
       await client.connect()
@@ -800,7 +800,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
     it.each([
       ['alter database other allow_connections false', 'alter database other allow_connections true'],
       ['revoke connect on database other from public', 'grant connect on database other to public'],
-    ])('no command is to blame after %s', async (shut, undo) => {
+    ])("the error counts as a rejected connection, and not as a command's fault, after %s", async (shut, undo) => {
       await admin.query(`drop role if exists visitor; create role visitor login; ${shut}`)
       onTestFinished(async () => void (await admin.query(undo)))
       const one = await open('left', { url: urlOf(server, 'other', 'visitor') })
@@ -808,7 +808,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
       expect([error.code, isConnectionRejected(error)]).toEqual(['engine-refused', true])
     })
 
-    it('a wrong database and a server that is away are named', async () => {
+    it('an unknown database fails with engine-refused, and an unreachable server with engine-unavailable', async () => {
       const lost = await open('left', { url: urlOf(server, 'nowhere') })
       const error = await refusal(lost.begin({ gid: newGid(), ...start }))
       expect(error.code).toBe('engine-refused')
@@ -818,7 +818,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
       expect([gone.code, gone.retryable]).toEqual(['engine-unavailable', true])
     })
 
-    it('a read-only server is refused, and said by check', async () => {
+    it('check() reports a read-only server, and writes to that server fail with engine-unavailable', async () => {
       await ready()
       const one = await open('left', { url: `${urlOf(server, 'shop')}?options=-c%20default_transaction_read_only%3Don` })
       expect((await one.check())[0]).toMatchObject({ level: 'error', name: 'writable' })
@@ -832,7 +832,7 @@ describe.skipIf(missing !== null)(`PostgreSQL's traps${missing === null ? '' : `
 describe('postgres(name, options)', () => {
   const codeOf = async (make: () => unknown): Promise<string> => (await refusal((async () => make())())).code
 
-  it('refuses what it does not know, with the nearest name', async () => {
+  it('refuses invalid options, and suggests the nearest name for an unknown option', async () => {
     const error = await refusal((async () => postgres('left', { url: 'postgres://a/b', poolmax: 3 } as never))())
     expect([error.code, error.message]).toEqual(['option-unknown', expect.stringContaining("'poolMax'")])
     for (const make of [
@@ -847,7 +847,7 @@ describe('postgres(name, options)', () => {
       expect(await codeOf(make)).toBe('option-invalid')
   })
 
-  it('gives a frozen handle that holds no connection', () => {
+  it('returns a frozen handle that holds no connection and hides the password', () => {
     const handle = postgres('left', { url: 'postgres://user:secret@db.example:5432/shop' })
     expect(Object.isFrozen(handle)).toBe(true)
     expect(handle).toMatchObject({ kind: 'database', name: 'left', engine: 'postgres' })

@@ -113,7 +113,7 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
       migrated({ url: await newDatabase('postgres'), schema: [types, ...tables.map(({ create }) => create)].join(';') }),
   })
 
-  it('follows a key column that gets another collation or precision while it runs', async () => {
+  it('adapts when the collation or precision of a key column changes while the participant is open', async () => {
     const url = await newDatabase('postgres')
     const schema = `${types}; create table account (mail text primary key, n int); create table price (amount numeric(9, 1) primary key, n int)`
     const participant = await migrated({ url, schema })
@@ -143,7 +143,7 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     expect(await participant.reader.sql`select n from price order by amount`).toEqual([{ n: 2 }, { n: 1 }, { n: 1 }])
   })
 
-  it('takes several rows with composite keys, and with keys whose column overrides the collation of its type', async () => {
+  it('handles several rows whose key is of a composite type, or whose column overrides the collation of its type', async () => {
     const schema = `${types}; create domain mail as text collate "C"; create type pair as (a int, b text);
       create table mails (k mail collate folded primary key, n int); create table pairs (k pair primary key, n int)`
     const participant = await migrated({ url: await newDatabase('postgres'), schema })
@@ -160,7 +160,7 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     }
   })
 
-  it('finds by several columns what a number beyond 2^53 and its bigint have stored', async () => {
+  it('finds the rows written for a number above 2^53 and for the equal bigint, by a multi-column key', async () => {
     const participant = await migrated({ url: await newDatabase('postgres'), schema: 'create table big (k bigint primary key, g int)' })
     onTestFinished(() => participant.close())
     const large = [2 ** 60, 2n ** 60n]
@@ -179,7 +179,7 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     ).toHaveLength(2)
   })
 
-  it('leaves the snapshot to the first statement of the app, on a pool of the user', async () => {
+  it("takes no snapshot before the app's first query, on a user-supplied pool", async () => {
     const url = await newDatabase('postgres')
     const pool = new pg.Pool({ connectionString: url }).on('error', () => {})
     onTestFinished(() => pool.end())
@@ -193,7 +193,7 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     expect(seen).toEqual([{ n: 1 }])
   })
 
-  it('takes nulls for one key where the unique key says so', async ({ skip }) => {
+  it('treats nulls as the same key if the unique key is NULLS NOT DISTINCT', async ({ skip }) => {
     const url = await newDatabase('postgres')
     const participant = await migrated({ url })
     onTestFinished(() => participant.close())
@@ -220,7 +220,7 @@ const unusual = [
 ]
 
 describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user', 'PgBouncer'] as const)(
-  `PostgreSQL with unusual settings, over %s${missing === null ? '' : ` (skipped: ${missing})`}`,
+  `PostgreSQL with unusual settings, connected through %s${missing === null ? '' : ` (skipped: ${missing})`}`,
   (poolKind) => {
     let participant: Participant
     let pool: pg.Pool | undefined
@@ -257,7 +257,7 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user', 'P
       },
     })
 
-    it('writes now() into a timestamp as it reads it, and gives queries the same values', async () => {
+    it('writes and reads now() in a timestamp column consistently, and returns the same values to the reader', async () => {
       const row = { id: 1, data: Uint8Array.of(0, 92, 255), share: 0.1 + 0.2, note: '日本' }
       const [now] = await committed(participant, async (database) => {
         await database.insertMany('visit', [row])
@@ -267,37 +267,43 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user', 'P
       expect(await participant.reader.selectIn('visit', 'data', [row.data, null])).toEqual([{ ...row, ...now }])
     })
 
-    it('migrates in UTC, so that a timestamp that becomes a timestamptz stays the same moment', async () => {
+    it('runs migrations in UTC, so that changing a timestamp to a timestamptz preserves the instant', async () => {
       expect(await participant.reader.sql`select zone from began`).toEqual([{ zone: 'UTC' }])
     })
 
-    it.each([true, false])('lends its client in the zone of the session, and stays in UTC itself (client first: %s)', async (isFirst) => {
-      const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 20_000 })
-      onTestFinished(() => branch.abort())
-      const ours = async () => (await branch.database.sql`select current_setting('timezone') as zone`)[0]?.['zone']
-      const theirs = async () => (await (branch.client as pg.PoolClient).query('show timezone')).rows[0].TimeZone
-      if (isFirst) await theirs()
-      await branch.savepoint()
-      expect([await ours(), await theirs(), await ours(), await theirs()]).toEqual(['UTC', 'Europe/Berlin', 'UTC', 'Europe/Berlin'])
-      await expect(branch.database.sql`select 1 / 0`).rejects.toThrow('division by zero')
-      await branch.rollbackToSavepoint()
-      expect([await theirs(), await ours()]).toEqual(['Europe/Berlin', 'UTC'])
-    })
+    it.each([true, false])(
+      "uses the session's time zone for the raw client, and UTC for its own statements (client first: %s)",
+      async (isFirst) => {
+        const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 20_000 })
+        onTestFinished(() => branch.abort())
+        const ours = async () => (await branch.database.sql`select current_setting('timezone') as zone`)[0]?.['zone']
+        const theirs = async () => (await (branch.client as pg.PoolClient).query('show timezone')).rows[0].TimeZone
+        if (isFirst) await theirs()
+        await branch.savepoint()
+        expect([await ours(), await theirs(), await ours(), await theirs()]).toEqual(['UTC', 'Europe/Berlin', 'UTC', 'Europe/Berlin'])
+        await expect(branch.database.sql`select 1 / 0`).rejects.toThrow('division by zero')
+        await branch.rollbackToSavepoint()
+        expect([await theirs(), await ours()]).toEqual(['Europe/Berlin', 'UTC'])
+      },
+    )
 
-    it.each([300, 20_000])('sets again what was reset through its client (statementTimeoutMs: %i)', async (statementTimeoutMs) => {
-      const first = await participant.begin({ gid: newGid(), statementTimeoutMs: 20_000 })
-      await (first.client as pg.PoolClient).query('reset all')
-      await first.commit()
-      const next = await participant.begin({ gid: newGid(), statementTimeoutMs })
-      onTestFinished(() => next.abort())
-      expect(await next.database.sql`select 'a'::bytea as data`).toEqual([{ data: Uint8Array.of(97) }])
-    })
+    it.each([300, 20_000])(
+      'restores its settings after they were reset through the raw client (statementTimeoutMs: %i)',
+      async (statementTimeoutMs) => {
+        const first = await participant.begin({ gid: newGid(), statementTimeoutMs: 20_000 })
+        await (first.client as pg.PoolClient).query('reset all')
+        await first.commit()
+        const next = await participant.begin({ gid: newGid(), statementTimeoutMs })
+        onTestFinished(() => next.abort())
+        expect(await next.database.sql`select 'a'::bytea as data`).toEqual([{ data: Uint8Array.of(97) }])
+      },
+    )
 
-    it('keeps a decision with its participants', async () => {
+    it('stores a decision together with its participants', async () => {
       expect(await participant.decideAbort(newGid(), ['a', 'b'])).toMatchObject({ participants: ['a', 'b'] })
     })
 
-    it("leaves the app's SQL its meaning, and others their settings", async () => {
+    it("does not change the meaning of the app's SQL, or the settings of other users of the pool", async () => {
       const read = await committed(participant, (database) => database.sql`select '01/02/2026'::date as day, 'a\\tb' as text`)
       expect(read).toEqual([{ day: '2026-02-01', text: 'a\tb' }])
       const theirs = pool ?? (pooler === undefined ? undefined : new pg.Pool({ connectionString: pooler.url }))
@@ -307,7 +313,7 @@ describe.skipIf(missing !== null).each(['its own pool', 'a pool of the user', 'P
       expect(rows).toEqual([{ zone: 'Europe/Berlin', bytes: 'escape' }])
     })
 
-    it('warns that other programs write local time into a timestamp', async () => {
+    it('warns that other programs write local time into timestamp columns', async () => {
       const finding = (await participant.check()).find(({ name }) => name === 'time zone')
       expect(finding).toMatchObject({ level: 'warning', message: expect.stringContaining('Europe/Berlin') })
     })

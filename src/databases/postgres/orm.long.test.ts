@@ -63,7 +63,7 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     onTestFinished(() => participant.close())
   }
 
-  it('stores moments after the year 9999 and before the year 1', async () => {
+  it('stores timestamps after the year 9999 and before the year 1', async () => {
     const rows = [1e15, Date.parse('0000-03-01'), Date.parse('-000043-03-15')].map((ms, place) => ({ id: 900 + place, at: new Date(ms) }))
     await open()
     const read = await committed(participant, async (database) => {
@@ -73,7 +73,7 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     expect(read).toEqual(rows.map(({ id, at }) => ({ id, ms: at.getTime() })))
   })
 
-  it('binds a list as an array where nothing else may stand', async () => {
+  it('binds a list as an array in positions where only an array is valid', async () => {
     await open()
     const [tags, at, data] = [['a"b', 'NULL', null, '\\'], new Date(5), Uint8Array.of(0, 92)]
     await committed(participant, (database) => database.sql`insert into post values (1, ${tags}::text[], ${at}, ${data})`)
@@ -85,7 +85,7 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     ).toEqual([{ id: 1 }])
   })
 
-  it('never returns the id of another row for one that a trigger has dropped', async () => {
+  it("never returns another row's id in place of a row that a trigger has skipped", async () => {
     await open()
     const rows = [1, 2, 3, 4].map((n) => ({ n }))
     const insert = (onConflict: 'fail' | 'ignore') =>
@@ -102,7 +102,7 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     return other
   }
 
-  it('lets others insert children of a row whose id it only asks for, also when a column is dropped', async () => {
+  it("lets other sessions insert child rows while an upsert only returns the parent's id, also after a column is dropped", async () => {
     await open()
     const other = otherProgram()
     await other.query("insert into tag (name) values ('a')")
@@ -117,7 +117,7 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     await upsertTag()
   })
 
-  it('follows a partial index that is added or widened, after one failure', async () => {
+  it('adapts to an added or widened partial index after at most one failure', async () => {
     await open()
     const other = otherProgram()
     const upsert = (deleted: number) =>
@@ -130,7 +130,7 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     }
   })
 
-  it('follows a unique key in another schema that becomes a partial index while it runs', async () => {
+  it('adapts when a unique key in another schema is replaced by a partial index while the participant is open', async () => {
     await open()
     const upsert = (key: string) =>
       committed(participant, (database) => database.upsertMany('Billing.Invoice', key, [{ invoiceNumber: 'a', cents: 1 }]))

@@ -22,7 +22,7 @@ const schema = 'create table if not exists item (id text primary key not null, n
 let names = 0
 const newGid = (): string => `kept_${process.pid}_${Date.now().toString(36)}_${names++}`
 
-describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`prepared statements on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
   let url: string
   let proxy: TcpProxy
   let admin: pg.Pool
@@ -58,7 +58,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     await proxy.close()
   })
 
-  it('a changed table ends one transaction on each connection at most, as a conflict that passes', async () => {
+  it('an altered table fails at most one transaction per connection, with a retryable conflict', async () => {
     const one = await open({ url, poolMax: 3 })
     await admin.query('drop table if exists shape; create table shape (id text primary key, v integer)')
     const read = async (branch: Branch): Promise<unknown> => branch.database.sql`select * from shape where id = ${'a'}`
@@ -76,7 +76,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     await Promise.all(again.map((branch) => branch.commit()))
   })
 
-  it('a changed table is a conflict that passes on a connection that another participant has opened, too', async () => {
+  it('an altered table also causes a retryable conflict on a connection that another participant opened', async () => {
     const pool = new pg.Pool({ connectionString: url, max: 1 })
     await admin.query('create table shared (id text primary key)')
     const [first, second] = [await open({ pool }), await open({ pool })]
@@ -103,7 +103,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     ['real[]', '{1}', 'float8[]', '{0.123456789012}'],
     ['text', null, 'uuid using null', '00000000-0000-0000-0000-000000000001'],
   ])(
-    "a value in the app's own statement does not pass through the type that its column had: %s, %s, %s",
+    "a parameter of the app's own statement is not converted through the column's old type: %s, %s, %s",
     async (old, first, type, value) => {
       const one = await open({ url, poolMax: 1 })
       await admin.query(`drop table if exists shape; create table shape (id int, v ${old})`)
@@ -126,7 +126,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     },
   )
 
-  it('a type that changes after a rollback has freed its table is a conflict, and the branch cannot commit', async () => {
+  it('a type change after a rollback to a savepoint has unlocked the table causes a conflict, and prevents the commit', async () => {
     const one = await open({ url, poolMax: 1 })
     await admin.query('drop table if exists shape; create table shape (v numeric); insert into shape values (7)')
     const branch = await begin(one)
@@ -139,7 +139,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     expect((await admin.query('select v from shape')).rows).toEqual([{ v: '7' }])
   })
 
-  it('a connection keeps as many as the option says, and the one used last longest', async () => {
+  it('a connection caches at most preparedStatementsMax statements, and evicts the least recently used first', async () => {
     const one = await open({ url, poolMax: 1, preparedStatementsMax: 4 })
     const branch = await begin(one)
     for (let nth = 0; nth < 20; nth++) {
@@ -159,7 +159,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
       expect((await few.query([part('select 1 as n'), part('select 2 as n')])).map(({ rows }) => rows)).toEqual([[{ n: 1 }], [{ n: 2 }]])
   })
 
-  it('the option turns it off', async () => {
+  it('preparedStatementsMax: 0 disables prepared statements', async () => {
     const one = await open({ url, preparedStatementsMax: 0 })
     const branch = await begin(one)
     await branch.database.insertMany('item', [{ id: newGid(), n: 1 }])
@@ -167,7 +167,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     await branch.commit()
   })
 
-  it('a statement that fails the first time it is sent is sent whole again, wherever it failed', async () => {
+  it('a statement that fails on its first use is prepared again, whether parsing or execution failed', async () => {
     const one = await open({ url, poolMax: 1 })
     await admin.query('drop table if exists later')
     const id = newGid()
@@ -185,7 +185,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     await branch.abort()
   })
 
-  it('statements that somebody closed on the connection are a conflict that passes, and nothing runs without its BEGIN', async () => {
+  it('statements deallocated through the raw client cause a retryable conflict, and nothing runs without its BEGIN', async () => {
     const one = await open({ url, poolMax: 1 })
     const id = newGid()
     const warm = await begin(one)
@@ -206,7 +206,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     expect(await numberOf(id)).toBe('2')
   })
 
-  it('what is sent through the raw client is part of the branch, also when nothing was sent before', async () => {
+  it("a statement sent through the raw client is part of the branch, even if it is the branch's first statement", async () => {
     const one = await open()
     const id = newGid()
     const branch = await begin(one)
@@ -215,7 +215,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     expect(await numberOf(id)).toBeUndefined()
   })
 
-  it('a branch that sent nothing gives its connection back without a word', async () => {
+  it('a branch that sent no statement returns its connection to the pool for reuse', async () => {
     const one = await open({ url, poolMax: 1 })
     const used = await begin(one)
     const [row] = await used.database.sql`select pg_backend_pid() as pid`
@@ -226,7 +226,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     await next.abort()
   })
 
-  it('times that differ from one transaction to the next are kept apart', async () => {
+  it('each transaction on a connection gets its own statement timeout', async () => {
     const one = await open({ url, poolMax: 1 })
     for (const [statementTimeoutMs, expectedSetting] of [
       [5_000, '5s'],
@@ -240,7 +240,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     }
   })
 
-  it('a pool of the user keeps its own times', async () => {
+  it('a user-supplied pool retains its own statement timeout after a branch', async () => {
     const theirs = new pg.Pool({ connectionString: url, max: 1 })
     theirs.on('error', () => {})
     const one = await open({ pool: theirs })
@@ -252,7 +252,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     await theirs.end()
   })
 
-  it('a client that takes one statement at a time does the same', async () => {
+  it('a client that sends only one statement at a time behaves the same', async () => {
     class Single extends pg.Client {}
     Object.defineProperty(Single, 'Query', { value: undefined })
     const theirs = new pg.Pool({ connectionString: url, max: 2, Client: Single })
@@ -272,7 +272,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     await theirs.end()
   })
 
-  it('a connection lost with BEGIN and the first statement leaves nothing, and the branch says so', async () => {
+  it('losing the connection while sending BEGIN and the first statement writes nothing, and fails with engine-unavailable', async () => {
     const one = await open({ url: urlAt(proxy.port), poolMax: 1 })
     await (await begin(one)).commit()
     const id = newGid()
@@ -285,7 +285,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     expect(await one.settle(branch.gid)).toBe('aborted')
   })
 
-  it('a connection lost with the marker and COMMIT is unknown, and the marker tells', async () => {
+  it('losing the connection after sending COMMIT fails with transaction-unknown, and the marker shows the commit', async () => {
     const one = await open({ url: urlAt(proxy.port), poolMax: 2 })
     const id = newGid()
     const branch = await begin(one)
@@ -300,7 +300,7 @@ describe.skipIf(missing !== null)(`statements of PostgreSQL that are kept parsed
     expect(await one.settle(branch.gid)).toBe('committed')
   })
 
-  it('a session that ends with its answer to COMMIT leaves it unknown, whatever the answer, and the marker tells', async () => {
+  it('a fatal error in response to COMMIT fails with transaction-unknown, and the marker shows the commit', async () => {
     const one = await open({ url: urlAt(proxy.port), poolMax: 2 })
     const id = newGid()
     const branch = await begin(one)

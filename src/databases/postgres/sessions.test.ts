@@ -20,7 +20,7 @@ const schema = 'create table if not exists account (name text primary key, balan
 let names = 0
 const start = () => ({ gid: `s_${process.pid}_${names++}`, statementTimeoutMs: 20_000 })
 
-describe.skipIf(missing !== null)(`a session of PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`a PostgreSQL session${missing === null ? '' : ` (${missing})`}`, () => {
   let server: Server
   let admin: pg.Pool
   const using = async (options: PostgresOptions, use: (participant: Participant) => Promise<void>): Promise<void> => {
@@ -42,7 +42,7 @@ describe.skipIf(missing !== null)(`a session of PostgreSQL${missing === null ? '
     await server?.stop()
   })
 
-  it('that the server ends right after it was opened ends nobody’s process', async () => {
+  it('does not crash the process if the server terminates the session right after it was opened', async () => {
     const proxy = await TcpProxy.to(server.port)
     // Hold back the responses, so that the server's startup messages and its termination error arrive together.
     proxy.hold('down')
@@ -59,12 +59,12 @@ describe.skipIf(missing !== null)(`a session of PostgreSQL${missing === null ? '
     }
   })
 
-  it('that lacks the file of its certificate is refused by the name of the file', async () => {
+  it('fails with an error that names the certificate file if that file is missing', async () => {
     const handle = postgres('stock', { url: `${server.url}?sslmode=verify-full&sslrootcert=/nowhere/ca.pem` })
     await expect(handle.connect()).rejects.toMatchObject({ code: 'engine-refused', message: expect.stringContaining('/nowhere/ca.pem') })
   })
 
-  it('that is refused since it is not encrypted is not refused for its password', async () => {
+  it('reports missing encryption, and not a wrong password, if the server refuses an unencrypted connection', async () => {
     const refused = 'host all plain_user 127.0.0.1/32 reject\n'
     const file = join(server.directory, 'pg_hba.conf')
     writeFileSync(file, refused + readFileSync(file, 'utf8'))
@@ -78,7 +78,7 @@ describe.skipIf(missing !== null)(`a session of PostgreSQL${missing === null ? '
     })
   })
 
-  it('is encrypted when its url says so, with a server whose certificate is trusted; else the error says what to do', async () => {
+  it('uses TLS if the URL requires it and the certificate is trusted, and otherwise reports how to fix the setup', async () => {
     const refusal = async (query: string): Promise<string> => {
       let message = ''
       await using({ url: `${server.url}?${query}` }, async (participant) => {
@@ -105,7 +105,7 @@ describe.skipIf(missing !== null)(`a session of PostgreSQL${missing === null ? '
     })
   })
 
-  it('asks a pool of the app for a password whenever it is opened, so that passwords may change', async () => {
+  it('gets the current password from a user-supplied pool on every connect, so that passwords can be rotated', async () => {
     const file = join(server.directory, 'pg_hba.conf')
     writeFileSync(file, `host all changing 127.0.0.1/32 scram-sha-256\n${readFileSync(file, 'utf8')}`)
     await admin.query(
@@ -152,27 +152,30 @@ describe.skipIf(missing !== null)(`behind PgBouncer${missing === null ? '' : ` (
     await server?.stop()
   })
 
-  it.each([0, 1_500])('a statement is cancelled, and the pooler lives on, when the server takes %i ms to hear of it', async (ms) => {
-    const own = await startPgbouncer({ postgresUrl: server.url, sessionsMax: 3 })
-    onTestFinished(() => own.stop())
-    const participant = await postgres('wallet', { url: own.url }).connect()
-    onTestFinished(() => participant.close())
-    const sleeping = () => participant.reader.sql`select 1 from pg_stat_activity where wait_event = 'PgSleep'`
-    const branch = await participant.begin(start())
-    const ended = codeOf(branch.database.sql`select pg_sleep(19)`)
-    await expect.poll(sleeping).toHaveLength(1)
-    // The postmaster is the server process that accepts new connections, including cancel requests.
-    const postmaster = Number.parseInt(readFileSync(join(server.directory, 'postmaster.pid'), 'utf8'), 10)
-    process.kill(postmaster, 'SIGSTOP')
-    const aborted = branch.abort()
-    await pause(ms)
-    process.kill(postmaster, 'SIGCONT')
-    await Promise.all([aborted, ended])
-    await expect.poll(sleeping, { timeout: 10_000 }).toEqual([])
-    expect(own.log()).not.toMatch(/FATAL|\(nouser\).*unexpected eof/)
-  })
+  it.each([0, 1_500])(
+    'cancelling a statement works and does not crash the pooler when the cancel request is delayed by %i ms',
+    async (ms) => {
+      const own = await startPgbouncer({ postgresUrl: server.url, sessionsMax: 3 })
+      onTestFinished(() => own.stop())
+      const participant = await postgres('wallet', { url: own.url }).connect()
+      onTestFinished(() => participant.close())
+      const sleeping = () => participant.reader.sql`select 1 from pg_stat_activity where wait_event = 'PgSleep'`
+      const branch = await participant.begin(start())
+      const ended = codeOf(branch.database.sql`select pg_sleep(19)`)
+      await expect.poll(sleeping).toHaveLength(1)
+      // The postmaster is the server process that accepts new connections, including cancel requests.
+      const postmaster = Number.parseInt(readFileSync(join(server.directory, 'postmaster.pid'), 'utf8'), 10)
+      process.kill(postmaster, 'SIGSTOP')
+      const aborted = branch.abort()
+      await pause(ms)
+      process.kill(postmaster, 'SIGCONT')
+      await Promise.all([aborted, ended])
+      await expect.poll(sleeping, { timeout: 10_000 }).toEqual([])
+      expect(own.log()).not.toMatch(/FATAL|\(nouser\).*unexpected eof/)
+    },
+  )
 
-  it('nodes that share one session run their own statements, and nobody else’s', async () => {
+  it("nodes that share one server session never run each other's statements", async () => {
     const nodes = await Promise.all([1, 2, 3].map(() => postgres('wallet', { url: pooler.url, schema }).connect()))
     try {
       const [first, second, third] = nodes as [Participant, Participant, Participant]
@@ -199,7 +202,7 @@ describe.skipIf(missing !== null)(`behind PgBouncer${missing === null ? '' : ` (
     }
   })
 
-  it('locks that share one session keep no statement in it', async () => {
+  it('locks that share one server session leave no prepared statement in that session', async () => {
     for (const key of ['first', 'a "second", {with} \\ and NULL']) {
       const locks = createLocks(postgresLocks({ url: pooler.url, timeoutMs: 20_000 }))
       try {
@@ -212,7 +215,7 @@ describe.skipIf(missing !== null)(`behind PgBouncer${missing === null ? '' : ` (
     }
   })
 
-  it('they leave nothing behind in it for the other programs that share it', async () => {
+  it('a node leaves the settings of a server session unchanged for the other programs that share the session', async () => {
     const settings = ['statement_timeout', 'idle_in_transaction_session_timeout', 'default_transaction_read_only', 'lock_timeout']
     const theirs = new pg.Client({ connectionString: pooler.url })
     await theirs.connect()

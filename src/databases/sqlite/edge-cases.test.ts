@@ -69,8 +69,8 @@ const ids = async (participant: Participant): Promise<unknown[]> =>
   (await participant.reader.sql`select id from item order by id`).map(({ id }) => id)
 const add = (branch: Branch, id: string, n = 1): Promise<number> => branch.database.insertMany('item', [{ id, n }])
 
-describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
-  it('commits with a log and an fsync each, whatever the file was set to before', async () => {
+describe("durability and atomicity: a coordinator's SQLite file", () => {
+  it("uses WAL mode and an fsync for every commit, regardless of the file's earlier settings", async () => {
     const before = other()
     before.exec('pragma journal_mode = delete; create table old (n integer primary key)')
     before.close()
@@ -85,7 +85,7 @@ describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
     await branch.abort()
   })
 
-  it('brings a log that was left behind into the file, on disk, before anything in it is answered', async () => {
+  it('checkpoints a leftover WAL into the database file on open, before it returns any data from that WAL', async () => {
     const first = await open()
     const branch = await begin(first)
     await add(branch, 'a')
@@ -100,7 +100,7 @@ describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
     expect(other(join(folder, 'alone.sqlite')).prepare('select id from item').all()).toEqual([{ id: 'a' }])
   })
 
-  it('takes a deferred constraint that fails in the commit as a refusal, not as a riddle', async () => {
+  it('reports a deferred constraint that fails at commit as a definite failure, not as an unknown outcome', async () => {
     const one = await open()
     const branch = await begin(one)
     await branch.database.insertMany('child', [{ id: 'c', parent: 'nobody' }])
@@ -113,7 +113,7 @@ describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
     expect(await ids(one)).toEqual(['a'])
   })
 
-  it('runs nothing outside of the transaction when SQLite has undone it whole', async () => {
+  it('runs no statement outside the transaction after SQLite has rolled back the whole transaction', async () => {
     const one = await open('shop', {
       schema: `${schema}; create trigger if not exists guard before insert on item when new.n < 0 begin select raise(rollback, 'no'); end;`,
     })
@@ -134,7 +134,7 @@ describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
     }
   })
 
-  it('commits nothing under a marker when the transaction was ended through the raw client', async () => {
+  it('commits no rows and no marker after the transaction was rolled back through the raw client', async () => {
     const one = await open()
     const branch = await begin(one)
     ;(branch.client as DatabaseSyncInstance).exec('rollback')
@@ -144,7 +144,7 @@ describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
     expect(await ids(one)).toEqual([])
   })
 
-  it('runs a statement that the app keeps in the transaction that is open, and in none when none is', async () => {
+  it('runs a write statement that the app reuses in the open transaction, and refuses it if no transaction is open', async () => {
     const one = await open()
     let insert: ReturnType<DatabaseSyncInstance['prepare']> | undefined
     const ends = ['commit', 'abort', 'commit'] as const
@@ -159,7 +159,7 @@ describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
     expect(await ids(one)).toEqual(['commit 0', 'commit 2'])
   })
 
-  it('answers a statement that the app keeps for reads, whether a transaction is open or not', async () => {
+  it('runs a read statement that the app reuses, whether or not a transaction is open', async () => {
     const one = await open()
     const branch = await begin(one)
     const client = branch.client as DatabaseSyncInstance
@@ -173,7 +173,7 @@ describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
     for (const read of reads) expect(read.get()).toEqual({ n: 1 })
   })
 
-  it('runs nothing through a store of statements that was made in a transaction, once that has ended', async () => {
+  it('refuses statements from a tag store after the transaction that created the store has ended', async () => {
     const one = await open()
     const branch = await begin(one)
     const statements = (branch.client as DatabaseSyncInstance).createTagStore()
@@ -185,7 +185,7 @@ describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
     expect(await ids(one)).toEqual(['a'])
   })
 
-  it('lets its client write nothing alone once SQLite has undone the transaction for it', async () => {
+  it('refuses writes through the raw client after a statement on that client has rolled back the transaction', async () => {
     const one = await open()
     const branch = await begin(one)
     const client = branch.client as DatabaseSyncInstance
@@ -198,7 +198,7 @@ describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
     expect(await ids(one)).toEqual([])
   })
 
-  it('leaves nothing of a transaction for which the disk is full, and goes on when there is room', async () => {
+  it('rolls back the whole transaction when the disk is full, and accepts writes again when there is free space', async () => {
     const one = await open()
     const branch = await begin(one)
     const client = branch.client as DatabaseSyncInstance
@@ -216,7 +216,7 @@ describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
     expect(await ids(one)).toEqual(['a'])
   })
 
-  it('takes tables without a primary key: it commits in the file itself and redoes nothing', async () => {
+  it('accepts tables without a primary key, because it commits directly in the file and needs no redo', async () => {
     const one = await open()
     const branch = await begin(one)
     await branch.database.insertMany('free', [{ n: 1 }, { n: 1 }])
@@ -224,7 +224,7 @@ describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
     expect(await one.reader.sql`select n from free`).toHaveLength(2)
   })
 
-  it('cannot prepare, says so, and can only be undone then', async () => {
+  it('reports that it cannot prepare, and allows only an abort after prepare() was called', async () => {
     const one = await open()
     expect(one.canPrepare).toBe(false)
     expect(one.canDecide).toBe(true)
@@ -241,8 +241,8 @@ describe('a SQLite file of a coordinator keeps what it says it keeps', () => {
   })
 })
 
-describe('a SQLite file of a coordinator has one writer at a time', () => {
-  it('gives writers of this process their turn in the order in which they came', async () => {
+describe("one writer at a time: a coordinator's SQLite file", () => {
+  it('serves the writers of this process in order of arrival', async () => {
     const [one, two] = [await open(), await open('again')]
     const order: string[] = []
     const first = await begin(one)
@@ -257,7 +257,7 @@ describe('a SQLite file of a coordinator has one writer at a time', () => {
     expect(order).toEqual(['a', 'b', 'c', 'd'])
   })
 
-  it('refuses a writer that has waited too long, or is given up, and gives the turn to the next', async () => {
+  it('refuses a waiting writer that times out or is aborted, and serves the next writer', async () => {
     const one = await open()
     const holder = await begin(one)
     const late = codeOf(begin(one, { statementTimeoutMs: 30 }))
@@ -276,7 +276,7 @@ describe('a SQLite file of a coordinator has one writer at a time', () => {
     expect(await ids(one)).toEqual(['a'])
   })
 
-  it('waits for another process without holding up this one, and not for ever', async () => {
+  it("waits for another process's write lock with a timeout, and without blocking the event loop", async () => {
     const one = await open()
     const otherConnection = other()
     otherConnection.exec('begin immediate')
@@ -288,7 +288,7 @@ describe('a SQLite file of a coordinator has one writer at a time', () => {
     await (await waiting).abort()
   })
 
-  it('tells whoever asks after a branch that is still open to come again, and then how it ended', async () => {
+  it('fails settle() with a retryable error while the branch is open, and reports how the branch ended afterwards', async () => {
     const [one, two] = [await open(), await open()]
     const branch = await begin(one)
     await add(branch, 'a')
@@ -302,7 +302,7 @@ describe('a SQLite file of a coordinator has one writer at a time', () => {
     expect(await ids(one)).toEqual([])
   })
 
-  it('refuses a transaction that uses it under two names at once, instead of waiting for itself', async () => {
+  it('refuses a transaction that opens the file under two participant names, instead of deadlocking', async () => {
     const [one, two] = [await open(), await open('again')]
     const branch = await begin(one)
     const began = performance.now()
@@ -311,7 +311,7 @@ describe('a SQLite file of a coordinator has one writer at a time', () => {
     await branch.abort()
   })
 
-  it('undoes what is open when it is closed, and lets others write', async () => {
+  it('rolls back the open branch when the participant is closed, and lets other participants write', async () => {
     const [one, two] = [await open(), await open('again')]
     const branch = await begin(one)
     await add(branch, 'a')
@@ -322,7 +322,7 @@ describe('a SQLite file of a coordinator has one writer at a time', () => {
     expect(await ids(two)).toEqual([])
   })
 
-  it('lets the event loop turn while many transactions follow each other', async () => {
+  it('yields to the event loop during a long series of transactions', async () => {
     const one = await open()
     let turned = 0
     const turn = (): void => {
@@ -340,7 +340,7 @@ describe('a SQLite file of a coordinator has one writer at a time', () => {
   })
 })
 
-describe('a SQLite file is of an app or of a coordinator', () => {
+describe('exclusive use of a SQLite file by either an app or a coordinator', () => {
   const app = (file: string): Promise<{ close(): Promise<void> }> =>
     openSqliteHome({
       home: { name: 'shop', path: file, schema: null },
@@ -350,7 +350,7 @@ describe('a SQLite file is of an app or of a coordinator', () => {
       queue: null,
     })
 
-  it('refuses a file that belongs to an app', async () => {
+  it('a coordinator cannot open a file that belongs to an app', async () => {
     const home = await app(path())
     expect(await codeOf(sqlite('shop', { file: path() }).connect())).toBe('database-claimed')
     await home.close()
@@ -360,12 +360,12 @@ describe('a SQLite file is of an app or of a coordinator', () => {
     expect(other().prepare("select name from sqlite_master where name = 'headrace_branch'").all()).toEqual([])
   })
 
-  it('refuses a file that belongs to an app with a journal', async () => {
+  it('a coordinator cannot open a file that belongs to an app with a journal of version 0.1.0', async () => {
     other().exec('create table headrace_partition (partition integer); insert into headrace_partition values (0)')
     expect(await codeOf(sqlite('shop', { file: path() }).connect())).toBe('database-claimed')
   })
 
-  it('refuses an app the file in which a coordinator decides', async () => {
+  it('an app cannot open a file that a coordinator uses', async () => {
     const one = await open()
     const branch = await begin(one)
     await add(branch, 'a')
@@ -377,7 +377,7 @@ describe('a SQLite file is of an app or of a coordinator', () => {
     expect(await ids(one)).toEqual(['a'])
   })
 
-  it('gives the file to a coordinator when the app has let it go', async () => {
+  it("a coordinator can open an app's file after the table headrace_home has been dropped", async () => {
     await (await app(path())).close()
     other().exec('drop table headrace_home')
     const one = await open()
@@ -385,14 +385,14 @@ describe('a SQLite file is of an app or of a coordinator', () => {
   })
 })
 
-describe('a SQLite file that cannot be used is refused in plain words', () => {
-  it('needs a path', async () => {
+describe('opening a SQLite file', () => {
+  it('requires a valid path to a file on disk', async () => {
     expect(await codeOf(sqlite('shop').connect())).toBe('option-invalid')
     for (const file of [':memory:', 'file:shop?mode=memory', 'a\0b'])
       expect(await codeOf(sqlite('shop', { file }).connect()), file).toBe('option-invalid')
   })
 
-  it('makes the folder, and says which folder it cannot make', async () => {
+  it('creates the parent folder, and names the folder in the error if that fails', async () => {
     await open('shop', { file: join(folder, 'a', 'b', 'shop.sqlite') })
     expect(existsSync(join(folder, 'a', 'b', 'shop.sqlite'))).toBe(true)
     writeFileSync(join(folder, 'plain'), '')
@@ -401,14 +401,14 @@ describe('a SQLite file that cannot be used is refused in plain words', () => {
     expect(why.message).toContain('plain')
   })
 
-  it('is none of SQLite, or a folder', async () => {
+  it('fails if the path is a folder or is not a SQLite database', async () => {
     writeFileSync(path(), 'a text that is longer than the header of a database would be. '.repeat(20), { mode: 0o600 })
     expect(await codeOf(sqlite('shop', { file: path() }).connect())).toBe('data-corrupt')
     mkdirSync(join(folder, 'folder.sqlite'), { mode: 0o700 })
     expect(await codeOf(sqlite('shop', { file: join(folder, 'folder.sqlite') }).connect())).toBe('data-unreadable')
   })
 
-  it('may not be written', async () => {
+  it('fails if the file is not writable', async () => {
     await (await open()).close()
     const warnings = captureWarnings(/HEADRACE_OPEN_FILES/)
     chmodSync(path(), 0o444)
@@ -424,7 +424,7 @@ describe('a SQLite file that cannot be used is refused in plain words', () => {
     }
   })
 
-  it('has tables of a newer Headrace', async () => {
+  it('fails if the file has the tables of a newer Headrace version', async () => {
     await (await open()).close()
     other().exec("update headrace_meta set value = 99 where name = 'tables'")
     const why = await refusal(sqlite('shop', { file: path() }).connect())
@@ -432,7 +432,7 @@ describe('a SQLite file that cannot be used is refused in plain words', () => {
     expect(why.message).toContain('99')
   })
 
-  it('has a schema that is wrong, or leaves a transaction open', async () => {
+  it('fails if the schema has invalid SQL or leaves a transaction open', async () => {
     expect(await codeOf(sqlite('shop', { file: path(), schema: 'create tabel x' }).connect())).toBe('sql-failed')
     expect(await codeOf(sqlite('shop', { file: path(), schema: 'begin; create table x (n integer primary key)' }).connect())).toBe(
       'sql-failed',
@@ -441,7 +441,7 @@ describe('a SQLite file that cannot be used is refused in plain words', () => {
     expect(await one.reader.sql`select name from sqlite_master where name = 'x'`).toEqual([])
   })
 
-  it('is set up once by many that come at the same time', async () => {
+  it('sets the file up once when many participants open it concurrently', async () => {
     const many = await Promise.all(Array.from({ length: 8 }, (_, n) => open(`n${n}`)))
     for (const [n, participant] of many.entries()) {
       const branch = await begin(participant)
@@ -451,7 +451,7 @@ describe('a SQLite file that cannot be used is refused in plain words', () => {
     expect(await ids(many[0] as Participant)).toHaveLength(8)
   })
 
-  it('comes up later when somebody else holds it at the start', async () => {
+  it('succeeds while another connection holds the write lock, and allows writes once the lock is released', async () => {
     const otherConnection = other()
     otherConnection.exec('pragma journal_mode = wal; create table theirs (n integer primary key); begin immediate')
     const participant = await open()
@@ -462,8 +462,8 @@ describe('a SQLite file that cannot be used is refused in plain words', () => {
   })
 })
 
-describe('transactions on a file of the user', () => {
-  it('leave nothing when SQLite undoes one by itself: a full disk, a conflict clause, a trigger', async () => {
+describe("transactions on a user's SQLite file", () => {
+  it('write nothing if SQLite rolls them back because of a full disk, a conflict clause or a trigger', async () => {
     const store = sqliteTransactions({
       file: path(),
       // SQLite reports a full disk when the file would grow beyond `max_page_count`.
@@ -493,7 +493,7 @@ describe('transactions on a file of the user', () => {
     }
   })
 
-  it('refuse a statement by a code of Headrace when they are closed under it', async () => {
+  it('fail with a Headrace error code if the store is closed during the transaction', async () => {
     const store = sqliteTransactions({ file: path(), schema })
     const result = store.transact(async (database) => {
       store.close()
@@ -502,7 +502,7 @@ describe('transactions on a file of the user', () => {
     expect(await codeOf(result)).toBe('sql-failed')
   })
 
-  it('refuse one that is awaited inside another, and go on', async () => {
+  it('refuse a nested transaction that is awaited, and run later transactions normally', async () => {
     const store = sqliteTransactions({ file: path(), schema, timeoutMs: 20 })
     onTestFinished(() => store.close())
     const outer = store.transact(async (database) => {
@@ -515,7 +515,7 @@ describe('transactions on a file of the user', () => {
     expect(await store.transact((database) => database.sql`select n from free`)).toEqual([])
   })
 
-  it('refuse one that is not awaited inside another, if the outer one outlasts timeoutMs', async () => {
+  it('refuse a nested transaction that is not awaited, if the outer transaction lasts longer than timeoutMs', async () => {
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
     onTestFinished(() => void vi.useRealTimers())
     const store = sqliteTransactions({ file: path(), schema })
@@ -528,7 +528,7 @@ describe('transactions on a file of the user', () => {
     expect(await nested).toBe('transaction-nested')
   })
 
-  it('wait longer than timeoutMs behind a slow one, even if another one started them without waiting', async () => {
+  it('wait longer than timeoutMs behind a slow transaction, even if a finished transaction started them', async () => {
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
     onTestFinished(() => void vi.useRealTimers())
     const store = sqliteTransactions({ file: path(), schema })
@@ -542,7 +542,7 @@ describe('transactions on a file of the user', () => {
     expect(await Promise.all([...others, started])).toEqual([undefined, 'last', 'started'])
   })
 
-  it('refuse one that has waited for ten minutes behind one that hangs', async () => {
+  it('fail after waiting for ten minutes behind a transaction that hangs', async () => {
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
     onTestFinished(() => void vi.useRealTimers())
     const store = sqliteTransactions({ file: path(), schema })
@@ -557,7 +557,7 @@ describe('transactions on a file of the user', () => {
     expect(await store.transact(async () => 'next')).toBe('next')
   })
 
-  it('refuse those that wait behind one that hangs when they are closed, also twice', async () => {
+  it('fail if the store is closed while they wait behind a transaction that hangs, even if close() is called twice', async () => {
     const store = sqliteTransactions({ file: path(), schema })
     const hanging = deferred<void>()
     const result = [store.transact(() => hanging.promise), store.transact(async () => {})].map(codeOf)
@@ -569,7 +569,7 @@ describe('transactions on a file of the user', () => {
   })
 })
 
-it('a file that is up to date is opened and read from inside a transaction on it', async () => {
+it('a file with an up-to-date schema can be opened and read from inside a transaction on that file', async () => {
   const file = join(folder, 'inside.sqlite')
   await (await sqlite('shop', { file, schema }).connect()).close()
   const transactions = sqliteTransactions({ file })

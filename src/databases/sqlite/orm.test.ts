@@ -42,7 +42,7 @@ function inMemory(tables = '') {
   return { file, verbs: methods, database: writeHandle(async (call) => methods.run(call)) }
 }
 
-it('names the constraint that a row with returning breaks', async () => {
+it('names the violated constraint when an insert with returning fails', async () => {
   const { database } = inMemory(`pragma foreign_keys = on; create table item (id integer primary key, n int, parent int references item);
     create trigger guard before insert on item when new.n < 0 begin select raise(abort, 'negative'); end;
     insert into item (id) values (1)`)
@@ -52,19 +52,22 @@ it('names the constraint that a row with returning breaks', async () => {
   expect(await violated({ parent: 7 })).toEqual(['FOREIGN KEY'])
 })
 
-it.each(['', 'without rowid'])('returns what triggers have written after the row, also through a view: %s', async (kind) => {
-  const { database } = inMemory(`create table Bill (id int primary key, code text unique, n int, version int) ${kind};
+it.each(['', 'without rowid'])(
+  'returns the values that AFTER triggers have written, and also returns rows inserted through a view: %s',
+  async (kind) => {
+    const { database } = inMemory(`create table Bill (id int primary key, code text unique, n int, version int) ${kind};
     create trigger made after insert on Bill begin update Bill set version = 1 where id = new.id; end;
     create trigger changed after update of n on Bill begin update Bill set version = version + 1 where id = new.id; end;
     create view shown as select * from Bill;
     create trigger shown instead of insert on shown begin insert into Bill (id) values (new.id); end`)
-  const [row, returning] = [{ id: 2n ** 60n, code: 'a', n: 1 }, ['version']]
-  expect(await database.insertMany('bill', [row], { returning })).toEqual([{ version: 1 }])
-  expect(await database.upsertMany('bill', 'code', [row, row], { returning })).toEqual([{ version: 3 }, { version: 3 }])
-  expect(await database.insertMany('shown', [{ id: 2 }], { returning: ['id'] })).toEqual([{ id: 2 }])
-})
+    const [row, returning] = [{ id: 2n ** 60n, code: 'a', n: 1 }, ['version']]
+    expect(await database.insertMany('bill', [row], { returning })).toEqual([{ version: 1 }])
+    expect(await database.upsertMany('bill', 'code', [row, row], { returning })).toEqual([{ version: 3 }, { version: 3 }])
+    expect(await database.insertMany('shown', [{ id: 2 }], { returning: ['id'] })).toEqual([{ id: 2 }])
+  },
+)
 
-it('fails in the engine, where a branch sees it, for a row that a trigger has dropped', () => {
+it('throws inside the engine, so that the branch sees the failure, if a trigger has skipped a row to be returned', () => {
   const { verbs: methods } = inMemory(
     'create table lossy (n int); create trigger lose before insert on lossy begin select raise(ignore); end',
   )
@@ -72,7 +75,7 @@ it('fails in the engine, where a branch sees it, for a row that a trigger has dr
   expect(() => methods.run({ method: 'insertMany', table: 'lossy', rows, options: { returning: ['n'] } })).toThrow('cannot be returned')
 })
 
-it('follows a table that gets an id of its own and a partial index while it runs', async () => {
+it('adapts when a table gets a separate primary key or a partial index while the file is open', async () => {
   const { file, database } = inMemory()
   const upsert = (id: number) => database.upsertMany('member', 'mail', [{ id, mail: 'ann' }], { returning: ['id'] })
   file.exec('create table member (id int, mail text primary key)')

@@ -22,8 +22,8 @@ const open = (dataDir: string, steps: readonly string[], names: readonly string[
 
 const stepsIn = (dataDir: string, name: string): unknown[] => rowsIn(dataDir, name, 'select step from headrace_schema order by step')
 
-describe('the steps of a schema', () => {
-  test('are applied once each, in home and in the other files, and keep what refers to a table that is built anew', async () => {
+describe('the migration steps of a schema', () => {
+  test('are applied once each, in home and in the other files, and preserve rows that refer to a rebuilt table', async () => {
     const dataDir = newFolder()
     const home = await open(dataDir, [first])
     await put(home, ['left', 'right'], 1)
@@ -44,7 +44,7 @@ describe('the steps of a schema', () => {
     }
   })
 
-  test('come after the batches that a file lacks since a crash: these were written to the tables before', async () => {
+  test('run after the redo of batches that a file lost in a crash, because those batches used the old tables', async () => {
     const dataDir = newFolder()
     const home = await open(dataDir, [first, second])
     await put(home, ['left', 'right'], 1)
@@ -60,7 +60,7 @@ describe('the steps of a schema', () => {
     ['that fails', 'insert into item (id, n) values (1, 1); select missing', /no such column/],
     ['that commits in its middle', 'create table more (id text primary key); commit; begin', /leave BEGIN and COMMIT out/],
     ['that leaves rows which refer to nothing', "insert into part values ('x', 'nowhere')", /Step 2 .*'part'/],
-  ] as const)('leave nothing of a step %s, and go on there when it is corrected', async ([, bad, expectedMessage]) => {
+  ] as const)('roll back a step %s, and resume at that step once it is corrected', async ([, bad, expectedMessage]) => {
     const dataDir = newFolder()
     await expect(open(dataDir, [first, bad], ['left'])).rejects.toMatchObject({
       code: 'sql-failed',
@@ -73,7 +73,7 @@ describe('the steps of a schema', () => {
     expect(stepsIn(dataDir, 'left')).toEqual([1, 2])
   })
 
-  test('are undone when their number cannot be written: one that is killed there is applied whole by the next start', async () => {
+  test('are rolled back if their step number cannot be recorded, and are applied in full at the next start', async () => {
     const dataDir = newFolder()
     await (await open(dataDir, [first], ['left'])).close()
     tamper(dataDir, 'left', "create trigger ends before insert on headrace_schema begin select raise(abort, 'the process ends'); end")
@@ -98,7 +98,7 @@ describe('the steps of a schema', () => {
     await open(dataDir, [first.replaceAll(/\s+/g, '\n  '), second])
   })
 
-  test('are applied once when several users of a file begin together', async () => {
+  test('are applied once when several participants open the same file concurrently', async () => {
     const dataDir = newFolder()
     const handle = sqlite('shared', { file: join(dataDir, 'shared.sqlite'), schema: [first, second] })
     const opened = await Promise.all([handle.connect(), handle.connect(), handle.connect()])
@@ -106,7 +106,7 @@ describe('the steps of a schema', () => {
     for (const participant of opened) await participant.close()
   })
 
-  test('are texts', () => {
+  test('must be non-empty strings', () => {
     for (const schema of [[''], [1], 7]) expect(() => sqlite('x', { schema } as never)).toThrow(/must be a string, or a list of strings/)
   })
 })

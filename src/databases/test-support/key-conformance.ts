@@ -69,7 +69,7 @@ export function keyConformance(engine: string, { columns, open, nullKeys = true 
     for (const [columnIndex, column] of columns.entries()) {
       const { type, keys, invalidKeys = [], values } = column
       if (keys !== undefined)
-        it(`${type}: two values are one key when the column says so, for every verb`, async () => {
+        it(`${type}: every database method treats two values as the same key if the column compares them as equal`, async () => {
           const storable = await withRollback((database) =>
             classifyKeys(database, `plain_${columnIndex}`, column, nullKeys ? [...keys, null] : keys),
           )
@@ -86,7 +86,7 @@ export function keyConformance(engine: string, { columns, open, nullKeys = true 
           })
         })
       if (values !== undefined)
-        it(`${type}: values come back as they were written, by every verb`, async () => {
+        it(`${type}: values are read back as they were written, with every database method`, async () => {
           const roundTrips = fc.asyncProperty(
             fc.array(fc.option(values, { freq: 12 }), { minLength: 1, maxLength: 40, size: 'max' }),
             (pairs) => withRollback((database) => writeAndRead(database, `plain_${columnIndex}`, pairs)),

@@ -33,7 +33,7 @@ export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, 
   const rows = async (reader: ReadDatabase): Promise<unknown[][]> =>
     (await reader.sql`select id, n, note from item order by id`).map(({ id, n, note }) => [id, n, note])
 
-  describe(`the verbs of a database (${engine})`, () => {
+  describe(`the database methods (${engine})`, () => {
     inTransaction(
       'insert, update, add, upsert and delete sets of rows, and count them',
       async (database) => {

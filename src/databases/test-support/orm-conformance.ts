@@ -32,7 +32,7 @@ const sorted = (rows: readonly Row[], by: string): Row[] =>
   rows.map((row) => ({ ...row })).sort((left, right) => String(left[by]).localeCompare(String(right[by])))
 
 export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTest): void {
-  describe(`the tables of an ORM (${engine})`, () => {
+  describe(`tables created by an ORM (${engine})`, () => {
     let participant: Opened
     let schema: string
     let branches = 0
@@ -54,11 +54,11 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
       }
     }
     const test = (name: string, run: (database: Database) => Promise<void>, needs?: (typeof lacks)[number]): void => {
-      if (needs !== undefined && lacks.includes(needs)) it.skip(`${name} (not applicable: it has no ${needs})`, () => {})
+      if (needs !== undefined && lacks.includes(needs)) it.skip(`${name} (not applicable: the engine has no ${needs})`, () => {})
       else it(name, () => withRollback(run))
     }
 
-    test('an upsert by a natural key leaves a row its primary key', async (database) => {
+    test('an upsert by a natural key does not change the primary key of an existing row', async (database) => {
       await database.upsertMany('stat', 'name', [stat('1', 'a', 10)])
       expect(await database.upsertMany('stat', 'name', [stat('2', 'a', 20)], { add: ['calls'] })).toBe(1)
       expect(
@@ -67,7 +67,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
       expect(sorted(await database.selectIn('stat', 'name', ['a', 'b']), 'id')).toEqual([stat('1', 'a', 40, 3), stat('3', 'b', 50, 2)])
     })
 
-    test('insertOnly counts for the first row of a key alone', async (database) => {
+    test('insertOnly columns are written only by the row that first inserts a key', async (database) => {
       const options = { insertOnly: ['id', 'created'] }
       await database.upsertMany('stat', 'name', [stat('1', 'a', 10)], options)
       await database.upsertMany('stat', 'name', [stat('2', 'b', 20, 2), stat('3', 'a', 30, 3), stat('4', 'b', 40, 4)], options)
@@ -82,7 +82,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
       ])
     })
 
-    it('refuses an insertOnly that the rows lack or that is added, and a column to return that the table lacks', async () => {
+    it('refuses an insertOnly column that the rows lack or that is also in add, and an unknown column in returning', async () => {
       const upsert = (options: object) => withRollback((database) => database.upsertMany('stat', 'name', [stat('1', 'a', 1)], options))
       await expect(upsert({ insertOnly: ['createdAt'] })).rejects.toThrow("insertOnly names 'createdAt'")
       await expect(upsert({ insertOnly: ['calls'], add: ['calls'] })).rejects.toThrow('Both add and insertOnly')
@@ -92,7 +92,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
     it.each([
       ['with columns to change', { add: ['calls'] }],
       ['with none', { insertOnly: ['calls', 'created'] }],
-    ])('an upsert fails for a row that meets another unique key than its own: %s', async (_, options) => {
+    ])("an upsert fails if a row violates a unique key other than the upsert's key: %s", async (_, options) => {
       const rows = ['a', 'b', 'c', 'd', 'e'].map((name) => stat(name === 'd' ? 'old' : name, name, 2))
       const upsert = withRollback(async (database) => {
         await database.insertMany('stat', [stat('old', 'other', 1)])
@@ -101,7 +101,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
       await expect(upsert).rejects.toThrow(/duplicate|unique|has a row with this key/i)
     })
 
-    test('an upsert updates the row of its key, whichever row has the id that it gives', async (database) => {
+    test('an upsert updates the row that matches its key, even if the input has the id of another row', async (database) => {
       await database.insertMany('stat', [stat('1', 'a', 10), stat('2', 'b', 20)])
       expect(await database.upsertMany('stat', 'name', [stat('3', 'c', 30), stat('1', 'b', 40)], { add: ['calls'] })).toBe(2)
       expect(await database.upsertMany('stat', 'name', [stat('1', 'b', 50)], { insertOnly: ['calls', 'created'] })).toBe(0)
@@ -110,7 +110,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
     })
 
     test(
-      'rows count one by one where their sum leaves a partial index, or they are in several',
+      'rows are applied one by one if their sum moves a row out of a partial index, or several indexes cover them',
       async (database) => {
         const options = { add: ['n'], returning: ['n'] }
         const boxes = [0, 1, 1, 1, 2].map((n) => ({ owner: 'ann', n }))
@@ -130,7 +130,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
         expect(ids.map((id) => found.get(id) ?? null)).toEqual(notes)
       }
 
-      test(`an insert returns the id that the database has made for each row: ${table}`, async (database) => {
+      test(`an insert returns the generated id of each row: ${table}`, async (database) => {
         // On every engine, the 950 rows need more than one statement.
         for (const count of [0, 1, 2, 950]) {
           const notes = Array.from({ length: count }, (_, at) => `${count - at}`)
@@ -142,7 +142,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
       })
 
       test(
-        `an insert returns null for a row that it ignores: ${table}`,
+        `an insert returns null for a row that it skips because of a conflict: ${table}`,
         async (database) => {
           const options = { onConflict: 'ignore', returning: ['id'] } as const
           await database.insertMany(table, [{ code: 'old', note: 'old' }])
@@ -158,7 +158,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
         'further unique keys',
       )
 
-      test(`an upsert returns for each row the one that it has made or met, as the call leaves it: ${table}`, async (database) => {
+      test(`an upsert returns the final state of the inserted or updated row for each input row: ${table}`, async (database) => {
         const [old] = await database.upsertMany(table, 'code', [{ code: 'old', note: 'old' }], { returning: ['id'] })
         const rows = ['b', null, 'old', 'a', 'b', null].map((code, at) => ({ code, note: `${at}` }))
         const returned = await database.upsertMany(table, 'code', rows, { returning: ['id', 'note'] })
@@ -173,7 +173,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
     }
 
     test(
-      'an upsert takes a partial unique index for its key, and leaves rows outside of it alone',
+      'an upsert can use a partial unique index as its key, and does not change rows outside that index',
       async (database) => {
         const member = (visits: number, deleted: number | null): Row => ({ mail: 'ann', visits, deleted })
         await database.insertMany('member', [member(1, 5)])
@@ -208,7 +208,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
       'partial indexes',
     )
 
-    test('every verb takes a table of another schema, with names in mixed case', async (database) => {
+    test('every database method accepts a table in another schema, and names in mixed case', async (database) => {
       const table = `${schema}.Invoice`
       const invoice = (invoiceNumber: string, State: string, cents: number): Row => ({ invoiceNumber, State, cents })
       expect(await database.insertMany(table, [invoice('a', 'OPEN', 1), invoice('b', 'OPEN', 2)], { returning: ['id'] })).toHaveLength(2)
@@ -227,7 +227,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
     })
 
     test(
-      'sql and run take a list between the brackets of IN, also an empty one',
+      'sql and run accept a list between the parentheses of IN, including an empty list',
       async (database) => {
         await database.insertMany('stat', [stat('a', "it's, {odd}", 1), stat('b', 'b', 2), { ...stat('c', 'c', 3), name: null }])
         const ids = async (rows: Promise<Row[]>): Promise<string> =>
@@ -252,7 +252,7 @@ export function ormConformance(engine: string, { open, lacks = [] }: OrmUnderTes
       'SQL',
     )
 
-    it('refuses a list that is too long, beside others in IN, or has what is no value', async () => {
+    it('refuses a list that is too long, is not alone between the parentheses of IN, or contains another list', async () => {
       const { reader } = participant
       await expect(reader.sql`select id from stat where created in (${Array(16_001).fill(1)})`).rejects.toThrow('the maximum is 16000')
       await expect(reader.sql`select id from stat where id in (${'a'}, ${['b']})`).rejects.toThrow('alone between the brackets')

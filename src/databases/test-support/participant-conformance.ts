@@ -756,7 +756,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
     })
   })
 
-  describe(`the participant ${engine}: a commit that is lost`, () => {
+  describe(`the participant ${engine}: a commit interrupted by a failure`, () => {
     guarantee('is found committed when only its answer was lost', ['proxy'], async (open) => {
       const [one, other] = [await open({ proxied: true }), await open()]
       const [gid, id] = [newGid(), newId()]

@@ -31,7 +31,7 @@ test.each([
       { 'n': 15, 'deep': { 'fixed': [1, null, '{"3"}'] } },
     ],
   ],
-])('%s gives the same inputs', (template, inputs) => {
+])('%s generates the same inputs as in release 0.1.0', (template, inputs) => {
   const make = new Function('i', 'random', `return ${templateAsExpression(template)}`)
   const random = createRandom(7)
   expect([0, 1, 2, 3].map((i) => make(i, random))).toEqual(inputs)
@@ -44,6 +44,6 @@ test.each([
   '{"text":"Dear {name}, {i}"}',
   '{"text":"{i am here}"}',
   '{"text":"{constructor(i)}"}',
-])('%s is no template', (text) => {
+])('%s is not treated as a template', (text) => {
   expect(templateAsExpression(text)).toBeNull()
 })

@@ -9,7 +9,7 @@ interface Seen extends Stream {
 
 const step = fc.oneof({ weight: 3, arbitrary: fc.constantFrom('a', 'a', 'b', 'c', 'd') }, fc.nat(20))
 
-it('refuses nobody who has less than a fair share, and holds at most twice its places, however slowly streams leave', () => {
+it('never refuses a tenant below its fair share, and holds at most twice its limit while evicted streams drain', () => {
   fc.assert(
     fc.property(fc.integer({ min: 1, max: 8 }), fc.array(step, { maxLength: 120, size: 'max' }), (max, steps) => {
       const streams = new StreamSlots(max)

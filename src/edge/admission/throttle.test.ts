@@ -53,8 +53,8 @@ const many = (commands: number, tenant = 'a') => {
   return () => tenants
 }
 
-describe('an edge before an owner that refuses', () => {
-  test('sends on all that the owner takes, and little more', () => {
+describe('the throttle of an edge whose owner refuses commands', () => {
+  test('forwards as many commands as the owner accepts, and only a few more', () => {
     const { offer } = edge()
     offer(many(500), 100, 500)
     const { seen, taken } = offer(many(500), 100, 5_000)
@@ -62,7 +62,7 @@ describe('an edge before an owner that refuses', () => {
     expect(seen / taken).toBeLessThan(1.25)
   })
 
-  test('does so when each command comes from another tenant', () => {
+  test('forwards only a few more commands than the owner accepts if each command has a different tenant', () => {
     const { offer } = edge()
     const manyTenants = (step: number) => Array.from({ length: 500 }, (_, index) => `user-${step}-${index}`)
     offer(manyTenants, 100, 500)
@@ -71,7 +71,7 @@ describe('an edge before an owner that refuses', () => {
     expect(seen / taken).toBeLessThan(1.25)
   })
 
-  test('leaves those alone who ask for no more than their share beside a greedy one', () => {
+  test('does not throttle tenants that stay within their share while one tenant floods the owner', () => {
     const { offer } = edge()
     const ten = [...Array.from({ length: 90 }, (_, index) => `small-${index % 9}`), ...Array<string>(410).fill('greedy')]
     const shuffled = (step: number) => ten.map((_, index) => ten[(index * 7 + step) % ten.length] as string)
@@ -82,7 +82,7 @@ describe('an edge before an owner that refuses', () => {
     for (let index = 0; index < 9; index++) expect(of.get(`small-${index}`)).toBeGreaterThan(4_950)
   })
 
-  test('finds out by itself that the owner takes more, and that there is no need any more', () => {
+  test("detects that the owner's capacity has grown, and stops throttling when the overload ends", () => {
     const { offer } = edge()
     offer(many(500), 10, 1_000)
     offer(many(500), 100, 500)
@@ -91,7 +91,7 @@ describe('an edge before an owner that refuses', () => {
     expect(offer(many(70), 100, 1_000)).toMatchObject({ seen: 7_000, taken: 7_000 })
   })
 
-  test('asks again after an owner took nothing for long', () => {
+  test('keeps probing an owner that has accepted nothing for a long time, and recovers with it', () => {
     const { offer } = edge()
     offer(many(100), 0, 60_000)
     expect(offer(many(100), 0, 1_000).seen).toBeLessThanOrEqual(21)
@@ -99,7 +99,7 @@ describe('an edge before an owner that refuses', () => {
     expect(offer(many(100), 100, 1_000).taken).toBeGreaterThan(9_900)
   })
 
-  test('holds back no other tenant or command for a rate, nor anybody for what one command met alone', () => {
+  test('applies a rate limit only to its tenant and command name, and ignores refusals of a single command or key', () => {
     const { throttle } = edge()
     const refused = (error: HeadraceError, command = 'buy', tenant = 'a') => {
       throttle.recordResult('buy', 'a', error)
@@ -121,7 +121,7 @@ describe('an edge before an owner that refuses', () => {
     expect(refused(slow, 'buy', 'b')).toBe('queue-slow')
   })
 
-  test('counts what it refuses', async () => {
+  test('counts its refusals in headrace_http_refusals_total', async () => {
     const { offer, registry } = edge()
     const { seen } = offer(many(100), 10, 1_000)
     expect(await registry.metrics()).toContain(`headrace_http_refusals_total{command="buy",answer="queue-slow"} ${10_000 - seen}`)

@@ -23,7 +23,7 @@ function split(bytes: Buffer, cuts: readonly number[], max: number, trimmed = fa
   return lines
 }
 
-test('lines are the same wherever the stream is cut', () => {
+test('returns the same lines wherever the stream is cut into chunks', () => {
   const line = fc.string({ unit: fc.constantFrom('a', 'ü', '€', '{', ' '), maxLength: 12 })
   fc.assert(
     fc.property(
@@ -43,7 +43,7 @@ test('lines are the same wherever the stream is cut', () => {
 
 const everyNth = (size: number, { length }: Buffer): number[] => Array.from({ length: Math.floor(length / size) }, (_, n) => (n + 1) * size)
 
-test('a file has the lines of the clean one in each encoding and with each line end, wherever it is cut', () => {
+test('returns the same lines for every encoding, line ending and chunk size', () => {
   const line = fc.constantFrom('', '{"a":"😀\u0a0d"}', '{"b":"\\"{"}', ' [1]', 'text')
   fc.assert(
     fc.property(
@@ -62,7 +62,7 @@ test('a file has the lines of the clean one in each encoding and with each line 
   )
 })
 
-test('any bytes give the same lines wherever they are cut', () => {
+test('splits arbitrary bytes into the same lines regardless of the chunk size', () => {
   const byte = fc.constantFrom(...Buffer.from('\r\r\n\n{}"\\a \ufeff'), 0xff, 0xfe, 0xd8, 0)
   const start = fc.constantFrom<number[]>([], [0x7b], [0xff, 0xfe])
   fc.assert(
@@ -74,7 +74,7 @@ test('any bytes give the same lines wherever they are cut', () => {
   )
 })
 
-test('a carriage return is white space in a file whose lines end with line feeds', () => {
+test('treats a carriage return as white space in a file whose lines end with line feeds', () => {
   for (const lines of [
     ['{"a":\r1}', '{}'],
     ['{}', '{"a":\r1}'],
@@ -82,7 +82,7 @@ test('a carriage return is white space in a file whose lines end with line feeds
     expect(split(Buffer.from(lines.join('\n')), [], 100)).toEqual(lines)
 })
 
-test('a line that never ends is reported once, and the line after it is whole', () => {
+test('reports an overlong line only once, and returns the next line intact', () => {
   const splitter = new LineSplitter(10)
   const chunk = Buffer.alloc(8, 0x78)
   const found: string[] = []

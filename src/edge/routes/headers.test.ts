@@ -18,8 +18,8 @@ const visible = fc
   .string({ unit: fc.integer({ min: 0x21, max: 0x7e }).map((code) => String.fromCharCode(code)), minLength: 1, maxLength: 128 })
   .filter((id) => id !== '.' && id !== '..')
 
-describe('the Idempotency-Key', () => {
-  test('names the same id quoted and bare', () => {
+describe('the Idempotency-Key header', () => {
+  test('yields the same id with and without quotation marks', () => {
     fc.assert(
       fc.property(visible, (id) => {
         expect(readIdempotencyKey(`"${id.replace(/["\\]/g, '\\$&')}"`)).toBe(id)
@@ -28,7 +28,7 @@ describe('the Idempotency-Key', () => {
     )
   })
 
-  test('names the same id when it is sent twice, and is refused beside another key', () => {
+  test('is accepted if it is repeated with the same key, and refused if the keys differ', () => {
     const key = fc.oneof(visible, fc.string({ unit: fc.constantFrom('a', ',', '"', '\\'), minLength: 1, maxLength: 4 }))
     const written = (id: string, bare: boolean): string => (bare && !id.startsWith('"') ? id : JSON.stringify(id))
     fc.assert(
@@ -42,7 +42,7 @@ describe('the Idempotency-Key', () => {
     )
   })
 
-  test('with a comma is one key, unless quotes show two', () => {
+  test('is read as one key if it contains a comma, unless the comma separates two quoted keys', () => {
     expect(readIdempotencyKey('k1,k1')).toBe('k1,k1')
     expect(readIdempotencyKey('"k1","k1"')).toBe('k1')
     expect(() => readIdempotencyKey('"k1, k1"')).toThrow('a space at position 4')
@@ -65,12 +65,12 @@ describe('the Idempotency-Key', () => {
     expect(codeOf(() => readIdempotencyKey(header))).toBe(code)
   })
 
-  test('of 128 characters is taken', () => {
+  test('is accepted with 128 characters', () => {
     expect(checkId('x'.repeat(128))).toHaveLength(128)
   })
 })
 
-describe('Prefer', () => {
+describe('the Prefer header', () => {
   test.each([
     [undefined, 30_000, undefined],
     ['wait=2', 2_000, 'wait=2'],
@@ -88,11 +88,11 @@ describe('Prefer', () => {
     ['wait=soon', 30_000, undefined],
     ['wait', 30_000, undefined],
     ['', 30_000, undefined],
-  ])('%s waits %d ms', (header, waitMs, applied) => {
+  ])('with the value %s sets a wait of %d ms', (header, waitMs, applied) => {
     expect(readPrefer(header, limits)).toEqual({ waitMs, applied })
   })
 
-  test('never asks for more than the longest wait, whatever it says', () => {
+  test('never sets a wait that is negative or longer than waitMsMax', () => {
     fc.assert(
       fc.property(fc.string(), (header) => {
         const { waitMs } = readPrefer(header, limits)

@@ -11,7 +11,7 @@ import { parseQueryInput } from './query-input.ts'
 
 const read = (search: string, depthMax = 64): unknown => JSON.parse(parseQueryInput(parse(search), depthMax))
 
-test('every JSON value arrives as it was given', () => {
+test('every JSON value is unchanged after the client encodes it and the edge decodes it', () => {
   const name = fc.oneof(fc.constantFrom('a', 'b', '', 'a,b', '$json', '$list', '$input', 'toString', 'a b', '\ud800'), fc.string())
   const text = fc.oneof(fc.constantFrom('', 'null', '1', '"', 'a+b c&d', '\udc00', '\ufeff', 'ä🙂'), fc.string())
   const member = fc.oneof(text, fc.jsonValue({ maxDepth: 2 }))
@@ -26,7 +26,7 @@ test('every JSON value arrives as it was given', () => {
   )
 })
 
-test('any address gives JSON without a forbidden key, or a refusal', () => {
+test('any query string yields either JSON without a forbidden key, or a 400 error', () => {
   const part = fc.constantFrom(...'$json $list $input a __proto__ constructor a,a , 1 1e999 [ {"prototype":1} {"__proto__":1} '.split(' '))
   fc.assert(
     fc.property(fc.array(fc.tuple(part, part), { maxLength: 4 }), (pairs) => {
@@ -48,7 +48,7 @@ test.each([
   ['a=1&$json=a&$json=a&$list=a,b', { a: [1], b: [] }],
   ['a=x&a=7&a="7"&$json=a', { a: ['x', 7, '7'] }],
   ['$input=7', 7],
-])('%s is %j', (search, input) => expect(read(search)).toEqual(input))
+])('the query string %s is read as %j', (search, input) => expect(read(search)).toEqual(input))
 
 test.each([
   ['a="x"&$json=a', 'parameter-invalid'],
@@ -61,6 +61,7 @@ test.each([
   ['$input=1&a=1', 'parameter-invalid'],
   ['$input={"a":1}', 'parameter-invalid'],
   ['$json=', 'parameter-invalid'],
-])('%s is refused with %s', (search, code) => expect(() => read(search, 3)).toThrow(expect.objectContaining({ code })))
+])('the query string %s is refused with %s', (search, code) => expect(() => read(search, 3)).toThrow(expect.objectContaining({ code })))
 
-test('a list with a gap is not asked for again without it', () => expect(parametersOf({ ids: [undefined] }).asText).toBe(null))
+test('a list with a missing element has no all-strings fallback, which would drop that element', () =>
+  expect(parametersOf({ ids: [undefined] }).asText).toBe(null))

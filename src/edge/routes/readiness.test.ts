@@ -32,13 +32,13 @@ async function hanging(timeoutMs: number) {
   return { readiness, back, check }
 }
 
-test('the last answer of an owner stands for two seconds, and no check waits for long', async () => {
+test('the last response of a hanging owner is reused for two seconds, and each check returns quickly', async () => {
   const { readiness, check } = await hanging(1_000)
   for (let time = 0; time < 4; time++) expect(await check(520)).toEqual(ready)
   expect(readiness.wasReady).toBe(true)
 })
 
-test('the first check after three seconds hears at once that it hangs, and the next one that it is back', async () => {
+test('a check fails immediately after the owner has hung for three seconds, and succeeds once it recovers', async () => {
   const { readiness, back, check } = await hanging(1_000)
   await vi.advanceTimersByTimeAsync(3_000)
   expect(await check(0)).toContain('The owner does not respond')
@@ -50,7 +50,7 @@ test('the first check after three seconds hears at once that it hangs, and the n
   expect(vi.getTimerCount()).toBe(0)
 })
 
-test('a longer statusTimeoutMs lets an owner be silent for longer', async () => {
+test('a longer statusTimeoutMs tolerates an unresponsive owner for longer', async () => {
   const { check } = await hanging(10_000)
   await vi.advanceTimersByTimeAsync(8_000)
   expect(await check(520)).toEqual(ready)

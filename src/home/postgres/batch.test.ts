@@ -51,7 +51,7 @@ async function roundTrips(work: (batch: Batch, database: Database, id: string) =
 }
 
 describe.skipIf(missing !== null)(`a batch on PostgreSQL${skipSuffix(missing)}`, () => {
-  it('takes four round trips when its reads are called side by side, and its writes', async () => {
+  it('takes four round trips when its reads run concurrently and its writes run concurrently', async () => {
     const count = await roundTrips(async (_, database, id) => {
       await Promise.all([database.selectIn('item', 'id', [id]), database.selectIn('pair', 'a', [id])])
       await Promise.all([
@@ -63,7 +63,7 @@ describe.skipIf(missing !== null)(`a batch on PostgreSQL${skipSuffix(missing)}`,
     expect(count).toBe(4)
   })
 
-  it('takes none for a savepoint that a statement follows', async () => {
+  it('takes no extra round trip for a savepoint that is followed by a statement', async () => {
     const count = await roundTrips(async (batch, database, id) => {
       for (const command of ['a', 'b', 'c']) {
         await batch.savepoint()
@@ -74,7 +74,7 @@ describe.skipIf(missing !== null)(`a batch on PostgreSQL${skipSuffix(missing)}`,
     expect(count).toBe(1 + 3 + 1)
   })
 
-  it('stands still while its savepoint has no answer, though the server answers others: no command is to blame for that time', async () => {
+  it('counts as stalled while its savepoint has no response, even on a responsive server, so no command is blamed', async () => {
     const { proxy, home } = await behindProxy(await store())
     const batch = await home.begin(['left'], [])
     await batch.savepoint()
@@ -85,7 +85,7 @@ describe.skipIf(missing !== null)(`a batch on PostgreSQL${skipSuffix(missing)}`,
     expect(await batch.stalled?.(5_000)).toBe(true)
   })
 
-  it('does not stand still for a slow statement behind its savepoint', async () => {
+  it('does not count as stalled while a slow statement runs after its savepoint', async () => {
     const at = await store()
     const batch = await (await opened(at.open())).begin(['left'], [])
     await batch.savepoint()
@@ -95,7 +95,7 @@ describe.skipIf(missing !== null)(`a batch on PostgreSQL${skipSuffix(missing)}`,
     expect(await slow).not.toBe('nothing')
   })
 
-  it('does not go back to the savepoint of the command before, when that of the next one has failed', async () => {
+  it("does not roll back to the previous command's savepoint when creating the next savepoint has failed", async () => {
     const at = await store()
     const home = await opened(at.open())
     const batch = await home.begin(['left'], [])

@@ -90,20 +90,20 @@ async function twoNodes(): Promise<(() => Promise<Home>)[]> {
   })
 }
 
-describe.skipIf(missing !== null)(`of two nodes that open one home${skipSuffix(missing)}`, () => {
-  it('the later one is told so at once', async () => {
+describe.skipIf(missing !== null)(`when two nodes open the same home${skipSuffix(missing)}`, () => {
+  it('the later node fails immediately with home-taken', async () => {
     const [first, second] = await twoNodes()
     await first?.()
     await expect(second?.()).rejects.toMatchObject({ code: 'home-taken' })
   })
 
-  it('at the same time one has it, and the other is told so', async () => {
+  it('concurrently, one node becomes the owner and the other fails with home-taken', async () => {
     const opened = await Promise.allSettled((await twoNodes()).map((open) => open()))
     expect(opened.flatMap((each) => (each.status === 'rejected' ? [(each.reason as { code: string }).code] : []))).toEqual(['home-taken'])
   })
 })
 
-describe.skipIf(missing !== null)(`an owner that comes back while another node takes home${skipSuffix(missing)}`, () => {
+describe.skipIf(missing !== null)(`an owner that resumes while another node is taking over home${skipSuffix(missing)}`, () => {
   const owned = async () => {
     const url = await newDatabase('postgres')
     const options = await newHome(url)
@@ -114,7 +114,7 @@ describe.skipIf(missing !== null)(`an owner that comes back while another node t
     return { owner, admin: await connected(url), take: () => other.open(options, seen) }
   }
 
-  it('keeps it when its sign came first', async () => {
+  it('stays the owner if its heartbeat arrives first', async () => {
     const { owner, admin, take } = await owned()
     await admin.query('begin; select 1 from headrace.headrace_home for update')
     const taking = codeOf(take())
@@ -124,7 +124,7 @@ describe.skipIf(missing !== null)(`an owner that comes back while another node t
     expect(await taking).toBe('home-taken')
   })
 
-  it('hears of the other one when that one was first', async () => {
+  it('learns of the new owner if the takeover came first', async () => {
     const { owner, admin, take } = await owned()
     const { goOn } = await holdTaking(admin)
     const taking = take()
@@ -141,8 +141,8 @@ describe.skipIf(missing !== null)(`an owner that comes back while another node t
 /** Selects the lock requests that are blocked by the session that runs this query. */
 const waits = 'select 1 from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))'
 
-describe.skipIf(missing !== null)(`a node that stands still while it takes home${skipSuffix(missing)}`, () => {
-  it('does not keep the others from it', { timeout: 60_000 }, async () => {
+describe.skipIf(missing !== null)(`a node that is paused while it takes over home${skipSuffix(missing)}`, () => {
+  it('does not block other nodes from taking over', { timeout: 60_000 }, async () => {
     const direct = await newDatabase('postgres')
     const options = await newHome(direct)
     const { proxy, url } = await behindProxy(direct)
@@ -160,7 +160,7 @@ describe.skipIf(missing !== null)(`a node that stands still while it takes home$
     expect(await taking).toBe('home-taken')
   })
 
-  it('has it all the same when nobody else has taken it', { timeout: 60_000 }, async () => {
+  it('still becomes the owner if no other node has taken over', { timeout: 60_000 }, async () => {
     const direct = await newDatabase('postgres')
     const options = await newHome(direct)
     const { proxy, url } = await behindProxy(direct)
@@ -181,7 +181,7 @@ describe.skipIf(missing !== null)(`a node that stands still while it takes home$
 })
 
 describe.skipIf(missing !== null)(`a node that has lost its session${skipSuffix(missing)}`, () => {
-  it('has one new session, however many signs of life it gives at once', async () => {
+  it('opens only one new session, even for several concurrent heartbeats', async () => {
     const { proxy, url } = await behindProxy(await newDatabase('postgres'))
     const node = await joined(await newHome(url), 'a')
     proxy.cut()
@@ -192,8 +192,8 @@ describe.skipIf(missing !== null)(`a node that has lost its session${skipSuffix(
   })
 })
 
-describe.skipIf(missing !== null)(`a node that takes home${skipSuffix(missing)}`, () => {
-  it('knows that it was left in order, also when the answer to its commit is lost', async () => {
+describe.skipIf(missing !== null)(`a node that takes over home${skipSuffix(missing)}`, () => {
+  it('knows that the previous owner closed home cleanly, even if the response to its commit is lost', async () => {
     const direct = await newDatabase('postgres')
     await newHome(direct)
     const { proxy, url } = await behindProxy(direct)
@@ -211,7 +211,7 @@ describe.skipIf(missing !== null)(`a node that takes home${skipSuffix(missing)}`
     expect(home.interrupted).toBe(false)
   })
 
-  it('leaves it alone when somebody else has it for long', async () => {
+  it('gives up with home-taken when another session keeps the home row locked for a long time', async () => {
     const url = await newDatabase('postgres')
     await newHome(url)
     const options = { ...homeAt(url), databaseWaitMs: 0 }
@@ -223,7 +223,7 @@ describe.skipIf(missing !== null)(`a node that takes home${skipSuffix(missing)}`
 })
 
 describe.skipIf(missing !== null)(`an owner that has lost its session${skipSuffix(missing)}`, () => {
-  it('counts as alive again, though others looked at its lock when it made a new one', async () => {
+  it('counts as alive again, even if another node was probing its advisory lock when it reconnected', async () => {
     const url = await newDatabase('postgres')
     const options = await newHome(url)
     const [owner, other] = [await joined(options, 'a'), await joined(options, 'b')]
@@ -245,8 +245,8 @@ describe.skipIf(missing !== null)(`an owner that has lost its session${skipSuffi
   })
 })
 
-describe.skipIf(missing !== null)(`an owner after a failover that lost its last commit${skipSuffix(missing)}`, () => {
-  it('drops all that is cached, also what nobody has asked home about since, and does so once', async () => {
+describe.skipIf(missing !== null)(`an owner whose last commit was lost in a database failover${skipSuffix(missing)}`, () => {
+  it('invalidates the whole cache exactly once, including results that were not checked against home since', async () => {
     const url = await newDatabase('postgres')
     const options = await newHome(url)
     const owner = await joined(options, 'a')
@@ -268,8 +268,8 @@ describe.skipIf(missing !== null)(`an owner after a failover that lost its last 
   })
 })
 
-describe.skipIf(missing !== null)(`a node that drains${skipSuffix(missing)}`, () => {
-  it('goes on with it when its process starts anew, until the node itself does', async () => {
+describe.skipIf(missing !== null)(`a draining node${skipSuffix(missing)}`, () => {
+  it('keeps draining after its owner process restarts, and stops draining when the whole node restarts', async () => {
     const options = await newHome()
     const draining = async (node: SharedHome): Promise<unknown> => (await node.heartbeat(about)).nodes.map((each) => each.draining)
     const first = await joined(options, 'a', 'life 1')
@@ -280,7 +280,7 @@ describe.skipIf(missing !== null)(`a node that drains${skipSuffix(missing)}`, ()
   })
 })
 
-it.skipIf(missing !== null)(`a node leaves a session that is read-only, and gives signs again${skipSuffix(missing)}`, async () => {
+it.skipIf(missing !== null)(`a node discards a read-only session, and resumes its heartbeats${skipSuffix(missing)}`, async () => {
   const direct = await newDatabase('postgres')
   const { proxy, url } = await behindProxy(direct)
   const node = await joined(await newHome(url), 'a')

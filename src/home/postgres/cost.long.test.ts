@@ -106,8 +106,8 @@ async function open() {
   return { data, run, fill, empty, use, estimates }
 }
 
-describe.skipIf(missing !== null)(`statements about what waits in PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
-  it('read little of tables before and after they are analyzed', async () => {
+describe.skipIf(missing !== null)(`statements on the backlog tables in PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
+  it('read few rows before and after the tables are analyzed', async () => {
     const { run, fill, use } = await open()
     await fill()
     expect(await use()).toEqual([])
@@ -115,7 +115,7 @@ describe.skipIf(missing !== null)(`statements about what waits in PostgreSQL${mi
     expect(await use()).toEqual([])
   })
 
-  it('read little of tables that were analyzed when nothing was blocked', async () => {
+  it('read few rows if the tables were analyzed while nothing was blocked', async () => {
     const { run, fill, empty, use } = await open()
     await fill(backlog, { parked: false, blocks: false })
     await run(analyze)
@@ -125,7 +125,7 @@ describe.skipIf(missing !== null)(`statements about what waits in PostgreSQL${mi
     expect(await use()).toEqual([])
   })
 
-  it('read little of tables that were analyzed when empty after a peak', async () => {
+  it('read few rows if the tables were analyzed while empty after a peak', async () => {
     const { run, fill, empty, use } = await open()
     await fill()
     await empty()
@@ -134,7 +134,7 @@ describe.skipIf(missing !== null)(`statements about what waits in PostgreSQL${mi
     expect(await use()).toEqual([])
   })
 
-  it('read little by plans and statistics from when one key had a few commands', async () => {
+  it('read few rows with plans and statistics from a time when one key had a few commands', async () => {
     const { run, fill, empty, use } = await open()
     await fill(20)
     await run(`${analyze}; set plan_cache_mode = force_generic_plan`)
@@ -144,7 +144,7 @@ describe.skipIf(missing !== null)(`statements about what waits in PostgreSQL${mi
     expect(await use()).toEqual([])
   })
 
-  it('seem no more costly to the planner for large tables, so that it compiles none', async () => {
+  it('have about the same estimated cost on large tables, so that the planner does not JIT-compile them', async () => {
     const { run, fill, estimates } = await open()
     await fill()
     await run(analyze)
@@ -153,7 +153,7 @@ describe.skipIf(missing !== null)(`statements about what waits in PostgreSQL${mi
     expect((await estimates()).filter((cost, index) => cost > 3 * (before[index] ?? 0) + 100)).toEqual([])
   })
 
-  it('are not needed to count blocked keys, nor to free any in a batch of other keys', async () => {
+  it('do not touch the table of blocked keys to count those keys, or to commit a batch of other keys', async () => {
     const { data, run } = await open()
     const home = await opened(data.open())
     await commitOf(home, { parked: [entryOf(2)], dead: [deadLetterOf(entryOf(1), true)], blocked: [{ key: 'k', retryAt: null }] })

@@ -44,8 +44,8 @@ describe.skipIf(withoutPostgres !== null)(`with serializable transactions${skipS
   )
 })
 
-describe.skipIf(withoutPostgres !== null)(`a server that falls silent${skipSuffix(withoutPostgres)}`, () => {
-  it('while it is counted what waits holds the start no longer than at any other step', { timeout: 30_000 }, async () => {
+describe.skipIf(withoutPostgres !== null)(`a server that stops responding${skipSuffix(withoutPostgres)}`, () => {
+  it('while the backlog is being counted delays the start no longer than at any other step', { timeout: 30_000 }, async () => {
     const at = await store()
     await (await at.open()).close()
     await at.sql(`alter table headrace.headrace_event set schema public; alter table headrace_event rename to slow;

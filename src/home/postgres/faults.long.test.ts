@@ -35,8 +35,8 @@ const idsIn = async (of: DatabaseStore): Promise<unknown[]> => (await of.sql('se
 const outcomesIn = async (of: DatabaseStore): Promise<unknown[]> =>
   (await of.sql('select id from headrace.headrace_outcome_3 order by position')).map(({ id }) => id)
 
-describe.skipIf(missing !== null)(`an owner that another one has followed${skipSuffix(missing)}`, () => {
-  it('holds no rows any more, and can write nothing', async () => {
+describe.skipIf(missing !== null)(`an owner that has been replaced${skipSuffix(missing)}`, () => {
+  it('no longer holds row locks, and cannot write', async () => {
     const at = await store()
     const first = await opened(at.open())
     await put(first, 1)
@@ -57,7 +57,7 @@ describe.skipIf(missing !== null)(`an owner that another one has followed${skipS
     expect(await at.sql('select note from item')).toEqual([{ note: 'new' }])
   })
 
-  it('holds no rows by a write beside its batches either', async () => {
+  it('also holds no row locks from a write outside a batch', async () => {
     const at = await store()
     const first = await opened(at.open())
     await first.append([entryOf(1)])
@@ -74,7 +74,7 @@ describe.skipIf(missing !== null)(`an owner that another one has followed${skipS
     expect([await codeOf(second.recordAttempt(1)), await writing]).toEqual(['nothing', 'fenced'])
   })
 
-  it('is refused by the commit itself, though its session lives', async () => {
+  it('is fenced by the commit itself, even if its session is still open', async () => {
     const at = await store()
     const home = await opened(at.open())
     const batch = await home.begin(['left'], [])
@@ -85,7 +85,7 @@ describe.skipIf(missing !== null)(`an owner that another one has followed${skipS
   })
 })
 
-describe.skipIf(missing !== null)(`a commit whose answer is lost${skipSuffix(missing)}`, () => {
+describe.skipIf(missing !== null)(`a commit whose message is lost${skipSuffix(missing)}`, () => {
   for (const [what, direction] of [
     ['on the way back is known to be true', 'down'],
     ['on the way there is known to be nothing', 'up'],
@@ -111,7 +111,7 @@ describe.skipIf(missing !== null)(`a commit whose answer is lost${skipSuffix(mis
     })
   }
 
-  it('is known to be true, however long it takes to count what waits', async () => {
+  it('is recognised as committed, however long it takes to count the backlog', async () => {
     const at = await store()
     const { proxy, home } = await behindProxy(at, {}, { statementTimeoutMs: 100 })
     await at.sql(`alter table headrace.headrace_event set schema public; alter table headrace_event rename to slow;
@@ -127,7 +127,7 @@ describe.skipIf(missing !== null)(`a commit whose answer is lost${skipSuffix(mis
     expect(await committing).toBe('nothing')
   })
 
-  it('leaves no event to come under a number that an earlier one had', async () => {
+  it('does not cause a later event to reuse the number of an earlier event', async () => {
     const at = await store()
     const { proxy, home } = await behindProxy(at)
     const event = { topic: 'placed', key: 'a', id: 'one', headers: '{}', body: '1', at: 1 }
@@ -144,7 +144,7 @@ describe.skipIf(missing !== null)(`a commit whose answer is lost${skipSuffix(mis
     expect(await home.events(10, published.at(-1))).toHaveLength(1)
   })
 
-  it('leaves an owner that commits again, however often the answer about that is lost', async () => {
+  it('leaves the owner able to commit, however often the response to raising the epoch is lost too', async () => {
     const at = await store()
     const { proxy, home } = await behindProxy(at)
     const admin = new pg.Client(at.url)
@@ -178,7 +178,7 @@ describe.skipIf(missing !== null)(`a commit whose answer is lost${skipSuffix(mis
     expect((await home.counts()).waiting).toBe(0)
   })
 
-  it('is true or nothing, never half of it or twice, while its sessions are ended again and again', async () => {
+  it("is applied once or not at all, never partly, while the owner's sessions are terminated repeatedly", async () => {
     const at = await store()
     const home = await opened(at.open())
     const done: string[] = []
@@ -208,7 +208,7 @@ describe.skipIf(missing !== null)(`a commit whose answer is lost${skipSuffix(mis
 })
 
 describe.skipIf(missing !== null)(`a home in PostgreSQL${skipSuffix(missing)}`, () => {
-  it('that went back in time refuses the owner that knows more, and says how much is lost', async () => {
+  it('fences the owner after reverting to an earlier state, and reports which batches were lost', async () => {
     const at = await store()
     const home = await opened(at.open())
     for (const number of [1, 2, 3]) await put(home, number)
@@ -223,7 +223,7 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${skipSuffix(missing)}`, 
     expect(await idsIn(at)).toEqual(['id-1', 'id-5'])
   })
 
-  it('belongs to one app, and to the queue that its commands come from', async () => {
+  it('refuses to open for a different app, or for a different command queue', async () => {
     const at = await store()
     await (await at.openWith({ queue: { name: 'amqp://one', leave: false } })).close()
     expect(await codeOf(at.openWith({ app: 'other' }))).toBe('database-claimed')
@@ -232,13 +232,13 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${skipSuffix(missing)}`, 
     await (await at.openWith({ queue: { name: 'amqp://two', leave: false } })).close()
   })
 
-  it('is refused where its tables are missing, with what to do', async () => {
+  it('refuses to open when its tables are missing, and names the remedy', async () => {
     const at = await store()
     await at.sql('drop table headrace.headrace_event')
     await expect(at.open()).rejects.toMatchObject({ code: 'database-unfit', message: expect.stringContaining('headrace migrate') })
   })
 
-  it('opens, however long it takes to count what waits', async () => {
+  it('opens, however long it takes to count the backlog', async () => {
     const at = await store()
     await (await at.open()).close()
     await at.sql(`alter table headrace.headrace_event set schema public; alter table headrace_event rename to slow;
@@ -247,7 +247,7 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${skipSuffix(missing)}`, 
     await opened(at.openWith({ statementTimeoutMs: 200, databaseWaitMs: 0 }))
   })
 
-  it('looks many ids up one by one, however cheap the server holds parallel workers', async () => {
+  it('looks up many ids with a plain index scan, even if the planner considers parallel workers free', async () => {
     const at = await store()
     const client = new pg.Client(at.url)
     await client.connect()
@@ -266,7 +266,7 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${skipSuffix(missing)}`, 
     expect(plan).not.toContain('Gather')
   })
 
-  it('finds its own row by the index when a long reader has left it behind empty pages', async () => {
+  it('finds its single row through the index when a long-running reader has bloated the table', async () => {
     const at = await store()
     await (await at.open()).close()
     // No old version of the row can be removed during this transaction, which has the same effect as a long-running reader.
@@ -282,12 +282,12 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${skipSuffix(missing)}`, 
     }
   })
 
-  it('that is away is waited for no longer than asked', async () => {
+  it('waits no longer than databaseWaitMs for an unavailable server', async () => {
     const at = await store()
     expect(await codeOf(at.openWith({ databaseWaitMs: 200 }, { url: 'postgres://postgres@127.0.0.1:1/none' }))).toBe('engine-unavailable')
   })
 
-  it('that says nothing any more is left within seconds, and the next start takes it', async () => {
+  it('closes within seconds when the server stops responding, and the next start takes over', async () => {
     const at = await store()
     const { proxy, home } = await behindProxy(at, { statementTimeoutMs: 1_000 })
     await put(home, 1)
@@ -299,7 +299,9 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${skipSuffix(missing)}`, 
     expect(await idsIn(at)).toEqual(['id-1', 'id-2'])
   })
 
-  it('that says nothing in a commit holds no close up, and the caller hears that nobody knows', { timeout: 20_000 }, async () => {
+  it('closes when the server stops responding during a commit, and reports the result of the commit as unknown', {
+    timeout: 20_000,
+  }, async () => {
     const { proxy, home } = await behindProxy(await store(), { statementTimeoutMs: 1_000 })
     const batch = await home.begin([], [])
     proxy.hold('down')
@@ -308,7 +310,7 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${skipSuffix(missing)}`, 
     expect(await committing).toBe('storage-failed')
   })
 
-  it('that answers others is not away for a slow statement whose error was caught', async () => {
+  it("reports a timeout, not an outage, when a slow statement's error was caught and the server is responsive", async () => {
     const home = await opened((await store()).openWith({ statementTimeoutMs: 20_000 }, {}))
     const batch = await home.begin(['left'], [])
     await batch.database('left').sql`select set_config('statement_timeout', '20', true)`
@@ -316,7 +318,7 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${skipSuffix(missing)}`, 
     expect(await codeOf(batch.commit(recordOf({})))).toBe('engine-timeout')
   })
 
-  it('that is lost while a command is undone says so as the failure of the batch', async () => {
+  it("reports the connection loss as the batch's failure when it happens during a rollback to a savepoint", async () => {
     const { proxy, home } = await behindProxy(await store())
     const batch = await home.begin(['left'], [])
     await batch.savepoint()
@@ -325,7 +327,7 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${skipSuffix(missing)}`, 
     expect(batch.failure).toMatchObject({ code: 'engine-unavailable' })
   })
 
-  it('whose own table is locked is busy for a batch, and is waited for by who reads', async () => {
+  it('fails a batch with sql-busy while one of its own tables is locked, but lets reads wait for the lock', async () => {
     const at = await store()
     const home = await opened(at.open())
     await put(home, 1)
@@ -340,7 +342,7 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${skipSuffix(missing)}`, 
     expect([begun, await reading]).toEqual(['sql-busy', 'nothing'])
   })
 
-  it('remembers which command is tried, whatever was asked for meanwhile', async () => {
+  it('remembers which command is being attempted, despite a concurrent write', async () => {
     const at = await store()
     const home = await opened(at.open())
     await home.append([entryOf(1, { suspect: true }), entryOf(2, { key: 'other' })])
@@ -348,7 +350,7 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${skipSuffix(missing)}`, 
     expect((await opened(at.open())).lastAttempted?.position).toBe(1)
   })
 
-  it('that cannot be counted at the start is closed again', async () => {
+  it('is closed again if counting the backlog fails at startup', async () => {
     const at = await store()
     const first = await at.open()
     await first.append([entryOf(1)])
@@ -358,7 +360,7 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${skipSuffix(missing)}`, 
     expect(await at.sql('select closed from headrace.headrace_home')).toEqual([{ closed: true }])
   })
 
-  it('forgets no outcome because the clock on the wall jumps', async () => {
+  it('deletes no outcome when the wall clock jumps forward', async () => {
     vi.useFakeTimers({ toFake: ['Date'] })
     onTestFinished(() => void vi.useRealTimers())
     const home = await opened((await store()).open({ outcomeRetentionMs: 60_000 }))

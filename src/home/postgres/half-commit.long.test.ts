@@ -58,8 +58,8 @@ async function truncatingProxy(at: DatabaseStore, all: boolean) {
   }
 }
 
-describe.skipIf(missing !== null)(`a commit that has arrived in part${skipSuffix(missing)}`, () => {
-  it('keeps the next owner from home for seconds only', async () => {
+describe.skipIf(missing !== null)(`a commit that the server has received only in part${skipSuffix(missing)}`, () => {
+  it('blocks the next owner from opening home for only a few seconds', async () => {
     const at = await store()
     const proxy = await truncatingProxy(at, true)
     const home = await at.openWith({ statementTimeoutMs: 1_000 }, { url: proxy.url, connectTimeoutMs: 5_000 })
@@ -72,7 +72,7 @@ describe.skipIf(missing !== null)(`a commit that has arrived in part${skipSuffix
     void home.close()
   })
 
-  it('keeps another node from home for seconds only', async () => {
+  it('blocks another node from taking over home for only a few seconds', async () => {
     const at = await store()
     const proxy = await truncatingProxy(at, true)
     const home = await at.openWith({ statementTimeoutMs: 1_000 }, { url: proxy.url, connectTimeoutMs: 5_000 })
@@ -100,7 +100,7 @@ describe.skipIf(missing !== null)(`a commit that has arrived in part${skipSuffix
     void home.close()
   })
 
-  it('keeps its own owner from home for seconds only', async () => {
+  it('blocks the owner that sent it for only a few seconds', async () => {
     const at = await store()
     const proxy = await truncatingProxy(at, false)
     const home = await opened(at.openWith({}, { url: proxy.url }))
@@ -110,7 +110,7 @@ describe.skipIf(missing !== null)(`a commit that has arrived in part${skipSuffix
     expect((await home.counts()).waiting).toBe(1)
   })
 
-  it('keeps nobody from home for long when it was to take it', async () => {
+  it('does not block other nodes for long if it was the commit of a takeover', async () => {
     const at = await store()
     await (await at.open()).close()
     const proxy = await truncatingProxy(at, true)

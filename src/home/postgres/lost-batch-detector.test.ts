@@ -22,7 +22,7 @@ function watched() {
   return { losses: new LostBatchDetector({ app: 'shop', database: 'stock' }, undefined), named }
 }
 
-it('names the batches that the old server took while home was asked', () => {
+it('reports as lost the batches that the old server committed while a check was in flight', () => {
   const { losses, named } = watched()
   losses.beginCheck()(clusterState('old', 100))
   const observe = losses.beginCheck()
@@ -31,7 +31,7 @@ it('names the batches that the old server took while home was asked', () => {
   expect(named).toMatchObject([{ lostFrom: 81, lostTo: 150 }])
 })
 
-it('names them too when only they are lost, and the next owner gives their numbers again', () => {
+it('reports lost batches that were all committed during a check, even if the next owner reuses their numbers', () => {
   const { losses, named } = watched()
   losses.beginCheck()(clusterState('old', 100))
   const observe = losses.beginCheck()
@@ -41,7 +41,7 @@ it('names them too when only they are lost, and the next owner gives their numbe
   expect(named).toMatchObject([{ lostFrom: 121, lostTo: 150 }])
 })
 
-it('names nothing when a restarted server takes batches while home is asked', () => {
+it('reports nothing when a restarted server commits batches while a check is in flight', () => {
   const { losses, named } = watched()
   losses.beginCheck()(clusterState('old', 100))
   for (const batch of [100, 110, 120]) {
@@ -53,7 +53,7 @@ it('names nothing when a restarted server takes batches while home is asked', ()
   expect(named).toEqual([])
 })
 
-it('says between which times the lost batches were committed, as far as it remembers', () => {
+it('reports the time range in which the lost batches were committed, as far as it is still known', () => {
   vi.useFakeTimers({ toFake: ['Date'] })
   onTestFinished(() => void vi.useRealTimers())
   const at = (second: number): string => new Date(second * 1_000).toISOString()
@@ -75,14 +75,14 @@ it.each<[string, Record<string, number>, object[]]>([
   ['kept its owner', { old: 5, new: 80 }, [{ lostFrom: 81, lostTo: 110 }]],
   ['got another owner', { old: 5, new: 80, restarted: 130 }, [{ lostFrom: 81, lostTo: 110 }]],
   ['lost nothing', { old: 5, new: 110, restarted: 130 }, []],
-])('names what a failover has lost, if any, when it returns after a restart of the new server that %s', (_, servers, lost) => {
+])('reports the batches lost in a failover, if any, when it reconnects after a restart of a new server that %s', (_, servers, lost) => {
   const { losses, named } = watched()
   losses.beginCheck()({ ...clusterState('old', 110), ownership: takenOn({ first: 0, old: 5 }) })
   losses.beginCheck()({ ...clusterState('restarted', 200), ownership: takenOn({ first: 0, ...servers }) })
   expect(named).toMatchObject(lost)
 })
 
-it('takes no earlier opening of home for a loss', () => {
+it('does not mistake an earlier takeover of home for a loss', () => {
   const { losses, named } = watched()
   const ownership = takenOn({ first: 0, second: 5 })
   for (const server of ['third', 'fourth', 'fifth']) losses.beginCheck()({ ...clusterState(server, 110), ownership })

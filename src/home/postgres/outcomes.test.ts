@@ -107,8 +107,8 @@ async function foundAfterReading(at: DatabaseStore, ids: readonly string[]): Pro
   return (await outcomes.find(ids, runQuery)).size
 }
 
-describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${skipSuffix(missing)}`, () => {
-  it('spare a new owner the index of each segment that is complete', async () => {
+describe.skipIf(missing !== null)(`the pages of id fingerprints in PostgreSQL${skipSuffix(missing)}`, () => {
+  it('save a new owner from reading the index of each complete segment', async () => {
     const at = await store()
     const ids = await inThreeSegments(at)
     await paged(at, 2)
@@ -120,7 +120,7 @@ describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${skipSuffix(mi
     expect(outcomes.nextWithoutPages(await turnsOf(at))).toBeNull()
   })
 
-  it('are made for no segment that is still written to, and not before all ids are read', async () => {
+  it('are not created for a segment that is still being written, or before all fingerprints are loaded', async () => {
     const at = await store()
     const ids = await inThreeSegments(at)
     expect((await unread(at)).outcomes.nextWithoutPages(await turnsOf(at))).toBeNull()
@@ -133,7 +133,7 @@ describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${skipSuffix(mi
     expect(await foundAfterReading(at, ids)).toBe(1_810)
   })
 
-  it('are read as far as their chain is whole, and the other ids from the index, each once', async () => {
+  it('are read up to the first missing page, and the remaining ids come from the index, each exactly once', async () => {
     const at = await store()
     const ids = await once(at, (home) => fill(home, 1, 60_000))
     await endSegment(at)
@@ -150,7 +150,7 @@ describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${skipSuffix(mi
     expect(taken).toBe(60_000)
   })
 
-  it('are not believed when they are damaged', async () => {
+  it('are ignored when they are damaged', async () => {
     const at = await store()
     const ids = await inThreeSegments(at)
     await paged(at, 2)
@@ -158,7 +158,7 @@ describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${skipSuffix(mi
     expect(await foundAfterReading(at, ids)).toBe(1_800)
   })
 
-  it('are not believed in another turn of their table', async () => {
+  it('are ignored when they belong to an earlier rotation of their table', async () => {
     const at = await store()
     await inThreeSegments(at)
     await paged(at, 2)
@@ -175,7 +175,7 @@ describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${skipSuffix(mi
     expect(taken).toBe(0)
   })
 
-  it('are not believed after a restore that has left them, of a segment that was still written to', async () => {
+  it('are ignored when they are left over after a restore to a time when their segment was still being written', async () => {
     const at = await store()
     await once(at, (home) => fill(home, 1, 600))
     const dumped = await turnsOf(at)
@@ -188,7 +188,7 @@ describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${skipSuffix(mi
   })
 
   it.each(['lock table headrace.headrace_id_page in share mode', 'delete from headrace.headrace_id_page'])(
-    'keep neither batches nor clean-up waiting for a session that holds them: %s',
+    'block neither batches nor outcome expiry while another session locks them: %s',
     async (holding) => {
       const at = await store()
       await inThreeSegments(at)
@@ -207,7 +207,7 @@ describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${skipSuffix(mi
     },
   )
 
-  it('keep no table from its next turn when they cannot be deleted, and the log says so', async () => {
+  it('do not prevent the reuse of a table when they cannot be deleted, and the failure is logged', async () => {
     const at = await store()
     await inThreeSegments(at)
     await paged(at, 2)
@@ -221,7 +221,7 @@ describe.skipIf(missing !== null)(`the pages of ids in PostgreSQL${skipSuffix(mi
     expect(notices).toContainEqual(expect.stringMatching(/expired ids .* headrace_id_page.*insufficient_privilege/))
   })
 
-  it('go with the outcomes of their table', async () => {
+  it('are deleted together with the outcomes of their table', async () => {
     const at = await store()
     await inThreeSegments(at)
     await paged(at, 2)
@@ -245,7 +245,7 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${skipSuffix(missing)}`
     expect(await rowsIn(at, 4)).toBe(600)
   })
 
-  it('are asked for in every segment until the owner has read them; then a new id costs no question', async () => {
+  it('are queried in every segment until the fingerprints are loaded, after which a new id needs no query', async () => {
     const at = await store()
     const ids = await inThreeSegments(at)
     const { outcomes, ask: runQuery, sent, reader } = await unread(at)
@@ -266,7 +266,7 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${skipSuffix(missing)}`
     expect([(await outcomes.find(ids, runQuery)).size, sent.messages]).toEqual([1_800, 1])
   })
 
-  it('are read by a home that opens, beside its batches', async () => {
+  it('have their fingerprints loaded after home opens, concurrently with the batches', async () => {
     const at = await store()
     const ids = await inThreeSegments(at)
     const home = await opened(at.open())
@@ -278,7 +278,7 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${skipSuffix(missing)}`
     expect((await home.outcomes(ids)).size).toBe(1_810)
   })
 
-  it('are not read from a server that does not know this owner, which may lack the last of them', async () => {
+  it('are not loaded from a server that does not know this owner, because that server may lack the latest ones', async () => {
     const at = await store()
     await inThreeSegments(at)
     const { outcomes, ask: runQuery, sent, reader } = await unread(at)
@@ -297,7 +297,7 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${skipSuffix(missing)}`
     expect(sent.messages).toBe(1)
   })
 
-  it('of two ids with one fingerprint are told apart', async () => {
+  it('are distinguished when two ids have the same fingerprint', async () => {
     const at = await store()
     await (await at.open()).close()
     await at.sql(`update headrace.headrace_home set identity = '${collidingIds.identity}'`)
@@ -312,7 +312,7 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${skipSuffix(missing)}`
     expect([...(await home.outcomes([a.id, b.id])).keys()]).toEqual([b.id])
   })
 
-  it('are looked up by the index, without workers or a compiler, in a table that has no statistics', async () => {
+  it('are looked up through the index, without parallel workers or JIT, in a table that has no statistics', async () => {
     const at = await store()
     await at.sql(`alter table headrace.headrace_outcome_3 set (autovacuum_enabled = false);
       insert into headrace.headrace_outcome_3 select n, n, 0, n, '', '', '' from generate_series(1, 100000) n`)
@@ -325,7 +325,7 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${skipSuffix(missing)}`
     expect(plan).not.toMatch(/Seq Scan|Bitmap|Gather|JIT/)
   })
 
-  it('stay in the table that is written to, after a quiet time in which none could be emptied', async () => {
+  it('are kept in the current table after an idle period in which no table could be emptied', async () => {
     const at = await store()
     await (await at.open()).close()
     const full = { count: 1, since: 0, until: 1, segments: 1, inLast: 1, paged: 0 }
@@ -341,7 +341,7 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${skipSuffix(missing)}`
     expect((await home.counts()).outcomes).toBe(2)
   })
 
-  it('are forgotten beside many dead letters, and writes go on while these are read', async () => {
+  it('expire even if there are many dead letters, and writes continue while the dead letters are read', async () => {
     const at = await store()
     const count = 1_200
     await once(at, async (home) => {
@@ -363,7 +363,7 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${skipSuffix(missing)}`
     expect([(await home.counts()).outcomes, await rowsIn(at, 3)]).toEqual([count + 1, 0])
   })
 
-  it('expire while a reader holds their table, which is named, and emptied when it is free, also by the next owner', async () => {
+  it('expire while a reader locks their table, which is reported and is emptied later, even by the next owner', async () => {
     const at = await store()
     await once(at, (home) => fill(home, 1, 10))
     await later(at, 1_000_000)
@@ -384,7 +384,7 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${skipSuffix(missing)}`
     expect([await rowsIn(at, 3), (await turnsOf(at)).spent]).toEqual([0, []])
   })
 
-  it('are emptied from later tables while a reader holds an earlier one', async () => {
+  it('are deleted from later tables while a reader locks an earlier table', async () => {
     const at = await store()
     await inThreeSegments(at)
     await later(at, 1_000_000)
@@ -394,7 +394,7 @@ describe.skipIf(missing !== null)(`outcomes in PostgreSQL${skipSuffix(missing)}`
     expect([await rowsIn(at, 3), await rowsIn(at, 4), (await turnsOf(at)).spent]).toEqual([1_200, 0, [3]])
   })
 
-  it('are not emptied by an owner that was followed, whose spent table is in use again', async () => {
+  it('are not deleted by a replaced owner when the table that it considers expired is in use again', async () => {
     const at = await store()
     await once(at, (home) => fill(home, 1, 10))
     await later(at, 1_000_000)

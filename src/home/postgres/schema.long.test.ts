@@ -75,7 +75,7 @@ const batchOf = (home: Home): number => (home as Home & { readonly batch: number
 const containing = (words: string) => expect.stringContaining(words)
 
 describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
-  it('is one for each app that has a search path or a headraceSchema', async () => {
+  it('is separate for each app that has its own search path or headraceSchema', async () => {
     const { url, sql, migrate, move, visit, schemas, problems } = await database()
     const blog = { url: `${url}?options=-c%20search_path%3Dblog,public`, schema: 'create table if not exists post ()' }
     await sql('create schema blog')
@@ -92,7 +92,7 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
     expect(await problems()).toEqual([])
   })
 
-  it('stays with the app that has claimed it, also where it is no home', async () => {
+  it("stays with the app that has claimed it, even if the database is not that app's home", async () => {
     const { using, migrate, move, schemas } = await database()
     // Do not name the schema 'shop', because another test creates a role with that name on this server.
     const [shop, blog] = [{ headraceSchema: 'store' }, { headraceSchema: 'blog' }]
@@ -104,7 +104,7 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
     expect(await schemas()).toEqual(['blog', 'store'])
   })
 
-  it('is not made again for a search path that begins elsewhere', async () => {
+  it('is not created a second time for a search path that starts with a different schema', async () => {
     const { url, sql, open, migrate, move, visit } = await database()
     const along = (path: string) => ({ url: `${url}?options=-c%20search_path%3D${path}` })
     await sql('create schema shop; create schema first')
@@ -117,7 +117,7 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
     await expect(open({ ...along('shop'), ...named })).rejects.toThrow('has the tables of this app in headrace_shop')
   })
 
-  it('is not taken for restored when row-level security hides its row from a node', async () => {
+  it('is not mistaken for a restored database when row-level security hides the home row from a node', async () => {
     const { sql, role, asRole, migrate, share, optionsOf } = await database()
     await sql(`grant create on schema public to ${role}`)
     await migrate(asRole)
@@ -129,7 +129,7 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
     await expect(node.heartbeat({} as NodeInfo)).rejects.toThrow('row-level security on public.headrace_home')
   })
 
-  it('is one for all names of the database, and has a plain name', () => {
+  it('must be the same for all handles of one database, and must be a plain identifier', () => {
     const url = 'postgres://shop/shop'
     expect(() => postgres('left', { url, headraceSchema: 'a"b' })).toThrow('must be a schema name')
     const databases = { left: postgres('left', { url }), right: postgres('right', { url, headraceSchema: 'ops' }) }
@@ -137,7 +137,7 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
     expect(() => defineApp({ name: 'shop', commands: [one] })).toThrow('Give them the same headraceSchema')
   })
 
-  it('stays public until a move, and is never a second, empty one', async () => {
+  it('stays public until the tables are moved, and is never duplicated by a second, empty set of tables', async () => {
     const { sql, role, asRole, open, migrate, move, visit, schemas, problems } = await database()
     const named = { headraceSchema: 'headrace' }
     await sql(`${olderMigration} grant all on all tables in schema public to ${role}`)
@@ -161,7 +161,7 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
     expect(await visit(asRole)).toBe(4)
   })
 
-  it('is not changed under a node or a prepared branch', async () => {
+  it('cannot be moved while a node is using it or a branch is prepared', async () => {
     const { using, migrate, move, share, schemas } = await database()
     await migrate()
     await using(async (one) => {
@@ -177,7 +177,7 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
     expect(await schemas()).toEqual(['headrace'])
   })
 
-  it('is followed by whoever a move has not seen, and nobody is blamed meanwhile', async () => {
+  it('is found again after a move by clients that the move did not detect, with only transient errors meanwhile', async () => {
     const { sql, open, using, migrate, move, share } = await database()
     await migrate()
     const home = await open()
@@ -203,7 +203,7 @@ describe.skipIf(missing !== null)(`the schema of a home in PostgreSQL${missing =
     expect((await node.heartbeat({} as NodeInfo)).batch).toBe(batchOf(home))
   })
 
-  it('is checked for the rights of the account and of strangers', async () => {
+  it("is checked for missing privileges of the app's account, and for privileges of other accounts", async () => {
     const { sql, role, asRole, open, migrate, problems } = await database()
     await migrate()
     await expect(open(asRole)).rejects.toThrow(`GRANT USAGE ON SCHEMA headrace TO ${role};`)

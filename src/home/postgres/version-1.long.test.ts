@@ -41,7 +41,7 @@ async function ofVersion1(): Promise<DatabaseStore> {
 }
 
 describe.skipIf(missing !== null)(`a home of version 1${skipSuffix(missing)}`, () => {
-  it('is upgraded by a start, and its outcomes are found, redriven and forgotten as new ones are', async () => {
+  it('is upgraded at startup, and its outcomes are found, redriven and expired like new outcomes', async () => {
     const at = await ofVersion1()
     const home = await opened(at.open({ outcomeRetentionMs: 60_000 }))
     const known = async () =>
@@ -57,7 +57,7 @@ describe.skipIf(missing !== null)(`a home of version 1${skipSuffix(missing)}`, (
     expect(await known()).toBe('567')
   })
 
-  it('may be taken by older nodes after the migration, until a newer node has owned it', async () => {
+  it('can be taken over by older nodes after the migration, until a newer node has owned it', async () => {
     const at = await ofVersion1()
     const participant = await postgres('left', { url: at.url }).connect()
     await participant.migrate()
@@ -67,12 +67,12 @@ describe.skipIf(missing !== null)(`a home of version 1${skipSuffix(missing)}`, (
     await expect(olderTakes(at)).rejects.toThrow('headrace_home_needs_newer_headrace')
   })
 
-  it('is not upgraded by another app', async () => {
+  it('is not upgraded by a different app', async () => {
     const at = await ofVersion1()
     expect([await codeOf(at.openWith({ app: 'other' })), await version(at)]).toEqual(['database-claimed', 1])
   })
 
-  it('is refused for an account that does not own it, which has its rights on the new tables after headrace migrate', async () => {
+  it('refuses an account that does not own the tables, until headrace migrate upgrades them and grants it access', async () => {
     const at = await ofVersion1()
     const account = `app_${randomUUID().slice(0, 8)}`
     const grants = Object.entries({ ...tablePrivileges, ...homeTablePrivilegesV1 }).map(

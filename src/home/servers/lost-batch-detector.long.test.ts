@@ -21,7 +21,7 @@ async function queryNumbers(url: string, sql: string): Promise<number[]> {
 }
 
 it.skipIf(serverMissing('postgres') !== null).each(['goes on', 'is idle', 'is started anew'])(
-  'names the times between which the lost commands were committed, while the app %s',
+  'reports the time range in which the lost commands were committed, when the app %s',
   { timeout: 120_000 },
   async (afterwards) => {
     const primary = await startPostgres()

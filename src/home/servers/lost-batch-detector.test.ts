@@ -90,7 +90,7 @@ async function withStandby() {
   return { ...made, dataDir, home, replicated, failOver: made.standby() }
 }
 
-test('nothing is named while the server has all, and one row stays on each side through stops and kills', async () => {
+test('reports nothing while the server has every batch, and keeps one note and one watermark across stops and kills', async () => {
   const { remote, write, open, named, dropped } = site()
   let dataDir = newFolder()
   for (const end of ['stop', 'kill', 'stop']) {
@@ -105,7 +105,7 @@ test('nothing is named while the server has all, and one row stays on each side 
   expect(named()).toEqual([])
 })
 
-test.each(['stopped', 'killed'])('lost batches are named once, although later ones are there, and the app is %s at once', async (end) => {
+test.each(['stopped', 'killed'])('reports lost batches once, even if later batches exist and the app is %s immediately', async (end) => {
   const { remote, write, open, named, dropped, home, dataDir, replicated, failOver } = await withStandby()
   await write(home, 3)
   await dropped()
@@ -120,7 +120,7 @@ test.each(['stopped', 'killed'])('lost batches are named once, although later on
 })
 
 test.each(['in peace', 'without its server', 'by a kill'])(
-  'a loss is named by the next start, and by no later one, when the app has ended %s',
+  'reports a loss at the next start and at no later start, when the app has ended %s',
   async (end) => {
     const { remote, write, open, named, home, dataDir, replicated, failOver } = await withStandby()
     const last = await write(home, 3)
@@ -136,7 +136,7 @@ test.each(['in peace', 'without its server', 'by a kill'])(
   },
 )
 
-test('batches that a start has recovered are named when they are lost later', async () => {
+test('reports batches that were recovered at startup and lost later', async () => {
   const { remote, write, open, named, dropped, home, dataDir, replicated, failOver } = await withStandby()
   const last = await write(home, 3)
   const next = await open(crash(dataDir, [remote]))
@@ -146,14 +146,14 @@ test('batches that a start has recovered are named when they are lost later', as
   await expect.poll(named, soon).toMatchObject([{ lostFrom: replicated + 1, lostTo: last }])
 })
 
-test('a failover between the look and the exchange hides nothing', async () => {
+test('detects a failover between reading the markers and replacing them with a watermark', async () => {
   const { hooks, write, named, home, replicated, failOver } = await withStandby()
   const last = await write(home, 1)
   hooks.beforeExchange = failOver
   await expect.poll(named, soon).toMatchObject([{ lostFrom: replicated + 1, lostTo: last }])
 })
 
-test('a loss is named once while the watermark cannot be moved', async () => {
+test('reports a loss only once while the watermark cannot be advanced', async () => {
   const { hooks, write, named, compared, home, failOver } = await withStandby()
   await write(home, 1)
   failOver()
@@ -164,7 +164,7 @@ test('a loss is named once while the watermark cannot be moved', async () => {
   expect(named()).toHaveLength(1)
 })
 
-test('a standby that has every batch, and an old watermark, has lost nothing', async () => {
+test('reports no loss for a standby server that has every batch but an old watermark', async () => {
   const { write, open, named, standby, home, dataDir } = await withStandby()
   await write(home, 3)
   const failOver = standby()
@@ -174,7 +174,7 @@ test('a standby that has every batch, and an old watermark, has lost nothing', a
   expect(named()).toEqual([])
 })
 
-test('a copy of home and a later one of the server match when no batch came between', async () => {
+test('reports no loss for a copy of home and a later copy of the server if no batch came between them', async () => {
   const { write, open, named, home, dataDir } = await withStandby()
   await write(home, 3)
   const copy = crash(dataDir, [])
@@ -183,7 +183,7 @@ test('a copy of home and a later one of the server match when no batch came betw
   expect(named()).toEqual([])
 })
 
-test('a home that was restored alone is named as the one that has lost, and its next batches are watched', async () => {
+test('reports that home has lost batches when only home was restored, and still monitors later batches', async () => {
   const { write, open, named, standby, home, dataDir, replicated } = await withStandby()
   const backup = crash(dataDir, [])
   const last = await write(home, 20)
@@ -202,7 +202,7 @@ test('a home that was restored alone is named as the one that has lost, and its 
   expect(named()).toMatchObject([lost, { message: expect.stringMatching(/^Database 'a'/), lostTo: next }])
 })
 
-test('a start on an old backup that writes nothing leaves no false alarm for the right home', async () => {
+test('raises no false alarm for the current home after a start on an old backup that wrote nothing', async () => {
   const { write, open, named, home, dataDir } = await withStandby()
   const backup = crash(dataDir, [])
   await write(home, 5)
@@ -214,7 +214,7 @@ test('a start on an old backup that writes nothing leaves no false alarm for the
   expect(named()).toMatchObject([{ message: expect.stringMatching(/^Home/) }])
 })
 
-test('a watermark from before the restore of home hides no later loss', async () => {
+test('detects a later loss despite a watermark from before home was restored', async () => {
   const { write, open, named, standby, dropped, home, dataDir } = await withStandby()
   const backup = crash(dataDir, [])
   await write(home, 20)
@@ -229,7 +229,7 @@ test('a watermark from before the restore of home hides no later loss', async ()
   expect(named()).toMatchObject([{}, { message: expect.stringMatching(/^Database 'a'/), lostTo: last }])
 })
 
-test('markers that cannot be dropped hold up no start, and go later', async () => {
+test('starts even if markers cannot be deleted, and deletes them later', async () => {
   const { hooks, markers, write, open, named, dropped, home, dataDir } = await withStandby()
   hooks.beforeExchange = (drops) => {
     if (drops.some((gid) => markers.has(gid))) throw new HeadraceError('sql-busy')
@@ -243,7 +243,7 @@ test('markers that cannot be dropped hold up no start, and go later', async () =
   expect(named()).toEqual([])
 })
 
-test('an owner leaves the watermark alone when a copy of its home has taken the server', async () => {
+test("does not change the watermark after a copy of the owner's home has taken over the server", async () => {
   const { remote, write, open, named, dropped, home, dataDir } = await withStandby()
   const copy = crash(dataDir, [])
   await write(home, 2)
@@ -258,7 +258,7 @@ test('an owner leaves the watermark alone when a copy of its home has taken the 
   expect(named()).toMatchObject([{ message: expect.stringMatching(/^Home/) }])
 })
 
-test('a server that takes no writes may still catch up', async () => {
+test('reports no loss while the server refuses writes, because the server may still catch up', async () => {
   const { remote, write, named, standby, dropped, compared, home, failOver } = await withStandby()
   await write(home, 2)
   const catchUp = standby()
@@ -271,7 +271,7 @@ test('a server that takes no writes may still catch up', async () => {
   expect(named()).toEqual([])
 })
 
-test('markers that were dropped, with an answer that was lost, are not missed', async () => {
+test('reports no loss when markers were deleted but the response was lost', async () => {
   const { remote, write, open, named, dropped } = site()
   const home = await open(newFolder())
   let failures = 1
@@ -283,7 +283,7 @@ test('markers that were dropped, with an answer that was lost, are not missed', 
   expect(named()).toEqual([])
 })
 
-test('a batch between its two phases is named when the server loses it, and not before', async () => {
+test('reports a batch between its two phases only once the server has lost it', async () => {
   const { remote, write, open, named, dropped } = site()
   const home = await open(newFolder())
   const replicated = await write(home, 1)
@@ -296,7 +296,7 @@ test('a batch between its two phases is named when the server loses it, and not 
   await expect.poll(named, soon).toMatchObject([{ lostFrom: replicated + 1, lostTo: last }])
 })
 
-test('a batch that a standby has only prepared is named when recovery has undone it', async () => {
+test('reports a batch that a standby server had only prepared, after recovery has rolled it back', async () => {
   const { remote, write, open, named, standby, home, dataDir, replicated } = await withStandby()
   let failOver = (): void => {}
   remote.fault = (call) => {
@@ -310,7 +310,7 @@ test('a batch that a standby has only prepared is named when recovery has undone
   expect(named()).toMatchObject([{ lostFrom: replicated + 1, lostTo: last }])
 })
 
-test('markers that a person forgets while the app is down are dropped by the next start, and not missed', async () => {
+test("defers an operator's deletion of markers to the next start while the app is down, and reports no loss", async () => {
   const { remote, markers, write, open, named, dropped, home, dataDir } = await withStandby()
   await write(home, 2)
   remote.kill()
@@ -323,7 +323,7 @@ test('markers that a person forgets while the app is down are dropped by the nex
   expect(named()).toEqual([])
 })
 
-test('a loss is found behind more notes than are read at once', async () => {
+test('detects a loss beyond the first page of batch notes', async () => {
   const { markers, open, named } = site()
   const dataDir = newFolder()
   const home = await open(dataDir)

@@ -30,7 +30,7 @@ beforeEach(() => useSteppedClock(20))
 afterEach(cleanUp)
 
 describe('a start after a crash', () => {
-  test('undoes what was prepared and not decided, and decides so first', async () => {
+  test('rolls back prepared branches that have no decision, after recording the decision to abort', async () => {
     const [dataDir, remotes] = [newFolder(), [new RemoteDatabase('a'), new RemoteDatabase('b')]]
     const [reached, never] = [deferred<void>(), deferred<Committed>()]
     const change = withCommit(() => {
@@ -68,7 +68,7 @@ describe('a start after a crash', () => {
     expect([idsInFile(copy), ...remotes.map((remote) => remote.ids())]).toEqual([['id-1'], ['id-1'], ['id-1']])
   })
 
-  test('commits what was decided, and then forgets it', async () => {
+  test('commits branches that were decided, and then deletes their markers', async () => {
     const [dataDir, remotes] = [newFolder(), [new RemoteDatabase('a'), new RemoteDatabase('b')]]
     const crashing = await openTestHome({ dataDir, remotes })
     let copy: string | null = null
@@ -87,7 +87,7 @@ describe('a start after a crash', () => {
     for (const { store } of remotes) expect([...store.markers]).toEqual([])
   })
 
-  test('shuts out the process before it', async () => {
+  test('fences the previous process', async () => {
     const [dataDir, remotes] = [newFolder(), [new RemoteDatabase('a')]]
     const older = await openTestHome({ dataDir, remotes })
     await commit(older, remotes, 1)
@@ -100,7 +100,7 @@ describe('a start after a crash', () => {
     expect(remotes[0]?.ids()).toEqual(['id-1', 'id-3'])
   })
 
-  test('never goes on beside a copy of its home from before it', async () => {
+  test('never writes alongside an older copy of its home: one of the two is fenced', async () => {
     const [dataDir, copy, remotes] = [newFolder(), newFolder(), [new RemoteDatabase('a')]]
     await (await openTestHome({ dataDir, remotes })).close()
     cpSync(dataDir, copy, { recursive: true })
@@ -113,7 +113,7 @@ describe('a start after a crash', () => {
     expect(remotes[0]?.ids()).toHaveLength(1)
   })
 
-  test('waits for a database that is away, and goes on when it is back', async () => {
+  test('waits for an unavailable database, and continues when it is available again', async () => {
     const [dataDir, remote] = [newFolder(), new RemoteDatabase('a')]
     let attempts = 0
     remote.fault = (call) => {
@@ -124,7 +124,7 @@ describe('a start after a crash', () => {
     expect(attempts).toBe(4)
   })
 
-  test('gives up within databaseWaitMs, by the name of the database, and lets the data directory go', async () => {
+  test('fails after databaseWaitMs with the name of the database, and releases the data directory', async () => {
     const [dataDir, remotes] = [newFolder(), [new RemoteDatabase('a'), new RemoteDatabase('b')]]
     remotes[1]?.store.crash()
     const startedAt = performance.now()
@@ -137,7 +137,7 @@ describe('a start after a crash', () => {
     await commit(await openTestHome({ dataDir, remotes }), remotes, 1)
   })
 
-  test('ends when it is to stop, also beside a database that says nothing, and lets the data directory go', async () => {
+  test('is aborted by a stop, even if a database does not respond, and releases the data directory', async () => {
     const dataDir = newFolder()
     const [noResponse, called, stopping] = [deferred<never>(), deferred<void>(), new AbortController()]
     healers.push(() => noResponse.reject(new HeadraceError('engine-unavailable')))
@@ -157,7 +157,7 @@ describe('a start after a crash', () => {
     await commit(await openTestHome({ dataDir, remotes }), remotes, 2)
   })
 
-  test('asks no database any more once another has refused it', async () => {
+  test('stops retrying one database once another database has refused the start', async () => {
     let attempts = 0
     const unavailable = new RemoteDatabase('a', (participant) =>
       Object.assign(participant, {
@@ -180,7 +180,7 @@ describe('a start after a crash', () => {
 })
 
 describe('a database', () => {
-  test('belongs to one data directory: to another it is refused, by the name of both', async () => {
+  test('belongs to one data directory, and refuses another with an error that names both', async () => {
     const remote = new RemoteDatabase('a')
     const [first, second] = [newFolder(), newFolder()]
     let owner = ''
@@ -196,13 +196,13 @@ describe('a database', () => {
     await commit(await openTestHome({ dataDir: first, remotes: [remote] }), [remote], 1)
   })
 
-  test('of another app is another: the two do not meet', async () => {
+  test('can be claimed separately by two different apps', async () => {
     const remote = new RemoteDatabase('a')
     await (await openTestHome({ dataDir: newFolder(), remotes: [remote], app: 'one' })).close()
     await commit(await openTestHome({ dataDir: newFolder(), remotes: [remote], app: 'other' }), [remote], 1)
   })
 
-  test('that may lose something is taken, and the log says what', async () => {
+  test('that may lose commits is accepted, and a warning is logged', async () => {
     const finding = { name: 'durability', level: 'warning', message: 'It may lose commits.', remedy: 'Set it to 1.' } as const
     const messages: string[] = []
     const stop = listen('headrace:notice', ({ message }) => messages.push(message))
@@ -214,13 +214,13 @@ describe('a database', () => {
     expect(messages).toEqual(["Database 'a': It may lose commits. Set it to 1."])
   })
 
-  test('is not unfit because a connection was lost while it was checked', async () => {
+  test('is not considered unfit because a connection was lost during the check', async () => {
     const findings = [[{ name: 'check', level: 'error', message: 'It cannot be reached.' }]]
     const remote = new RemoteDatabase('a', (participant) => Object.assign(participant, { check: async () => findings.shift() ?? [] }))
     await commit(await openTestHome({ dataDir: newFolder(), remotes: [remote] }), [remote], 1)
   })
 
-  test('that is unfit is refused with what to do; one that went away meanwhile is asked again', async () => {
+  test('is refused with a remedy if it is unfit, but checked again if it became unavailable during the check', async () => {
     const finding = {
       name: 'tables',
       level: 'error',

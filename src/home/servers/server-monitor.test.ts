@@ -27,7 +27,7 @@ function monitored(respond: (probe: Deferred<void>) => void = () => {}, hasRecen
   return { life: lifetime, monitor, probes }
 }
 
-it('retries a suspect server in one loop, and stops at close', async () => {
+it('retries a suspect server in a single loop, and stops when closed', async () => {
   const { life: lifetime, monitor, probes } = monitored((probe) => probe.reject(down))
   monitor.markSuspect()
   await pass(10_000)

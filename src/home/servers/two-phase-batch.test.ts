@@ -35,8 +35,8 @@ const idsIn = (dataDir: string, remotes: readonly RemoteDatabase[]): unknown[][]
 beforeEach(() => useSteppedClock(20))
 afterEach(cleanUp)
 
-describe('a commit over home and servers', () => {
-  test('is true in all of them, and nothing is kept about it', async () => {
+describe('a commit across home and servers', () => {
+  test('takes effect in every database, and leaves no markers or decisions behind', async () => {
     const [dataDir, remotes] = [newFolder(), [new RemoteDatabase('a'), new RemoteDatabase('b')]]
     const home = await openTestHome({ dataDir, remotes })
     for (const number of [1, 2, 3]) expect((await commit(home, remotes, number)).visible).toBeNull()
@@ -51,7 +51,7 @@ describe('a commit over home and servers', () => {
     }
   })
 
-  test('is true in none of them when one does not prepare', async () => {
+  test('takes effect in no database when one prepare fails', async () => {
     const [dataDir, remotes] = [newFolder(), [new RemoteDatabase('a'), new RemoteDatabase('b')] as const]
     const home = await openTestHome({ dataDir, remotes })
     for (const fault of ['refused', 'lost-before', 'lost-after'] as const) {
@@ -67,7 +67,7 @@ describe('a commit over home and servers', () => {
     expect(idsIn(dataDir, remotes)).toEqual([['id-1'], ['id-1'], ['id-1']])
   })
 
-  test('goes on with phase 2 until every database confirms', async () => {
+  test('retries phase 2 until every database confirms', async () => {
     const [dataDir, remotes] = [newFolder(), [new RemoteDatabase('a'), new RemoteDatabase('b')] as const]
     const home = await openTestHome({ dataDir, remotes })
     const faults: MemoryFault[] = ['lost-before', 'refused', 'lost-after']
@@ -77,7 +77,7 @@ describe('a commit over home and servers', () => {
     expect(idsIn(dataDir, remotes)).toEqual([['id-1'], ['id-1'], ['id-1']])
   })
 
-  test('is undone everywhere when home refuses it', async () => {
+  test('is rolled back everywhere when the commit of home fails', async () => {
     const [dataDir, remotes] = [newFolder(), [new RemoteDatabase('a')]]
     const change = withCommit(async (inner) => {
       await inner.abort()
@@ -90,7 +90,7 @@ describe('a commit over home and servers', () => {
   })
 })
 
-test('a savepoint that one of them cannot release stays open in all, and undoes what failed', async () => {
+test('a savepoint that one database cannot release stays open in all databases, and can still be rolled back', async () => {
   const [dataDir, remote] = [newFolder(), new RemoteDatabase('a')]
   const home = await openTestHome({ dataDir, remotes: [remote] })
   const batch = await home.begin(['file', 'a'], [])
@@ -106,7 +106,7 @@ test('a savepoint that one of them cannot release stays open in all, and undoes 
   expect(idsIn(dataDir, [remote])).toEqual([[], []])
 })
 
-describe('while a database does not show what is decided', () => {
+describe('while a committed batch is not yet visible in one database', () => {
   async function unshown(): Promise<{
     readonly home: Home
     readonly remotes: readonly [RemoteDatabase, RemoteDatabase, RemoteDatabase]
@@ -120,7 +120,7 @@ describe('while a database does not show what is decided', () => {
     return { home, remotes, visible }
   }
 
-  test('the commit says so, and when it does', async () => {
+  test('the commit returns a promise that resolves when the batch becomes visible', async () => {
     const { home, remotes, visible } = await unshown()
     expect(await hasOutcome(home, 1)).toBe(true)
     expect(visible).not.toBeNull()
@@ -132,7 +132,7 @@ describe('while a database does not show what is decided', () => {
     await commit(home, remotes, 2)
   })
 
-  test.each(['a file', 'a server'] as const)('nobody is told while %s lacks it', async (last) => {
+  test.each(['a file', 'a server'] as const)('the promise stays pending while %s lacks the batch', async (last) => {
     const [remote, file, onVisible] = [new RemoteDatabase('a'), deferred<void>(), vi.fn()]
     const change = withCommit(async (inner, ...args) => ({ ...(await inner.commit(...args)), visible: file.promise }))
     const home = await openTestHome({ dataDir: newFolder(), remotes: [remote], change })
@@ -148,7 +148,7 @@ describe('while a database does not show what is decided', () => {
     await visible
   })
 
-  test('nobody is told when home closes meanwhile: the next start sees to it', async () => {
+  test('the promise never settles if home closes, because the next start completes the commit', async () => {
     const { home, visible } = await unshown()
     const onVisible = vi.fn()
     void visible?.then(onVisible, onVisible)
@@ -157,14 +157,14 @@ describe('while a database does not show what is decided', () => {
     expect(onVisible).not.toHaveBeenCalled()
   })
 
-  test('it counts as away after some time, so that others pass', async () => {
+  test('the database counts as unavailable after a while, so that commands on other databases proceed', async () => {
     const { home, remotes } = await unshown()
     freezeFor(2_000)
     await expect(beginInsert(home, [remotes[0]], 2)).rejects.toMatchObject({ details: { away: 'a' } })
     remotes[0].fault = () => null
   })
 
-  test('no batch begins on it: a handler would decide by what is old', async () => {
+  test('no batch begins on that database, because its handlers would read stale data', async () => {
     const { home, remotes } = await unshown()
     expect(await codeOf(beginInsert(home, [remotes[0]], 2))).toBe('engine-unavailable')
     await commit(home, remotes.slice(1), 3)
@@ -174,7 +174,7 @@ describe('while a database does not show what is decided', () => {
   })
 })
 
-test('a home that cannot say whether it decided leaves everything prepared, for the next start to commit', async () => {
+test("leaves all branches prepared if the result of home's commit is unknown, and the next start commits them", async () => {
   const [dataDir, remotes] = [newFolder(), [new RemoteDatabase('a'), new RemoteDatabase('b')]]
   let failed = false
   healers.push(() => {
@@ -210,12 +210,12 @@ test('a home that cannot say whether it decided leaves everything prepared, for 
   expect(idsIn(copy, remotes)).toEqual([['id-1'], ['id-1'], ['id-1']])
 })
 
-describe('a server that has no connection to spare for readers', () => {
+describe('a server that has no free connection for readers', () => {
   const full = new HeadraceError('engine-unavailable', 'Too many connections.', { details: { sqlState: '53300' } })
   const outOfConnections = (participant: Participant): Participant =>
     Object.defineProperty(participant, 'reader', { value: { sql: () => Promise.reject(full) } })
 
-  test('is not away while batches have theirs', async () => {
+  test('does not count as unavailable while batches still have their connections', async () => {
     const remote = new RemoteDatabase('a', outOfConnections)
     const home = await openTestHome({ dataDir: newFolder(), remotes: [remote] })
     const batch = await beginInsert(home, [remote], 1)
@@ -225,7 +225,7 @@ describe('a server that has no connection to spare for readers', () => {
     await commit(home, [remote], 1)
   })
 
-  test('has answered: a slow statement is its own fault', async () => {
+  test('counts as responsive, so a slow statement fails with a timeout', async () => {
     const remote = new RemoteDatabase('a', (participant) => outOfConnections(slowIn('database', participant)))
     const batch = await (await openTestHome({ dataDir: newFolder(), remotes: [remote] })).begin(['a'], [])
     expect(await codeOf(batch.database('a').insertMany('item', [{ id: 'id-1', n: 1 }]))).toBe('engine-timeout')
@@ -233,7 +233,7 @@ describe('a server that has no connection to spare for readers', () => {
   })
 })
 
-test('a database that is lost while a command is undone is the failure of the batch, whatever the command did', async () => {
+test("a database outage during a rollback to a savepoint becomes the batch's failure, replacing the command's error", async () => {
   const remote = new RemoteDatabase('a', (participant) => slowIn('rollbackToSavepoint', participant))
   const batch = await beginInsert(await openTestHome({ dataDir: newFolder(), remotes: [remote] }), [remote], 1)
   await batch.savepoint()
@@ -243,7 +243,7 @@ test('a database that is lost while a command is undone is the failure of the ba
   await batch.abort()
 })
 
-test('no batch begins while the servers are being closed: it would bury a command for what the stop has done to it', async () => {
+test('no batch begins while home is closing, so that the shutdown cannot turn a command into a dead letter', async () => {
   const remotes = [new RemoteDatabase('a')]
   const home = await openTestHome({ dataDir: newFolder(), remotes })
   await commit(home, remotes, 1)
@@ -252,7 +252,7 @@ test('no batch begins while the servers are being closed: it would bury a comman
   await closing
 })
 
-test('a database that has a newer owner has answered, and is not away', async () => {
+test('a database that reports a newer owner has responded, and does not count as unavailable', async () => {
   let refusal: HeadraceError | null = null
   const remote = new RemoteDatabase('a', (participant) => {
     const begin = participant.begin.bind(participant)
@@ -274,7 +274,7 @@ test('a database that has a newer owner has answered, and is not away', async ()
 })
 
 describe('a slow statement', () => {
-  test('is its own fault when the database answers others, and nobody’s when it does not', async () => {
+  test('fails with a timeout if the database is responsive, and as an outage if it is not', async () => {
     const remote = new RemoteDatabase('a', (participant) => slowIn('database', participant))
     const home = await openTestHome({ dataDir: newFolder(), remotes: [remote] })
     for (const [isResponsive, code] of [
@@ -289,14 +289,14 @@ describe('a slow statement', () => {
     }
   })
 
-  test('stays its own fault when its error was caught', async () => {
+  test('still fails the commit with a timeout when its error was caught', async () => {
     const remote = new RemoteDatabase('a', (participant) => slowIn('database', participant))
     const batch = await (await openTestHome({ dataDir: newFolder(), remotes: [remote] })).begin(['a'], [])
     await codeOf(batch.database('a').insertMany('item', [{ id: 'id-1', n: 1 }]))
     expect(await codeOf(batch.commit(recordFor(1)))).toBe('engine-timeout')
   })
 
-  test('is nobody’s fault when it is one of a savepoint, or of the commit', async () => {
+  test('counts as an outage when it belongs to a savepoint or to the commit', async () => {
     for (const part of ['savepoint', 'rollbackToSavepoint', 'releaseSavepoint', 'prepare'] as const) {
       const remote = new RemoteDatabase('a', (participant) => slowIn(part, participant))
       const home = await openTestHome({ dataDir: newFolder(), remotes: [remote] })

@@ -7,7 +7,7 @@ import { allOf, commitOf, deadLetterOf, entryOf, everything } from '../test-supp
 import { AppFile } from './file.ts'
 import { newFolder, openOn } from './test-support/homes.ts'
 
-it('finds the few among the many that wait by an index of their own, and counts nothing', async () => {
+it('finds the relevant rows of the backlog through dedicated indexes, and does not count rows', async () => {
   const home = await openOn(newFolder(), ['left'])
   const event = { topic: 't', key: 'a', id: '1', headers: '{}', body: '1', at: 1 }
   const dead = [deadLetterOf(entryOf(1), true), deadLetterOf(entryOf(2), true)]

@@ -11,7 +11,7 @@ function openRecords(dataDir: string, forOutcomes: boolean): ReadOnlyHome['recor
   return seen.records
 }
 
-test('a look beside a node sees the decisions that it makes and forgets meanwhile', async () => {
+test('a read-only view of home sees the decisions that a running node adds and deletes', async () => {
   const dataDir = newFolder()
   const { decisions } = (await openOn(dataDir, ['left'])) as DecidingHome
   await decisions.decideAbort('earlier', [])
@@ -21,7 +21,7 @@ test('a look beside a node sees the decisions that it makes and forgets meanwhil
   expect([records.decisions.find('earlier'), records.decisions.find('later')?.gid]).toEqual([null, 'later'])
 })
 
-test('a look for outcomes takes none for damage that the node drops meanwhile', async () => {
+test('a read-only view of home does not mistake outcomes that a running node deletes for corruption', async () => {
   const dataDir = newFolder()
   const home = await openOn(dataDir, ['left'], { outcomeRetentionMs: 0 })
   await fill(home, 1, 5_000)

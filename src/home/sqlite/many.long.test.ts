@@ -7,7 +7,7 @@ const outcomesOfADay = 1_000_000
 /** The limit for the start, in milliseconds of CPU time. Wall-clock time would depend too much on the load of the machine. */
 const startCpuMsMax = 1_500
 
-test('a start after a kill with a million outcomes takes a moment, and knows them all', async () => {
+test('starts quickly after a kill with a million outcomes, and still has all of them', async () => {
   const dataDir = newFolder()
   const home = await openOn(dataDir, ['left'])
   const perBatch = 500

@@ -38,7 +38,7 @@ async function movingLogOf(path: string): Promise<ChildProcess> {
 }
 
 describe('another program', () => {
-  test('may write between batches, and is waited for with the event loop free', async () => {
+  test('may write between batches, and home waits for it without blocking the event loop', async () => {
     const dataDir = newFolder()
     const home = await openOn(dataDir, two)
     for (const [number, name] of two.entries()) {
@@ -53,7 +53,7 @@ describe('another program', () => {
     }
   })
 
-  test('that keeps a file locked makes a batch fail within a bound, and the next one is as good as any', async () => {
+  test('that keeps a file locked makes a batch fail in bounded time, and the next batch succeeds', async () => {
     const dataDir = newFolder()
     const home = await openOn(dataDir, one)
     const program = other(dataDir)
@@ -64,7 +64,7 @@ describe('another program', () => {
     await put(home, one, 2)
   })
 
-  test('that keeps a file beside home locked is waited for once: the file is away, and holds up no other', async () => {
+  test('that keeps a secondary file locked is waited for once, and then only that file counts as unavailable', async () => {
     const dataDir = newFolder()
     const home = await openOn(dataDir, two)
     const program = other(dataDir, 'right')
@@ -86,7 +86,7 @@ describe('another program', () => {
     await later
   })
 
-  test('that moves the log of a file at the same moment is not taken to have done it: its redo is kept', async () => {
+  test('that holds the checkpoint lock of a file does not cause home to delete the redo of that file', async () => {
     const dataDir = newFolder()
     const home = await openOn(dataDir, two)
     const program = await movingLogOf(join(dataDir, 'right.sqlite'))
@@ -103,7 +103,7 @@ describe('another program', () => {
     expect(rowsIn(copy, 'right')).toEqual(['big', 'id-2'])
   })
 
-  test('that reads for long delays no commit, and sees what was there when it began', async () => {
+  test('that reads for a long time delays no commit, and keeps seeing its snapshot', async () => {
     const dataDir = newFolder()
     const home = await openOn(dataDir, one)
     await put(home, one, 1)
@@ -120,7 +120,7 @@ describe('another program', () => {
     expect((await home.outcomes(['id-2001'])).size).toBe(1)
   })
 
-  test('that has held up a long log is not asked before each commit, and the log is cut in steps afterwards', async () => {
+  test('that blocked a checkpoint does not cause a retry at every commit, and the long WAL is later truncated in steps', async () => {
     const dataDir = newFolder()
     const home = await openOn(dataDir, one)
     const mibOf = (name: string): number => Math.round(statSync(join(dataDir, name)).size / 1024 ** 2)
@@ -148,7 +148,7 @@ describe('another program', () => {
   })
 })
 
-test('a statement that makes SQLite undo the transaction leaves nothing, and nothing runs after it', async () => {
+test('a statement that makes SQLite roll back the transaction leaves no changes, and all later calls fail', async () => {
   const home = await openOn(newFolder(), one)
   const batch = await home.begin(one, [])
   const left = batch.database('left')
@@ -162,7 +162,7 @@ test('a statement that makes SQLite undo the transaction leaves nothing, and not
   await home.close()
 })
 
-test('a transaction that SQLite undid beside the batch, as a read does that finds no memory, takes nothing more', async () => {
+test('a batch refuses further calls after SQLite rolled back its transaction, as a read does when out of memory', async () => {
   const dataDir = newFolder()
   const file = new AppFile({ name: 'left', path: join(dataDir, 'left.sqlite'), schema: null }, { marker: null, reader: null })
   await file.open()
@@ -180,7 +180,7 @@ test('a transaction that SQLite undid beside the batch, as a read does that find
   expect(rowsIn(dataDir, 'left', 'select id from item')).toEqual([])
 })
 
-test('a deferred constraint that is violated at the commit undoes the batch, and home goes on', async () => {
+test('a deferred constraint violation at the commit rolls back the batch, and home stays usable', async () => {
   const schema = `create table if not exists item (id text primary key not null, n integer not null, note text references item (id) deferrable initially deferred)`
   const home = await openOn(newFolder(), one, { databases: [sqlite('left', { schema })] })
   const batch = await home.begin(one, [])
@@ -190,8 +190,8 @@ test('a deferred constraint that is violated at the commit undoes the batch, and
   await put(home, one, 2)
 })
 
-describe('files that are deleted under a running home', () => {
-  test.for(['left.sqlite', 'left.sqlite-wal', 'right.sqlite'])('end its writing within a moment: %s', async (name) => {
+describe('deleting a file while home is open', () => {
+  test.for(['left.sqlite', 'left.sqlite-wal', 'right.sqlite'])('stops all writes within a second: %s', async (name) => {
     vi.useFakeTimers({ toFake: ['performance'] })
     const dataDir = newFolder()
     const home = await openOn(dataDir, two)
@@ -207,7 +207,7 @@ describe('files that are deleted under a running home', () => {
 })
 
 describe('outcomes expire', () => {
-  test('by the time that home was open, over restarts and kills, whatever the clock on the wall says', async () => {
+  test('by the time for which home was open, across restarts and kills, regardless of the wall clock', async () => {
     const retention = { outcomeRetentionMs: 60_000 }
     vi.useFakeTimers({ toFake: ['performance', 'Date'] })
     let dataDir = newFolder()
@@ -245,7 +245,7 @@ const why = whyNoSmallDisk()
 
 describe.skipIf(why !== null)(`a full disk${skipSuffix(why)}`, () => {
   test.for(['new', 'closed', 'killed'])(
-    'refuses a start by name, of a home that is %s, and changes nothing',
+    'fails the start of a %s home with disk-full, and changes nothing',
     async (how, { onTestFinished }) => {
       const dataDir = smallDisk(16 * 1024 ** 2, onTestFinished)
       if (how !== 'new') {
@@ -266,7 +266,7 @@ describe.skipIf(why !== null)(`a full disk${skipSuffix(why)}`, () => {
     },
   )
 
-  test('lets no outcome go out for a file that has no room for its batch, also when home fails', async ({ onTestFinished }) => {
+  test('withholds the outcomes of a batch that does not fit into a secondary file, even if home then fails', async ({ onTestFinished }) => {
     vi.useFakeTimers({ toFake: ['performance', 'setTimeout'] })
     const dataDir = smallDisk(16 * 1024 ** 2, onTestFinished)
     const home = await openOn(dataDir, two)
@@ -288,7 +288,7 @@ describe.skipIf(why !== null)(`a full disk${skipSuffix(why)}`, () => {
   })
 
   test.for([{ names: one }, { names: two }])(
-    'refuses at once, keeps nothing by halves, and takes all when there is room: $names',
+    'refuses batches immediately, stores no partial batch, and recovers when space is freed: $names',
     async ({ names }, { onTestFinished }) => {
       const dataDir = smallDisk(16 * 1024 ** 2, onTestFinished)
       const home = await openOn(dataDir, names)

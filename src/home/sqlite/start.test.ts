@@ -54,7 +54,7 @@ describe('a start after a kill', () => {
     ['home', 'left', ''],
     ['a file beside it', 'right', ''],
     ["the user's own file", 'right', 'create table own (id primary key); insert into own values (1)'],
-  ] as const)('undoes a half-written transaction in %s, from before it had a log', async ([, name, before]) => {
+  ] as const)('rolls back a half-written transaction in %s, from before the file was in WAL mode', async ([, name, before]) => {
     const dataDir = newFolder()
     const database = new DatabaseSync(join(dataDir, `${name}.sqlite`))
     chmodSync(join(dataDir, `${name}.sqlite`), 0o600)
@@ -83,7 +83,7 @@ describe('a start after a kill', () => {
     return copy
   }
 
-  test.for([2, 3] as const)('gives a file the %i batches that it lacks: home has them', async (lacks) => {
+  test.for([2, 3] as const)('replays the %i batches that a secondary file lacks from the redo in home', async (lacks) => {
     const dataDir = await behind(lacks)
     const again = await openOn(dataDir, two)
     expect(again.redone).toBe(lacks)
@@ -91,7 +91,7 @@ describe('a start after a kill', () => {
     await put(again, two, 4)
   })
 
-  test('keeps what a file lacks while the app does without that file', async () => {
+  test('keeps the redo that a file lacks while the app runs without that file', async () => {
     const dataDir = await behind(2)
     const without = await openOn(dataDir, ['left', 'third'])
     await put(without, ['left', 'third'], 4)
@@ -102,7 +102,7 @@ describe('a start after a kill', () => {
     expect(rowsIn(dataDir, 'left', 'select name from headrace_redo')).toEqual([])
   })
 
-  test('is refused when what a file lacks is damaged in home, and the file is left as it is', async () => {
+  test('fails if the redo that a file needs is damaged, and leaves the file unchanged', async () => {
     const dataDir = await behind(2)
     tamper(dataDir, 'left', "update headrace_redo set changes = unhex(replace(hex(changes), hex('id-3'), hex('id-7')))")
     await expect(openOn(dataDir, two)).rejects.toMatchObject({
@@ -112,7 +112,7 @@ describe('a start after a kill', () => {
     expect(rowsIn(dataDir, 'right')).toEqual(['id-1'])
   })
 
-  test('is refused when somebody has changed rows that a file lacks, and leaves them as they are', async () => {
+  test('fails if another program has changed rows that the redo affects, and leaves those rows unchanged', async () => {
     const dataDir = await behind(2)
     tamper(dataDir, 'right', "insert into item values ('theirs', 0, null), ('id-3', 7, null)")
     await expect(openOn(dataDir, two)).rejects.toMatchObject({
@@ -126,11 +126,11 @@ describe('a start after a kill', () => {
   })
 })
 
-describe('a start is refused, and changes nothing,', () => {
+describe('a start fails, and changes nothing,', () => {
   test.for([
     ['home', one, 'left'],
     ['another file', two, 'right'],
-  ] as const)('when an old copy of %s was put back beside its newer log', async ([, names, name]) => {
+  ] as const)('when an old copy of %s was restored next to its newer WAL', async ([, names, name]) => {
     const dataDir = newFolder()
     const home = await openOn(dataDir, names)
     await put(home, names, 1)
@@ -152,7 +152,7 @@ describe('a start is refused, and changes nothing,', () => {
     expect(rowsIn(copy, name)).toHaveLength(200)
   })
 
-  test('when the log of home is damaged in its middle, and not when its end is torn', async () => {
+  test('when the WAL of home is damaged in the middle, but not when only its end is torn', async () => {
     const dataDir = newFolder()
     const home = await openOn(dataDir, one)
     for (let number = 1; number <= 20; number++) await put(home, one, number)
@@ -165,7 +165,7 @@ describe('a start is refused, and changes nothing,', () => {
     expect((await (await openOn(copy, one)).outcomes(['id-19', 'id-20'])).size).toBe(1)
   })
 
-  test('when a file is gone, and its log is there', async () => {
+  test('when a file is missing but its WAL exists', async () => {
     const dataDir = newFolder()
     await put(await openOn(dataDir, one), one, 1)
     const copy = copyAsIfKilled(dataDir)
@@ -209,7 +209,7 @@ describe('a start is refused, and changes nothing,', () => {
     await put(await openOn(dataDir, two), two, 3)
   })
 
-  test("when a header is damaged, with SQLite's own code and error", async () => {
+  test("when a header is damaged, and reports SQLite's error code and message", async () => {
     const dataDir = newFolder()
     await (await openOn(dataDir, one)).close()
     const path = join(dataDir, `${one[0]}.sqlite`)
@@ -245,7 +245,7 @@ describe('a start is refused, and changes nothing,', () => {
     await put(await openOn(good, names), names, 2)
   })
 
-  test('when the folder may only be read', async ({ onTestFinished }) => {
+  test('when the folder is read-only', async ({ onTestFinished }) => {
     const dataDir = newFolder()
     await (await openOn(dataDir, one)).close()
     rmSync(join(dataDir, 'left.sqlite.lock'))
@@ -265,7 +265,7 @@ describe('a start is refused, and changes nothing,', () => {
     await refused(dataDir, one, 'data-in-use', new RegExp(`process ${process.pid}`))
   })
 
-  test('when its commands came from another queue, which may hold some', async () => {
+  test('when the app previously used a different command queue, which may still contain commands', async () => {
     const dataDir = newFolder()
     await (await openOn(dataDir, one, { queue: { name: 'redis, topic a', leave: false } })).close()
     await refused(dataDir, one, 'queue-differs', /redis, topic a/, { queue: { name: 'postgres, topic a', leave: true } })
@@ -274,7 +274,7 @@ describe('a start is refused, and changes nothing,', () => {
     await openOn(dataDir, one)
   })
 
-  test('when home was written by another version', async () => {
+  test('when home was written by a newer version', async () => {
     const dataDir = newFolder()
     await (await openOn(dataDir, one)).close()
     tamper(dataDir, 'left', "update headrace_home set format = 'headrace-mark-99'")
@@ -282,7 +282,7 @@ describe('a start is refused, and changes nothing,', () => {
   })
 })
 
-describe('damage to what home remembers', () => {
+describe('damage to the records in home', () => {
   /**
    * Creates a home with 5,000 outcomes and one waiting command, closes it, and returns its data directory. The ids of
    * the older outcomes are in fingerprint pages, but the newest ids are not.
@@ -313,7 +313,7 @@ describe('damage to what home remembers', () => {
     ['the digest of a waiting command', "update headrace_command set entry = replace(entry, 'digest-5001', 'digest-5xxx')"],
     ['the position of home', 'update headrace_home set position = 7'],
     ['the row of an outcome, which is gone', 'delete from headrace_outcome where n = (select max(n) - 3 from headrace_outcome)'],
-  ] as const)('is noticed by the start: %s', async ([, sql]) => {
+  ] as const)('is detected at startup: %s', async ([, sql]) => {
     const dataDir = await filled()
     tamper(dataDir, 'left', sql)
     await refused(dataDir, one, 'data-corrupt', /./)
@@ -322,7 +322,7 @@ describe('damage to what home remembers', () => {
   test.for([
     ['its id', "update headrace_outcome set outcomes = replace(outcomes, 'id-7\"', 'id-x\"')"],
     ['its row, which is gone', 'delete from headrace_outcome where n = 1'],
-  ] as const)('of an old outcome is noticed when its id comes again, and the command is not applied twice: %s', async ([, sql]) => {
+  ] as const)('is detected in an old outcome when its id is resent, so the command is not applied twice: %s', async ([, sql]) => {
     const dataDir = await filled()
     tamper(dataDir, 'left', sql)
     const home = await openOn(dataDir, one)
@@ -331,7 +331,7 @@ describe('damage to what home remembers', () => {
   })
 })
 
-test.for(['rollback', 'replace', 'ignore'])('what a table does on a conflict does not keep its redo from it: %s', async (clause) => {
+test.for(['rollback', 'replace', 'ignore'])("redo is applied regardless of the table's ON CONFLICT clause: %s", async (clause) => {
   const schema = `create table if not exists item (id text primary key not null, n integer not null unique on conflict ${clause})`
   const databases = ['left', 'right'].map((name) => sqlite(name, { schema }))
   const dataDir = newFolder()

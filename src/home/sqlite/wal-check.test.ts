@@ -59,11 +59,11 @@ function withByteFlipped(at: number): Buffer {
 const frameStart = (frame: number): number => headerBytes + frame * frameBytes
 
 describe('a write-ahead log', () => {
-  it('is whole as SQLite wrote it', () => {
+  it('is intact as SQLite wrote it', () => {
     expect(examined(log)).toEqual({ goodFrames: commits.at(-1), badFrame: null, commitsAfter: 0 })
   })
 
-  it('is not damaged because commits come while it is read', ({ onTestFinished }) => {
+  it('is not reported as damaged when commits are appended while it is being read', ({ onTestFinished }) => {
     const { readSync } = fs
     const path = join(folder, 'growing')
     const end = frameStart(commits[1] as number)
@@ -81,13 +81,13 @@ describe('a write-ahead log', () => {
     expect(examineWal(path)).toMatchObject({ goodFrames: commits.at(-1), badFrame: null })
   })
 
-  it('is no log when there is none, when it is empty, and when it is something else', () => {
+  it('yields no report when the file is missing, empty, or not a WAL', () => {
     expect(examineWal(join(folder, 'missing'))).toBeNull()
     expect(examined(Buffer.alloc(0))).toBeNull()
     expect(examined(Buffer.alloc(4096, 'not a log'))).toBeNull()
   })
 
-  it('is torn, not damaged, wherever the last writing stopped', () => {
+  it('is torn, not damaged, wherever the last write stopped', () => {
     fc.assert(
       fc.property(fc.integer({ min: headerBytes, max: log.length - 1 }), (length) => {
         const report = examined(log.subarray(0, length))
@@ -97,7 +97,7 @@ describe('a write-ahead log', () => {
     )
   })
 
-  it('is torn, not damaged, when only the last commit is not whole', () => {
+  it('is torn, not damaged, when only the last commit is incomplete', () => {
     const lastBegins = commits.at(-2) as number
     const lastEnds = commits.at(-1) as number
     fc.assert(
@@ -112,7 +112,7 @@ describe('a write-ahead log', () => {
     )
   })
 
-  it('is damaged at the frame where any byte of a page is wrong, and says how many commits that takes away', () => {
+  it('is damaged at the frame whose page has a wrong byte, and the report counts the lost commits', () => {
     const frames = commits.at(-1) as number
     fc.assert(
       fc.property(fc.nat(frames - 1), fc.integer({ min: 24, max: frameBytes - 1 }), (frame, offset) => {
@@ -122,7 +122,7 @@ describe('a write-ahead log', () => {
     )
   })
 
-  it('that others write to without fsync is damaged only where commits of ours are behind', () => {
+  it('that other programs write without fsync is damaged only if a commit by Headrace follows the bad frame', () => {
     const path = join(folder, 'shared.sqlite')
     const database = openDatabase('shared', path, { synchronous: 'full', cacheKiB: 1024 })
     database.exec('pragma wal_autocheckpoint = 0')
@@ -142,7 +142,7 @@ describe('a write-ahead log', () => {
     database.close()
   })
 
-  it('is damaged where a byte of a frame header is wrong', () => {
+  it('is damaged when a byte of a frame header is wrong', () => {
     const frames = commits.at(-3) as number
     fc.assert(
       fc.property(fc.nat(frames - 1), fc.nat(23), (frame, offset) => {
@@ -154,20 +154,20 @@ describe('a write-ahead log', () => {
     )
   })
 
-  it('is damaged where any byte of its header is wrong, since SQLite would ignore all of it', () => {
+  it('is damaged when any byte of its header is wrong, because SQLite would ignore the whole WAL', () => {
     for (let offset = 0; offset < headerBytes; offset++) {
       expect(examined(withByteFlipped(offset)), `byte ${offset}`).toEqual({ goodFrames: 0, badFrame: -1, commitsAfter: commits.length })
     }
   })
 
-  it('is damaged when its header is gone, since that is on disk before the first frame', () => {
+  it('is damaged when its header is zeroed, because the header reaches the disk before the first frame', () => {
     const without = Buffer.from(log)
     without.fill(0, 0, headerBytes)
     expect(examined(without)).toEqual({ goodFrames: 0, badFrame: -1, commitsAfter: commits.length })
     expect(examined(Buffer.alloc(log.length))).toBeNull()
   })
 
-  it('may lose its last commit to a torn writing, but never its header', () => {
+  it('may lose its last commit to a torn write, but never its header', () => {
     const first = log.subarray(0, frameStart(commits[0] as number))
     const torn = Buffer.from(first)
     torn[frameStart(0) + 100] = (torn[frameStart(0) + 100] as number) ^ 1
@@ -178,13 +178,13 @@ describe('a write-ahead log', () => {
     expect(isDamaged(null)).toBe(false)
   })
 
-  it('is torn, not damaged, when its header is that of a fresh start that got no further', () => {
+  it('is torn, not damaged, when a restart of the WAL was interrupted while writing the header', () => {
     const fresh = Buffer.from(log)
     fresh.fill(7, 12, headerBytes)
     expect(examined(fresh)).toBeNull()
   })
 
-  it('is whole after a checkpoint and a fresh start, though the frames of the old one stand behind, with other salts', () => {
+  it('is intact after a checkpoint and restart, although old frames with different salts follow the new ones', () => {
     const path = join(folder, 'restarted.sqlite')
     const database = openDatabase('restarted', path, { synchronous: 'full', cacheKiB: 1024 })
     database.exec('pragma wal_autocheckpoint = 0')
@@ -208,7 +208,7 @@ describe('a write-ahead log', () => {
     database.close()
   })
 
-  it('holds exactly the frames that SQLite itself would read', () => {
+  it('has exactly the valid frames that SQLite itself would read', () => {
     const frames = commits.at(-1) as number
     fc.assert(
       fc.property(fc.nat(frames - 1), fc.nat(frameBytes - 1), (frame, offset) => {

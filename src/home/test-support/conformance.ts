@@ -48,7 +48,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
     Promise.all(databases.map(async (name) => (await store.items(name)).map(({ id }) => id)))
   const inEach = (...ids: string[]): string[][] => databases.map(() => ids)
 
-  describe(`commands that wait in home (${engine})`, () => {
+  describe(`waiting commands in home (${engine})`, () => {
     onStore('are kept in order of position, and over a restart', async (open) => {
       const home = await open()
       const entries = [1, 2, 3, 5, 9].map((position) =>
@@ -145,7 +145,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
     })
   })
 
-  describe(`a batch of home (${engine})`, () => {
+  describe(`a batch in home (${engine})`, () => {
     onStore('is committed by one owner alone', async (open) => {
       const first = await open()
       const batch = await first.begin(['left'], [])
@@ -379,7 +379,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
     })
   })
 
-  describe(`parked commands of home (${engine})`, () => {
+  describe(`parked commands in home (${engine})`, () => {
     onStore('are read up to a number for each key', async (open) => {
       const home = await open()
       await commitOf(home, { position: 7, parked: [...'aaabcbb'].map((key, index) => entryOf(index + 1, { key })) })

@@ -6,7 +6,7 @@ import type { Entry } from '../contract.ts'
 import { allOf, commitOf, deadLetterOf, entryOf, fill, type OnStore, outcomeOf, positionsOf, recordOf } from './harness.ts'
 
 export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, engine: string, onStore: OnStore): void {
-  describe(`dead letters of home (${engine})`, () => {
+  describe(`dead letters in home (${engine})`, () => {
     onStore('are kept with all that is known of them, in order, over a restart', async (open) => {
       const home = await open()
       const deadLetters = [3, 1, 2].map((position) => deadLetterOf(entryOf(position, { caller: '{}' }), position === 2))
@@ -164,7 +164,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
     })
   })
 
-  describe(`outcomes of home (${engine})`, () => {
+  describe(`outcomes in home (${engine})`, () => {
     onStore('come back byte for byte, and only those that were asked for', async (open) => {
       const home = await open()
       const bodies = ['{"a":"日本 🦜 \\u0000"}', '{}', `{"long":"${'x'.repeat(50_000)}"}`]

@@ -64,7 +64,7 @@ function load(clients: readonly Locks[]) {
   }
 }
 
-describe.skipIf(missing !== null)(`locks on three members of etcd${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`locks on a three-member etcd cluster${missing === null ? '' : ` (${missing})`}`, () => {
   let cluster: EtcdCluster
   beforeAll(async () => {
     cluster = await startEtcdCluster()
@@ -84,11 +84,11 @@ describe.skipIf(missing !== null)(`locks on three members of etcd${missing === n
   }
 
   for (const [name, fault] of sampled(Object.entries(leaderFaults), 1))
-    it(`have one holder, growing tokens, and serve every client while the leader is ${name}`, async () => {
+    it(`keep a single holder and increasing tokens, and serve every client while the leader is ${name}`, async () => {
       for (let round = 0; round < repeatCount({ some: 1, all: 4 }); round++) await underLoad((leader) => fault(cluster, leader))
     })
 
-  it('grant nothing without a majority, say why in bounded time, and serve again with one', async () => {
+  it('grant nothing without a quorum, report the reason in bounded time, and recover when the quorum returns', async () => {
     const [alone] = cluster.members as [Server]
     const locks = locksAt(alone.url, { timeoutMs: 500 })
     const heal = cluster.isolate(alone)
@@ -104,7 +104,7 @@ describe.skipIf(missing !== null)(`locks on three members of etcd${missing === n
     await (await locks.acquire('quorum')).release()
   })
 
-  it('have one holder, growing tokens, and serve every client when the leader is removed for good', async () => {
+  it('keep a single holder and increasing tokens, and serve every client after the leader is permanently removed', async () => {
     await underLoad((leader) => cluster.remove(leader).then(() => () => {}))
   })
 })

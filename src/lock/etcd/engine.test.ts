@@ -35,7 +35,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     return calling
   }
 
-  it('tells the truth when the answer to taking or releasing is lost', async () => {
+  it('returns the correct result if the response to an acquire or a release is lost', async () => {
     const relay = await startRequestProxy(server.port)
     const a = clientAt(relay.url)
     const result = await withLostResponse(relay, 'unheard', () => a.acquire('unheard', 1))
@@ -44,7 +44,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect(await a.engine.status?.('unheard')).toBe(null)
   })
 
-  it('tells a gap when the answer to a grant to its own waiter is lost', async () => {
+  it('reports a notification gap if the response to a write that grants the lock to its own waiter is lost', async () => {
     const relay = await startRequestProxy(server.port)
     const a = clientAt(relay.url)
     await a.acquire('own', 1)
@@ -53,7 +53,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect(a.received).toContain('gap')
   })
 
-  it('breaks no second holder when the answer to a break is lost', async () => {
+  it("does not break the next holder's lease if the response to a break is lost", async () => {
     const relay = await startRequestProxy(server.port)
     const [a, operator] = [clientAt(server.url), clientAt(relay.url)]
     await a.acquire('broken', 1)
@@ -62,7 +62,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect((await a.engine.status?.('broken'))?.holders).toMatchObject([{ id: a.id(2) }])
   })
 
-  it('voids a grant that is on its way when the waiter asks again, since the waiter counts its lease from then', async () => {
+  it('voids an in-flight grant if the waiter repeats its request, because the waiter times its lease from then', async () => {
     const relay = await startRequestProxy(server.port)
     const [a, b] = [clientAt(relay.url), clientAt(server.url)]
     await a.acquire('late', 1)
@@ -77,7 +77,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect((await b.engine.status?.('late'))?.holders).toMatchObject([{ id: a.id(1) }])
   })
 
-  it('lets a lease last as long as it says to a waiter that finds its grant by asking', async () => {
+  it('honours the lease time that it reports to a waiter which discovers its grant by repeating the request', async () => {
     const [a, b] = [clientAt(server.url), clientAt(server.url)]
     await a.acquire('found', 1)
     await b.acquire('found', 1)
@@ -95,18 +95,21 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     return calling
   }
 
-  it.each(['nothing', 'an earlier holder'])('breaks the holder when a request is cut off and the operator remembers %s', async (key) => {
-    const relay = await startRequestProxy(server.port)
-    const [a, operator] = [clientAt(server.url), clientAt(relay.url)]
-    await a.acquire(key, 1)
-    if (key !== 'nothing') await operator.engine.status?.(key)
-    await a.engine.break(key)
-    await a.acquire(key, 2)
-    expect(await cutOff(relay, `lock/${key}`, () => operator.engine.break(key))).toBe(1)
-    expect(await a.engine.status?.(key)).toBe(null)
-  })
+  it.each(['nothing', 'an earlier holder'])(
+    "breaks the holder's lease after a dropped request, if the operator's client has cached %s",
+    async (key) => {
+      const relay = await startRequestProxy(server.port)
+      const [a, operator] = [clientAt(server.url), clientAt(relay.url)]
+      await a.acquire(key, 1)
+      if (key !== 'nothing') await operator.engine.status?.(key)
+      await a.engine.break(key)
+      await a.acquire(key, 2)
+      expect(await cutOff(relay, `lock/${key}`, () => operator.engine.break(key))).toBe(1)
+      expect(await a.engine.status?.(key)).toBe(null)
+    },
+  )
 
-  it('breaks the next holder when its write never arrived and the first has left', async () => {
+  it("breaks the next holder's lease if the first break was dropped and the first holder has released the lock", async () => {
     const relay = await startRequestProxy(server.port)
     const [a, operator] = [clientAt(server.url), clientAt(relay.url)]
     await a.acquire('next', 1)
@@ -120,7 +123,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect((await a.engine.status?.('next')) === null).toBe(held)
   })
 
-  it('does not say that a broken lease was held when its release is sent twice', async () => {
+  it('does not report a broken lease as held if its release is sent twice', async () => {
     const relay = await startRequestProxy(server.port)
     const [a, operator] = [clientAt(relay.url), clientAt(server.url)]
     await a.acquire('was broken', 1)
@@ -128,7 +131,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect(await cutOff(relay, 'lock/was broken', () => a.release('was broken', 1))).toMatchObject({ held: false })
   })
 
-  it('keeps a waiter that has asked again since its inbox was found gone', async () => {
+  it('keeps a waiter that repeated its request after its notification inbox was found to be missing', async () => {
     const relay = await startRequestProxy(server.port)
     const [a, b] = [clientAt(relay.url), clientAt(server.url)]
     await a.acquire('back', 1)
@@ -145,7 +148,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect((await b.engine.status?.('back'))?.holders).toMatchObject([{ id: b.id(1) }])
   })
 
-  it('extends and releases beside a waiter whose inbox cannot be opened', async () => {
+  it("extends and releases leases even if a concurrent waiter's notification inbox cannot be opened", async () => {
     const relay = await startRequestProxy(server.port)
     const a = clientAt(relay.url)
     const { token } = (await a.acquire('deaf', 1, { permits: 1 })) as { token: number }
@@ -160,7 +163,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     ])
   })
 
-  it('lets nobody overtake a waiter whose inbox is being opened', async () => {
+  it('does not let a later request overtake a waiter whose notification inbox is still opening', async () => {
     const a = clientAt(server.url)
     await a.acquire('opening', 1, { permits: 1 })
     const results = await Promise.all([a.acquire('opening', 2), a.acquire('opening', 3, { permits: 1 })])
@@ -169,7 +172,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect((await a.engine.status?.('opening'))?.holders).toMatchObject([{ id: a.id(2) }])
   })
 
-  it('keeps a long queue small, and writes once for the calls that come together', async () => {
+  it('stores a long wait queue compactly, and combines concurrent calls into one write', async () => {
     const a = clientAt(server.url)
     await Promise.all(Array.from({ length: 1_001 }, (_, number) => a.acquire('long', number)))
     const [{ value, version }] = JSON.parse(await etcdctl(server, 'get', 'headrace/lock/long', '-w', 'json')).kvs
@@ -178,7 +181,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect(await clientAt(server.url).acquire('long', 1)).toEqual({ state: 'full' })
   })
 
-  it('overwrites nothing that another program keeps under its prefix', async () => {
+  it('does not overwrite data that another program stores under the same prefix', async () => {
     await etcdctl(server, 'put', 'shared/lock/key', '[1]')
     await expect(clientAt(server.url, { prefix: 'shared/' }).acquire('key', 1)).rejects.toMatchObject({ code: 'engine-failed' })
   })

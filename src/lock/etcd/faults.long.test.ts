@@ -31,7 +31,7 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
     return { proxy, url: `etcd://127.0.0.1:${proxy.port}` }
   }
 
-  it('leave no key behind, and keep a key whose lease outlasts the memory of tokens', async () => {
+  it('delete all idle keys, but keep a key whose lease lasts longer than `tokenMemoryMs`', async () => {
     const options = { prefix: 'idle/', tokenMemoryMs: 1_000, clientTtlMs: 2_000 }
     const a = clientAt(server.url, options)
     await a.acquire('held', 1)
@@ -46,7 +46,7 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
     expect(await b.acquire('held', 2, { waitMs: 0 })).toMatchObject({ state: 'refused' })
   })
 
-  it('give the key of a dead holder to a process that has just started, and not before the lease is over', async () => {
+  it("grant a dead holder's key to a newly started process, but not before the lease has expired", async () => {
     const ttlMs = 3_000
     const a = clientAt(server.url)
     // Other clients estimate the age of a write from the etcd lease that the write is attached to. This earlier write makes that
@@ -61,7 +61,7 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
     expect(performance.now() - from).toBeGreaterThanOrEqual(ttlMs)
   })
 
-  it('skip a waiter that has been silent for clientTtlMs, and take no lock from a silent holder', async () => {
+  it("skip a waiter that has been unresponsive for `clientTtlMs`, but do not revoke an unresponsive holder's lock", async () => {
     const { proxy, url } = await proxied()
     const [a, b, silent] = [clientAt(server.url), clientAt(server.url), clientAt(url, { clientTtlMs: 2_000 })]
     await silent.acquire('kept', 1)
@@ -80,7 +80,7 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
     await poll(() => keysUnder(`headrace/client/${silent.engine.client}`)).toHaveLength(1)
   })
 
-  it('keep the place of a waiter for longer than clientTtlMs', async () => {
+  it('keep a live waiter in the queue for longer than `clientTtlMs`', async () => {
     const [a, b] = [clientAt(server.url), clientAt(server.url, { clientTtlMs: 4_000 })]
     await a.acquire('patient', 1)
     await b.acquire('patient', 1)
@@ -89,7 +89,7 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
     await poll(() => b.received).toContain(b.id(1))
   })
 
-  it('are granted and extended while every answer takes longer than a second', async () => {
+  it('are granted and extended while every response takes longer than a second', async () => {
     const relay = await startRequestProxy(server.port)
     const a = clientAt(relay.url, { timeoutMs: 10_000 })
     await a.acquire('quick', 1)
@@ -99,7 +99,7 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
     expect(JSON.parse(await etcdctl(server, 'get', 'headrace/lock/slow', '-w', 'json')).kvs[0].version).toBe(2)
   })
 
-  it('let no row of new processes stretch the lease of a dead holder, or the wait of a dead waiter', async () => {
+  it('do not let a series of new processes prolong the lease of a dead holder or the wait of a dead waiter', async () => {
     const dead = clientAt(server.url)
     const from = performance.now()
     await dead.acquire('stretched', 1, { ttlMs: 2_000 })
@@ -117,7 +117,7 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
     expect(performance.now() - from).toBeGreaterThanOrEqual(2_000)
   })
 
-  it('fail the calls of a key together that wait behind one on a silent cluster', async () => {
+  it('fail all queued calls for a key together if the call ahead of them times out on an unresponsive cluster', async () => {
     const { proxy, url } = await proxied()
     const a = clientAt(url, { timeoutMs: 500 })
     proxy.hold()
@@ -161,7 +161,7 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
     await poll(() => b.received).toContain(b.id(2))
   })
 
-  it.sequential('let in the readers of more processes than one transaction can address', async () => {
+  it.sequential('grant a shared lock to more processes than one etcd transaction can notify', async () => {
     const writer = clientAt(server.url)
     await writer.acquire('crowd', 1)
     const readers = Array.from({ length: 135 }, () => clientAt(server.url))
@@ -170,7 +170,7 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
     await poll(() => readers.filter(({ received, id }) => !received.includes(id(1))).length).toBe(0)
   })
 
-  it.sequential('serve distant processes while a near one keeps the key busy', async () => {
+  it.sequential('serve high-latency clients while a low-latency client keeps the key busy', async () => {
     const relay = await startRequestProxy(server.port)
     const [near, reader, writer] = [
       clientAt(server.url),
@@ -199,7 +199,7 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
     }
   })
 
-  it.sequential('pass over a process that has died with a claim to the next write, and leave no claim behind', async () => {
+  it.sequential('skip a process that died while it held a claim on the next write, and delete that claim', async () => {
     const connection = etcdConnection({ url: server.url, prefix: 'claimed/', timeoutMs: 20_000 })
     onFinished(() => connection.close())
     await new WriteQueue(connection, new KeyLeases(connection, 600_000), 'dead').wait('claiming', 'key', 'claimed/lock/key', {
@@ -213,7 +213,7 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
     expect(await keysUnder('claimed/')).toEqual(['claimed/lock/key'])
   })
 
-  it.sequential('take a new lease of etcd at once when theirs is gone', async () => {
+  it.sequential('acquire a new etcd lease immediately if their etcd lease was revoked', async () => {
     const { proxy, url } = await proxied()
     const a = clientAt(url)
     await a.acquire('revoked', 1)
@@ -225,7 +225,7 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
     expect(pieces).toBeLessThan(100)
   })
 
-  it.sequential('serve on with higher tokens when etcd has lost all data', async () => {
+  it.sequential('continue with higher tokens after etcd has lost all data', async () => {
     const [mine, theirs] = [1, 2].map(() => createLocks(etcdLocks({ url: server.url }), { ttlMs: 600_000, waitMs: 60_000 }))
     onFinished(async () => {
       await Promise.all([mine?.close(), theirs?.close()])

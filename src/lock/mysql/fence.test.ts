@@ -86,7 +86,7 @@ describe.skipIf(missing !== null)(`the fence in MariaDB${missing === null ? '' :
     },
   })
 
-  it('takes one call more than a transaction must, none of them under the fence, and leaves the session as it was', async () => {
+  it("adds one statement to a transaction, runs it before the fence, and restores the session's settings", async () => {
     const lease = { tokens: new Map([['calls', 7]]) }
     for (const [setUp, calls] of [
       ['SET autocommit = 1', 6],

@@ -34,7 +34,7 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
   }
   lockConformance({ describe, it }, 'postgres', { open: async (options) => postgresLocks({ url, timeoutMs: 20_000, ...options }), crash })
 
-  it('serves callers that come in one moment in their order', async () => {
+  it('serves simultaneous callers in call order', async () => {
     const locks = createLocks(postgresLocks({ url, timeoutMs: 20_000 }), { waitMs: 120_000 })
     await (await locks.acquire('order')).release()
     const callers = Array.from({ length: 40 }, (_, caller) => caller)
@@ -44,7 +44,7 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     await locks.close()
   })
 
-  it('extends and releases the holders of one key at once without a deadlock', async () => {
+  it('extends and releases several holders of one key concurrently without a deadlock', async () => {
     const engine = postgresLocks({ url, timeoutMs: 20_000 })
     const tokens = new Map<string, number>()
     for (const id of ['a', 'b', 'c']) {
@@ -66,7 +66,7 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     await engine.close()
   })
 
-  it('drops what dead clients have left of a key that nobody asks for', async () => {
+  it('prunes the rows that dead clients left for a key that is no longer requested', async () => {
     const locks = createLocks(postgresLocks({ url, timeoutMs: 20_000 }))
     await locks.acquire('left:held', { ttlMs: 60_000 })
     await admin.query(`
@@ -79,7 +79,7 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     await locks.close()
   })
 
-  it('frees a lock that the server grants after the call has run out of time', async () => {
+  it('releases a lock that the server grants after the call has timed out', async () => {
     const [late, other] = [createLocks(postgresLocks({ url, timeoutMs: 100 })), createLocks(postgresLocks({ url, timeoutMs: 20_000 }))]
     for (const key of ['late:a', 'late:b']) await (await other.acquire(key)).release()
     // Make sure that the client is connected. With its short timeout, connecting may take several attempts.
@@ -108,7 +108,7 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     await Promise.all([late.close(), other.close()])
   })
 
-  it('leaves no call on the server to wait for a row when its time is over', async () => {
+  it('does not leave a timed-out call waiting for a row lock on the server', async () => {
     const pool = new pg.Pool({ connectionString: url, application_name: 'gives up' })
     const locks = createLocks(postgresLocks({ pool, timeoutMs: 200 }))
     await expect.poll(async () => (await locks.tryAcquire('row'))?.release()).toBe(true)
@@ -126,7 +126,7 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     await pool.end()
   })
 
-  it('sends no call whose time ran out while it waited for a connection of the app', async () => {
+  it("does not send a call that timed out while it waited for a connection from the app's pool", async () => {
     const pool = new pg.Pool({ connectionString: url, max: 1 })
     const engine = postgresLocks({ pool, timeoutMs: 200 })
     await expect.poll(() => engine.list(1)).toBeDefined()
@@ -139,7 +139,7 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     await pool.end()
   })
 
-  it('does not take a grant that was not yet committed for one that was made after an extension', async () => {
+  it('does not treat a grant that is still uncommitted during an extension as later than that extension', async () => {
     const engine = postgresLocks({ url, timeoutMs: 20_000 })
     const [key, id] = ['marked', `${engine.client}/1`]
     const mine = await engine.acquire({ key, id, permits: 1, limit: 2, ttlMs: 60_000, waitMs: 0, tokenFloor: 0 })
@@ -158,7 +158,7 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     await engine.close()
   })
 
-  it('takes no answer for missing that came while the process stood still', async () => {
+  it('does not report a timeout for a response that arrived while the process was paused', async () => {
     const locks = createLocks(postgresLocks({ url, timeoutMs: 200 }))
     await expect.poll(async () => (await locks.tryAcquire('still'))?.release()).toBe(true)
     const acquiring = locks.tryAcquire('still')
@@ -173,7 +173,7 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     await locks.close()
   })
 
-  it('gives back every connection of a pool of the app that came too late', async () => {
+  it("returns connections to the app's pool if they are acquired after the call has timed out", async () => {
     const pool = new pg.Pool({ connectionString: url, max: 2, connectionTimeoutMillis: 20_000 })
     const locks = createLocks(postgresLocks({ pool, timeoutMs: 300 }))
     await Promise.all([pool.query('select 1'), pool.query('select 1')])
@@ -187,7 +187,7 @@ describe.skipIf(missing !== null)(`locks on PostgreSQL${missing === null ? '' : 
     await pool.end()
   })
 
-  it('takes, extends and gives back many leases of one process at once in few calls, and loses none', async () => {
+  it('acquires, extends and releases many concurrent leases of one process in few calls, and loses none', async () => {
     const count = repeatCount({ some: 1_000, all: 3_000 })
     const pool = new pg.Pool({ connectionString: url })
     const calls = vi.spyOn(pool, 'connect')

@@ -68,7 +68,7 @@ describe.skipIf(missing !== null)(`the fence in PostgreSQL${missing === null ? '
     },
   })
 
-  it('refuses a pool, and takes a transaction whose client does not tell its status', async () => {
+  it('refuses a pool, and accepts a transaction on a client that does not report its transaction status', async () => {
     const lease = { tokens: new Map([['untold', 1]]) }
     await expect(postgresFence(pool, lease)).rejects.toThrow('must run inside a transaction')
     await postgresFenced(pool, lease, (client) => postgresFence({ query: (text, values) => client.query(text, values) }, lease))

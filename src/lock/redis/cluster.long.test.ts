@@ -42,7 +42,7 @@ describe.skipIf(missing !== null)(`locks on a Redis Cluster${missing === null ? 
 
   lockConformance({ describe, it }, 'redis cluster', { open, crash })
 
-  it('spreads locks over the nodes, and keeps all of one lock in one slot', async () => {
+  it('spreads locks over the nodes, and keeps all Redis keys of one lock in one hash slot', async () => {
     const engine = await open()
     engine.listen({ granted: () => {}, broken: () => {}, gap: () => {} })
     const request = { permits: 1, limit: 1, ttlMs: 30_000, waitMs: 30_000, tokenFloor: 0 }

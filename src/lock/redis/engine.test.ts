@@ -30,7 +30,7 @@ describe.skipIf(missing !== null)(`locks on Redis${missing === null ? '' : ` (${
   it.each([
     [1_000, 3_600_000],
     [3_600_000, 1_000],
-  ])('agree on the end of a lease, though one client remembers tokens for %i ms and the other for %i', async (...memories) => {
+  ])('agree on when a lease expires, even if `tokenMemoryMs` is %i in one client and %i in the other', async (...memories) => {
     const [holder, other] = memories.map((tokenMemoryMs) => redisLocks({ url: server.url, tokenMemoryMs })) as [LockEngine, LockEngine]
     const request = { key: `memory:${memories}`, permits: 1, limit: 1, ttlMs: 60_000, waitMs: 0, tokenFloor: 0 }
     await holder.acquire({ ...request, id: `${holder.client}/1` })

@@ -18,7 +18,7 @@ const failure = (work: Promise<unknown>): Promise<HeadraceError> =>
     (error: HeadraceError) => error,
   )
 
-describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`locks on a faulty Redis server${missing === null ? '' : ` (${missing})`}`, () => {
   let server: Server
   let admin: Redis
   beforeAll(async () => {
@@ -31,7 +31,7 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
     await server.stop()
   })
 
-  it('give tokens that grow over restarts that lose everything, and tell the holder', async () => {
+  it('issue increasing tokens across restarts that lose all data, and notify the holder of the lost lease', async () => {
     const [mine, theirs] = [open(server.url), open(server.url)]
     const lease = await mine.acquire('k', { ttlMs: 1_000 })
     let last = lease.token
@@ -47,7 +47,7 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
     await Promise.all([mine.close(), theirs.close()])
   })
 
-  it('give tokens that grow when the clock of the server is set back, as long as it knows the last one', async () => {
+  it("issue increasing tokens after the server's clock is set back, as long as the last token is still stored", async () => {
     const locks = open(server.url)
     const ahead = Date.now() * 1_000 + 3_600_000_000
     await admin.set('headrace:lock:{back}', `f${ahead}`)
@@ -62,7 +62,7 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
     await locks.close()
   })
 
-  it('serve every waiter when Redis is restarted empty under them', async () => {
+  it('serve every waiter after Redis restarts without its data', async () => {
     const [mine, theirs] = [open(server.url), open(server.url)]
     await mine.acquire('k')
     let inside = 0
@@ -82,7 +82,7 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
     await Promise.all([mine.close(), theirs.close()])
   })
 
-  it('serve every waiter when the data is flushed and the connections stay', async () => {
+  it('serve every waiter if the data is flushed while the connections stay open', async () => {
     const locks = open(server.url)
     await locks.acquire('k')
     // The waiters are not notified of the flush. They repeat their requests after two thirds of their own lease.
@@ -93,7 +93,7 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
     await locks.close()
   })
 
-  it('serve every waiter when the subscriptions are cut', async () => {
+  it('serve every waiter after the subscription connections are killed', async () => {
     const [mine, theirs] = [open(server.url), open(server.url)]
     const lease = await theirs.acquire('k')
     const waiting = Array.from({ length: 5 }, () => mine.using('k', () => 1))
@@ -110,7 +110,7 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
     await Promise.all([mine.close(), theirs.close()])
   })
 
-  it('lose the lease when Redis stands still, and go on afterwards', async () => {
+  it('lose the lease while Redis is paused, and work again after it resumes', async () => {
     const [mine, theirs] = [open(server.url, { timeoutMs: 200 }), open(server.url)]
     const lease = await mine.acquire('k', { ttlMs: 1_000 })
     server.pause()
@@ -122,7 +122,7 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
     await Promise.all([mine.close(), theirs.close()])
   })
 
-  it('never hang while Redis is gone: every call ends within its bounds', async () => {
+  it('never hang while Redis is down: every call finishes within its timeout', async () => {
     const locks = open(server.url, { timeoutMs: 200 })
     const lease = await locks.acquire('held')
     await server.kill('SIGKILL')
@@ -136,7 +136,7 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
     await server.restart()
   })
 
-  it('say what a user or server lacks, and print no password', async () => {
+  it('report missing permissions and a read-only replica, and never include the password in the error', async () => {
     await admin.call('acl', 'setuser', 'plain', 'on', '>pw-plain', '~*', '&*', '+@all', '-@scripting')
     await admin.call('acl', 'setuser', 'mute', 'on', '>pw-mute', '~*', 'resetchannels', '+@all')
     const tryAs = async (user: string): Promise<HeadraceError> => {
@@ -159,11 +159,11 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
     await holder.close()
   })
 
-  it('refuse a prefix that would break the names of keys', () => {
+  it('refuse a prefix that would produce invalid key names', () => {
     for (const prefix of ['', 'a b', 'a{b', 'x'.repeat(65)]) expect(() => redisLocks({ prefix })).toThrow(/prefix must be/)
   })
 
-  it('keep locks of other prefixes apart', async () => {
+  it('isolate locks that have different prefixes', async () => {
     const [a, b] = [open(server.url, { prefix: 'a:' }), open(server.url, { prefix: 'b:' })]
     const leases = [await a.acquire('k'), await b.acquire('k')]
     expect((await a.list()).map((lock) => lock.key)).toEqual(['k'])
@@ -171,7 +171,7 @@ describe.skipIf(missing !== null)(`locks on a Redis with faults${missing === nul
     await Promise.all([a.close(), b.close()])
   })
 
-  it('need two scripts for a hand-off, with many waiters of five clients, and serve each client in order', async () => {
+  it("need two scripts per hand-off with many waiters in five clients, and serve each client's waiters in order", async () => {
     const waiters = repeatCount({ some: 150, all: 500 })
     const clients = Array.from({ length: 5 }, () =>
       createLocks(redisLocks({ url: server.url, timeoutMs: 60_000 }), { ttlMs: 300_000, waitMs: 100_000 }),

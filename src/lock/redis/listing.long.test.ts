@@ -22,7 +22,7 @@ const places = {
 }
 
 for (const [name, start] of Object.entries(places))
-  describe.skipIf(missing !== null)(`the list of locks on a ${name} with many keys${missing === null ? '' : ` (${missing})`}`, () => {
+  describe.skipIf(missing !== null)(`listing locks on a Redis ${name} with many keys${missing === null ? '' : ` (${missing})`}`, () => {
     let place: Awaited<ReturnType<typeof start>>
     let tests = 0
     beforeAll(async () => {
@@ -55,7 +55,7 @@ for (const [name, start] of Object.entries(places))
       return { client, engine, holder, other, calls, listed, index, entries: () => client.zcard(index) }
     }
 
-    it('costs by the locks that are held', async () => {
+    it('has a cost that depends only on the number of held locks', async () => {
       const { holder, calls, listed, entries } = staged()
       for (let n = 0; n < 50; n++) await holder.using(`past ${n}`, () => {})
       const keys = ['a b', 'c{d}', 'e']
@@ -70,7 +70,7 @@ for (const [name, start] of Object.entries(places))
       await expect.poll(entries).toBe(0)
     })
 
-    it('has a lock that is not in the index, as that of a release, by its key, by a scan, and once it is asked for', async () => {
+    it('finds an unindexed lock, such as one from an earlier version, by key, by a scan, and after a request for it', async () => {
       const { client, engine, holder, other, listed, index, entries } = staged()
       await holder.acquire('old')
       await expect.poll(entries).toBe(1)
@@ -81,7 +81,7 @@ for (const [name, start] of Object.entries(places))
       expect(await listed()).toEqual(['old'])
     })
 
-    it('keeps a lease that is extended, and forgets those that were never released', async () => {
+    it('keeps an extended lease in the index, and removes expired leases that were never released', async () => {
       const { client, engine, holder, index, entries, listed } = staged()
       const request = { permits: 1, limit: 1, waitMs: 0, tokenFloor: 0 }
       const { token } = (await engine.acquire({ ...request, key: 'kept', id: 'a/1', ttlMs: 60_000 })) as { token: number }
@@ -97,7 +97,7 @@ for (const [name, start] of Object.entries(places))
       expect(await listed()).toEqual(['kept'])
     })
 
-    it('fails no lock when the index cannot be written, and catches up', async () => {
+    it('does not fail a lock if the index cannot be written, and updates the index later', async () => {
       const { client, holder, index, listed } = staged()
       await client.set(index, 'of another type')
       await holder.acquire('a')

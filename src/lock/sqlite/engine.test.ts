@@ -22,7 +22,7 @@ describe('locks in a SQLite file', () => {
     expect(readdirSync(`${file}-wake`)).toEqual([])
   })
 
-  it('drop what dead clients have left of a key that nobody asks for', async () => {
+  it('prune the rows that dead clients left for a key that is no longer requested', async () => {
     vi.useFakeTimers({ toFake: ['setInterval', 'clearTimeout', 'Date'] })
     onTestFinished(() => void vi.useRealTimers())
     const own = join(directory, 'left.sqlite')
@@ -38,7 +38,7 @@ describe('locks in a SQLite file', () => {
     await engine.close()
   })
 
-  it('open no socket for a call that comes after close()', async () => {
+  it('open no socket for a call that is made after `close()`', async () => {
     const own = join(directory, 'late.sqlite')
     mkdirSync(`${own}-wake`, { mode: 0o700 })
     const engine = sqliteLocks({ file: own })
@@ -48,7 +48,7 @@ describe('locks in a SQLite file', () => {
     expect(readdirSync(`${own}-wake`)).toEqual([])
   })
 
-  it('take no lease back from a waiter that cannot be told and may be alive', async () => {
+  it('do not revoke the lease of a waiter that cannot be notified but may still be alive', async () => {
     const own = join(directory, 'untold.sqlite')
     const engine = sqliteLocks({ file: own })
     const request = { key: 'k', permits: 1, limit: 1, ttlMs: 30_000, waitMs: 30_000, tokenFloor: 0 }
@@ -64,12 +64,12 @@ describe('locks in a SQLite file', () => {
     await other.close()
   })
 
-  it('refuse what is not a file, and say what cannot be opened', () => {
+  it('refuse an invalid file path, and name the path that cannot be opened', () => {
     for (const bad of ['', ':memory:', 'a\0b']) expect(() => sqliteLocks({ file: bad })).toThrow(/path of a SQLite file/)
     expect(() => sqliteLocks({ file: join(directory, 'missing', 'locks.sqlite') })).toThrow(/missing/)
   })
 
-  it('wake each other in a folder whose path is too long for a socket', async () => {
+  it('notify waiters even in a folder whose path is too long for a Unix socket', async () => {
     const deep = join(directory, 'x'.repeat(120))
     mkdirSync(deep)
     const [a, b] = [sqliteLocks({ file: join(deep, 'locks.sqlite') }), sqliteLocks({ file: join(deep, 'locks.sqlite') })]

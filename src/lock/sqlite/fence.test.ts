@@ -63,7 +63,7 @@ fenceConformance({ describe, it }, 'sqlite', {
 })
 
 describe('sqliteFenced', () => {
-  it('commits what runs under the fence, and rolls back what throws or is fenced', () => {
+  it("commits the callback's writes, and rolls back if the callback throws or the token is too old", () => {
     sqliteFenced(database, withTokens(['a', 5]), () => write('a', 5))
     expect(() => sqliteFenced(database, withTokens(['a', 4]), () => write('a', 4))).toThrow(/too old/)
     expect(() =>
@@ -75,7 +75,7 @@ describe('sqliteFenced', () => {
     expect(read('a')).toBe(5)
   })
 
-  it('tells why SQLite itself has undone the transaction', () => {
+  it('throws the original error if SQLite itself has rolled back the transaction', () => {
     const full = new DatabaseSync(':memory:')
     full.exec(`${sqliteFenceSql}; create table note (text text) strict; pragma max_page_count = 20`)
     const fill = (): void => {
@@ -85,7 +85,7 @@ describe('sqliteFenced', () => {
     full.close()
   })
 
-  it('refuses asynchronous work, which would run after the transaction', () => {
+  it('refuses an asynchronous callback, which would continue after the transaction has ended', () => {
     expect(() => sqliteFenced(database, withTokens(['b', 1]), async () => write('b', 1))).toThrow(/must not be asynchronous/)
     // biome-ignore lint/suspicious/noThenProperty: as a query has, which runs once it is awaited.
     const query = { then: () => write('b', 1) }

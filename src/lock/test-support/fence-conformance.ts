@@ -99,7 +99,7 @@ const fencedBy = (key: string, token: number, highest: number) => (error: unknow
 
 export function fenceConformance({ describe, it }: TestRunner, name: string, harness: FenceHarness): void {
   describe(`the fence of ${name}`, () => {
-    it('lets the same and higher tokens write, and refuses an older one, which writes nothing', async () => {
+    it('accepts writes with an equal or higher token, and refuses an older token without writing anything', async () => {
       const key = newName()
       const write = (token: number, value: number): Promise<void> =>
         harness.fenced(withTokens([key, token]), (registers) => registers.write(key, value))
@@ -112,7 +112,7 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
       assert.equal(await harness.read(key), 5)
     })
 
-    it('keeps nothing of a token whose transaction was rolled back', async () => {
+    it('does not store the token of a transaction that was rolled back', async () => {
       const key = newName()
       await assert.rejects(
         harness.fenced(withTokens([key, 9]), async (registers) => {
@@ -125,7 +125,7 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
       assert.equal(await harness.read(key), 5)
     })
 
-    it('keeps keys apart that differ in case, accent, normal form or a space at the end', async () => {
+    it('distinguishes keys that differ only in case, accents, Unicode normalization or a trailing space', async () => {
       const base = newName()
       for (const [index, key] of [
         base,
@@ -141,7 +141,7 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
       }
     })
 
-    it('refuses all when one of several keys is old, and raises none of them', async () => {
+    it('refuses the transaction if the token of any key is too old, and raises the token of no key', async () => {
       const [a, b] = [newName(), newName()]
       await harness.fenced(withTokens([b, 7]), (registers) => registers.write(b, 7))
       await assert.rejects(
@@ -152,7 +152,7 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
       assert.equal(await harness.read(a), 2)
     })
 
-    it('says which statement to run when its table is missing', async () => {
+    it('names the statement to run if its table is missing', async () => {
       await harness.withoutTable(async () => {
         await assert.rejects(
           harness.fenced(withTokens([newName(), 1]), async () => {}),
@@ -161,7 +161,7 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
       })
     })
 
-    it('says that it has committed only when all that succeeded is written, though a caller caught a failure', async () => {
+    it('reports a commit only if all successful writes are stored, even if the caller caught a failed statement', async () => {
       const [a, b] = [newName(), newName()]
       const code = await harness.runIgnoringErrors(withTokens([a, 1]), [{ write: a, value: 1 }, 'fail', { write: b, value: 1 }]).then(
         () => null,
@@ -174,7 +174,7 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
       assert.equal(await harness.read(a), 2)
     })
 
-    it('does not say that it has committed when the database undid the transaction, though a caller caught that', async () => {
+    it('does not report a commit if the database rolled back the transaction and the caller caught the error', async () => {
       const [a, b] = [newName(), newName()]
       await assert.rejects(
         harness.runIgnoringErrors(withTokens([a, 1]), [{ write: a, value: 1 }, 'undo', { write: b, value: 1 }]),
@@ -186,7 +186,7 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
       assert.equal(await harness.read(a), 2)
     })
 
-    it('does not say that it has committed when a caller ended the transaction itself, and went on', async () => {
+    it('does not report a commit if the caller ended the transaction itself and then continued', async () => {
       const [a, b] = [newName(), newName()]
       await assert.rejects(
         harness.runIgnoringErrors(withTokens([a, 1]), [{ write: a, value: 1 }, 'commit', { write: b, value: 1 }]),
@@ -204,7 +204,7 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
         ['is cut', Buffer.alloc(0)],
         ['ends with an error of a pooler', remote.lost],
       ] as const) {
-        it(`says that nobody knows when the connection ${failure} at the commit`, async () => {
+        it(`reports an unknown result if the connection ${failure} during the commit`, async () => {
           const key = newName()
           const url = new URL(remote.url())
           const proxy = await replyDroppingProxy(Number(url.port), remote.commit, reply)
@@ -222,13 +222,13 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
       }
     }
 
-    it('refuses to work outside of a transaction, where it would hold nothing', async () => {
+    it('refuses to run outside a transaction, where it would protect nothing', async () => {
       await assert.rejects(harness.outsideTransaction(withTokens([newName(), 1])), /must run inside a transaction/)
     })
 
     if (harness.concurrent) {
       for (const ending of ['fails', 'returns']) {
-        it(`writes nothing that a caller sends after its function ${ending}`, async () => {
+        it(`does not execute a write that the caller sends after its callback ${ending}`, async () => {
           const [before, after] = [newName(), newName()]
           const ended = deferred<void>()
           let straggler = Promise.resolve()
@@ -246,7 +246,7 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
         })
       }
 
-      it('keeps its connection when a caller gives it back, and lets no other transaction in', async () => {
+      it('keeps its connection if the caller releases it, so that no other transaction can use the connection', async () => {
         const [ours, theirs] = [newName(), newName()]
         const fenced = harness.fenced(withTokens([ours, 1]), async (registers) => {
           await registers.write(ours, 1)
@@ -263,7 +263,7 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
         assert.equal(await harness.read(ours), 2)
       })
 
-      it('holds a newer token back until an older transaction that passed has ended, so that the newer reads what it wrote', async () => {
+      it('blocks a newer token until an older transaction has ended, so that the newer transaction sees its writes', async () => {
         const key = newName()
         const order: string[] = []
         let passed!: () => void
@@ -294,7 +294,7 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
         assert.deepEqual(order, ['older writes', 'newer passes'])
       })
 
-      it('takes many first writers of a key at once without a deadlock, and ends with the highest', async () => {
+      it("handles many concurrent first writes to a key without a deadlock, and ends with the highest token's write", async () => {
         const random = createRandom(seed)
         const key = newName()
         const tokens = random.shuffle(Array.from({ length: 24 }, (_, index) => index + 1))

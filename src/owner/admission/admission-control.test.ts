@@ -17,14 +17,14 @@ const admissionOf = (overrides: AppOptions = {}): AdmissionControl =>
   new AdmissionControl(resolveOptions({ batchCommandsMax: 100, ...overrides }, {}), nothing)
 
 describe('the expected wait', () => {
-  it('is none until a batch was seen', () => {
+  it('is zero until a batch has been recorded', () => {
     const load = admissionOf()
     load.inHome = 1_000_000
     load.ready = 1_000
     expect(load.expectedWaitMs).toBe(0)
   })
 
-  it('takes every batch to be full until a full one was seen', () => {
+  it('assumes that a full batch takes as long as a small batch, until a full batch has been recorded', () => {
     const load = admissionOf()
     load.recordBatch(1, 10)
     load.inHome = 150
@@ -35,7 +35,7 @@ describe('the expected wait', () => {
     expect(load.expectedWaitMs).toBe(30)
   })
 
-  it('follows the commands of batches that were at least half full', () => {
+  it('uses the time per command of batches that were at least half full', () => {
     const load = admissionOf()
     load.recordBatch(1, 1_000)
     load.recordBatch(50, 25)
@@ -47,7 +47,7 @@ describe('the expected wait', () => {
     expect(load.expectedWaitMs).toBeCloseTo(50)
   })
 
-  it('moves towards the newest batches, by a fifth each', () => {
+  it('is a moving average in which the newest batch has a weight of one fifth', () => {
     const load = admissionOf()
     load.recordBatch(100, 100)
     load.inHome = 1_000
@@ -61,7 +61,7 @@ describe('the expected wait', () => {
     expect(load.expectedWaitMs).toBeCloseTo(6_000, 0)
   })
 
-  it.each([1, 100])('leaves out a stop in a batch of %i, unless stops are the rule', (commands) => {
+  it.each([1, 100])('ignores a stall in a batch of size %i, unless stalls are frequent', (commands) => {
     const load = admissionOf()
     load.ready = 1_000
     for (let stops = 0; stops < 3; stops++) {
@@ -74,7 +74,7 @@ describe('the expected wait', () => {
     expect(load.expectedWaitMs).toBeGreaterThan(10_000)
   })
 
-  it('is not set by a second stop in the first full batch', () => {
+  it('is not dominated by a second stall that occurs in the first full batch', () => {
     const load = admissionOf()
     load.recordBatch(1, 10)
     load.recordBatch(1, 4_000)
@@ -83,7 +83,7 @@ describe('the expected wait', () => {
     expect(load.expectedWaitMs).toBeLessThan(10_000)
   })
 
-  it('leaves out what waits for its key, and is never negative', () => {
+  it('excludes parked commands, and is never negative', () => {
     const load = admissionOf()
     load.recordBatch(100, 100)
     load.inHome = 50
@@ -96,8 +96,8 @@ describe('the expected wait', () => {
   })
 })
 
-describe('admission', () => {
-  it('lets in up to each limit, and not one more', () => {
+describe('admission control', () => {
+  it('admits commands up to each limit, and refuses the next command', () => {
     const load = admissionOf({ inFlightMax: 10, waitingCommandsMax: 20, waitingBytesMax: 5_000 })
     load.callers = 9
     load.inHome = 19
@@ -110,7 +110,7 @@ describe('admission', () => {
     expect(load.refusal(1)?.code).toBe('overloaded')
   })
 
-  it('refuses a wait that is too long, in words and with a pause of half of it', () => {
+  it('refuses a command if the expected wait is too long, names the wait, and sets retryAfterMs to half of it', () => {
     const load = admissionOf({ expectedWaitMsMax: 5_000 })
     load.recordBatch(100, 1_000)
     load.inHome = 400
@@ -123,7 +123,7 @@ describe('admission', () => {
     expect(refused?.retryAfterMs).toBeCloseTo(3_500)
   })
 
-  it('tells a pause between a second and a minute, whatever the wait', () => {
+  it('keeps retryAfterMs between one second and one minute, for any expected wait', () => {
     const load = admissionOf({ inFlightMax: 1, expectedWaitMsMax: 86_400_000 })
     load.callers = 1
     expect(load.refusal(1)?.retryAfterMs).toBe(1_000)

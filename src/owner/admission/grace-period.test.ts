@@ -21,7 +21,7 @@ it.each<[string, boolean, Turn[]]>([
   ['an outage that ends with a full batch', true, [{ ms: 12_000, fails: true }, { commands: 512 }]],
   ['a long outage, when nothing came for a minute', false, [{ ms: 600_000, fails: true }, { idleMs: 60_000 }]],
   ['a server that slows down and then stands', true, [...times(2, { ms: 300, pressure: 'overload' }), { ms: 4_000, pressure: 'overload' }]],
-])('there is time to catch up after %s: %s', (_, hasTime, turns) => {
+])('the grace period is active after %s: %s', (_, hasTime, turns) => {
   vi.useFakeTimers({ toFake: ['performance'] })
   onTestFinished(() => void vi.useRealTimers())
   const catchUp = new GracePeriod(false)

@@ -27,7 +27,7 @@ async function untouched(app: App): Promise<void> {
 }
 
 describe('an input that', () => {
-  it('does not fit the schema is refused with each field and why', async () => {
+  it('does not match the schema is refused, with the path and the reason for each field', async () => {
     const n = createNotesApp()
     await startForTest(n.app)
     const error = await errorOf(n.app.submit(n.run, { key: 5, value: 'x' } as never))
@@ -40,21 +40,21 @@ describe('an input that', () => {
     await untouched(n.app)
   })
 
-  it('has a thousand faults is told of the first twenty', async () => {
+  it('has a thousand validation issues is refused with only the first twenty', async () => {
     const list = command('list.put', { input: z.array(z.number()), key: () => 'k', run: () => accept() })
     const app = await appOf([list])
     const error = await errorOf(app.submit(list, new Array<never>(1000).fill('x' as never)))
     expect(error.details?.['issues']).toHaveLength(20)
   })
 
-  it('is nested too deeply is refused, a megabyte of brackets included', async () => {
+  it('is nested too deeply is refused, even if it is a megabyte of brackets', async () => {
     const app = await appOf([echo], { jsonDepthMax: 10 })
     expect(await codeOf(app.submit(echo, nested(10)))).toBe('nothing')
     expect(await codeOf(app.submit(echo, nested(11)))).toBe('body-too-deep')
     expect(await codeOf(app.submit(echo, nested(524_288)))).toBe('body-too-deep')
   })
 
-  it('is too large is refused, in bytes, not in characters', async () => {
+  it('is too large is refused, and its size is measured in bytes, not characters', async () => {
     const app = await appOf([echo], { inputBytesMax: 100 })
     expect(await codeOf(app.submit(echo, 'x'.repeat(98)))).toBe('nothing')
     expect(await codeOf(app.submit(echo, 'x'.repeat(99)))).toBe('body-too-large')
@@ -87,20 +87,20 @@ describe('an input that', () => {
     ['numbers that are none', [Number.NaN, Number.POSITIVE_INFINITY, -0]],
     ['bytes', { bytes: new Uint8Array(2) }],
     ['undefined', { a: undefined, list: [undefined] }],
-  ])('holds %s is taken as JSON has it, so that it is the same in memory and after a stay on disk', async (_what, input) => {
+  ])('contains %s is converted to its JSON form, so that it is the same in memory and when read from disk', async (_what, input) => {
     const app = await appOf([echo])
     const asJson: unknown = JSON.parse(JSON.stringify(input))
     expect(await app.submit(echo, input)).toMatchObject({ status: 'committed', result: asJson })
   })
 
-  it('cannot come back from disk as its schema wants it is refused before it is taken', async () => {
+  it('would not match its schema after a JSON round trip is refused before it is admitted', async () => {
     const dated = command('date.put', { input: z.object({ at: z.date() }), key: () => 'k', run: () => accept() })
     const app = await appOf([dated])
     expect(await codeOf(app.submit(dated, { at: new Date() }))).toBe('input-invalid')
     await untouched(app)
   })
 
-  it('is changed by its caller after submit is applied as it was submitted', async () => {
+  it('the caller modifies after submit() is applied as it was submitted', async () => {
     const app = await appOf([echo])
     const input = { items: [1, 2] }
     const outcome = app.submit(echo, input)
@@ -108,7 +108,7 @@ describe('an input that', () => {
     expect(await outcome).toMatchObject({ status: 'committed', result: { items: [1, 2] } })
   })
 
-  it('names __proto__ pollutes nothing, neither in memory nor after a stay on disk', async () => {
+  it('contains __proto__ pollutes no prototype, whether it stays in memory or is read from disk', async () => {
     const hostile = (): unknown =>
       JSON.parse('{"__proto__":{"polluted":true},"constructor":{"prototype":{"polluted":true}},"key":"a","value":1}')
     const n = createNotesApp({ does: ({ value }) => (value === 1 ? 'accept' : 'reject') })
@@ -141,7 +141,7 @@ describe('a key()', () => {
     ['gives a promise', async () => 'k'],
     ['gives half a surrogate pair, which no database can tell from another', () => 'a\ud800'],
     ['gives a zero character, at which a database would cut it', () => 'a\0b'],
-  ])('that %s refuses the command before anything is kept', async (_what, key) => {
+  ])('that %s causes the command to be refused before anything is stored', async (_what, key) => {
     const bad = command('key.bad', { input: z.unknown(), key: key as () => string, run: () => accept() })
     const app = await appOf([bad])
     const error = await errorOf(app.submit(bad, {}))
@@ -150,7 +150,7 @@ describe('a key()', () => {
     await untouched(app)
   })
 
-  it('that throws is a fault of the app, as a schema that throws is', async () => {
+  it('that throws is reported as handler-failed, like a schema that throws', async () => {
     const fail = (): never => {
       throw new Error('no such field')
     }
@@ -166,7 +166,7 @@ describe('a key()', () => {
     await untouched(app)
   })
 
-  it.each([['x'.repeat(512)], ['日本 🦜'], ["it's; drop table entry; --"], ['a/b\nc'], [-7], [0]])('may give %j', async (key) => {
+  it.each([['x'.repeat(512)], ['日本 🦜'], ["it's; drop table entry; --"], ['a/b\nc'], [-7], [0]])('may return %j', async (key) => {
     const good = command('key.good', { input: z.unknown(), key: () => key, run: ({ key }) => accept(key) })
     const app = await appOf([good])
     expect(await app.submit(good, {})).toMatchObject({ status: 'committed', result: String(key) })
@@ -175,7 +175,7 @@ describe('a key()', () => {
   })
 })
 
-describe('what comes with a command', () => {
+describe('when a command is submitted,', () => {
   it('an id that is not 1 to 128 visible ASCII characters is refused', async () => {
     const app = await appOf([echo])
     for (const id of ['', 'x'.repeat(129), 'with space', 'ü', 'line\nbreak', '\u007f'])
@@ -184,21 +184,21 @@ describe('what comes with a command', () => {
     expect(await codeOf(app.submit(echo, 1, { id: 7 as never }))).toBe('id-invalid')
   })
 
-  it('a tenant that is not 1 to 128 visible characters without a slash is refused', async () => {
+  it('a tenant is refused unless it is 1 to 128 visible ASCII characters without a slash', async () => {
     const app = await appOf([echo])
     for (const tenant of ['', 'x'.repeat(129), 'a/b', 'a b', 'ü'])
       expect(await codeOf(app.submit(echo, 1, { tenant }))).toBe('tenant-invalid')
     expect(await codeOf(app.submit(echo, 1, { tenant: 'auth0|Acme-1.eu_west@x' }))).toBe('nothing')
   })
 
-  it('without an id gets a new one each time', async () => {
+  it('a new id is generated each time if the caller provides none', async () => {
     const app = await appOf([echo])
     const [a, b] = await Promise.all([app.submit(echo, 1), app.submit(echo, 1)])
     expect(a.id).not.toBe(b.id)
     expect(a.position).not.toBe(b.position)
   })
 
-  it('a command that is not there is refused, with the one that was meant', async () => {
+  it('an unknown command name is refused, and the error suggests the nearest name', async () => {
     const app = await appOf([echo])
     const error = await errorOf(sendCommand(app, 'echo.ayn', 1).outcome)
     expect(error.code).toBe('command-unknown')
@@ -207,7 +207,7 @@ describe('what comes with a command', () => {
     expect(await codeOf(waitForOutcome(app, 'no.such', 'x', AbortSignal.timeout(30_000)))).toBe('command-unknown')
   })
 
-  it('a signal stops the waiting, not the command', async () => {
+  it('aborting the signal cancels the wait, but not the command', async () => {
     const n = createNotesApp()
     await startForTest(n.app)
     const release = await n.hold()
@@ -223,7 +223,7 @@ describe('what comes with a command', () => {
     expect(n.effects()).toHaveLength(1)
   })
 
-  it('a caller whose signal has aborted takes no room', async () => {
+  it('a caller whose signal has aborted does not count toward inFlightMax', async () => {
     const n = createNotesApp({ inFlightMax: 1, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 1 ? 'throw' : 'accept') })
     await startForTest(n.app)
     await n.app.submit(n.run, { key: 'a', value: 1 })

@@ -22,8 +22,8 @@ const blocking: NotesOptions = {
   does: ({ value }) => (value < 0 ? 'throw' : 'accept'),
 }
 
-describe('a full app', () => {
-  it('refuses at once past inFlightMax, with a pause, and keeps nothing of what it refused', async () => {
+describe('an app at its limits', () => {
+  it('immediately refuses a command above inFlightMax, sets retryAfterMs, and stores nothing for that command', async () => {
     const n = createNotesApp({ inFlightMax: 5 })
     await startForTest(n.app)
     const release = await n.hold()
@@ -42,7 +42,7 @@ describe('a full app', () => {
     expect((await n.app.status()).inFlight).toBe(0)
   })
 
-  it('refuses past inFlightMax while schemas take time, before more is checked', async () => {
+  it('refuses commands above inFlightMax without validating them, while slow schemas are still running', async () => {
     const checked = deferred<boolean>()
     const ids = new Set<string>()
     const isKnown = (id: string): Promise<boolean> => {
@@ -60,7 +60,7 @@ describe('a full app', () => {
     expect((await app.status()).inFlight).toBe(0)
   })
 
-  it('refuses past waitingCommandsMax', async () => {
+  it('refuses commands above waitingCommandsMax', async () => {
     const n = createNotesApp({ ...blocking, waitingCommandsMax: 3 })
     await startForTest(n.app)
     const { position } = await n.app.submit(n.run, { key: 'a', value: -1 })
@@ -74,7 +74,7 @@ describe('a full app', () => {
     expect(n.effects().map(({ value }) => value)).toEqual([1, 2, 3, 4])
   })
 
-  it('refuses past waitingBytesMax, and counts down what is decided, dead-lettered, redriven and dropped', async () => {
+  it('refuses commands above waitingBytesMax, and frees the bytes of applied, failed, redriven and dropped commands', async () => {
     let poisoned = true
     const n = createNotesApp({ ...blocking, waitingBytesMax: 1024, does: ({ value }) => (value < 0 && poisoned ? 'throw' : 'accept') })
     await startForTest(n.app)
@@ -102,7 +102,7 @@ describe('a full app', () => {
     expect((await n.app.status()).counts).toMatchObject({ waiting: 0, waitingBytes: 0 })
   })
 
-  it('refuses when the wait would be longer than expectedWaitMsMax', async () => {
+  it('refuses a command if its expected wait exceeds expectedWaitMsMax', async () => {
     const n = createNotesApp({ expectedWaitMsMax: 1, batchCommandsMax: 1, memoryCommandsMax: 16 })
     await startForTest(n.app)
     // Run one slow batch, because the owner estimates the expected wait from the duration of earlier batches.
@@ -120,7 +120,7 @@ describe('a full app', () => {
     await release()
   })
 
-  it('does not count what waits behind a blocked key as a wait for others', async () => {
+  it('does not include the commands of a blocked key in the expected wait', async () => {
     const n = createNotesApp(blocking)
     await startForTest(n.app)
     await n.app.submit(n.run, { key: 'a', value: -1 })
@@ -145,7 +145,7 @@ describe('stored outcomes', () => {
     for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate)
   }
 
-  it('are never forgotten for want of room: past outcomesMax new commands are refused, until their retention is over', async () => {
+  it('are never deleted early: at outcomesMax, new commands are refused until old outcomes expire', async () => {
     const n = createNotesApp({ outcomesMax: 1_000, outcomeRetentionMs: 1_000 })
     await startForTest(n.app)
     const upTo1000 = Array.from({ length: 1_000 }, (_, value) =>
@@ -159,7 +159,7 @@ describe('stored outcomes', () => {
     expect(await stateOf(n.app, 'note.batch', 'id0')).toEqual({ state: 'unknown' })
   })
 
-  it('are dropped past their retention, and not before', async () => {
+  it('are deleted after their retention period, and not before', async () => {
     const n = createNotesApp({ outcomeRetentionMs: 1_000 })
     await startForTest(n.app)
     await n.app.submit(n.run, { key: 'a', value: 1 }, { id: 'old' })

@@ -68,7 +68,7 @@ const double: Turn = { arrivals: 8 }
 /** After these loop iterations, load shedding is active and no command is waiting. */
 const overload = times(3, double)
 
-describe('the number of commands that are shed in each turn', () => {
+describe('the number of commands that are shed in each loop iteration', () => {
   it.each<[string, Turn[], number[]]>([
     ['a load that fits the batches', times(4, { arrivals: 4 }), [0, 0, 0, 0]],
     ['a burst that shrinks', [{ arrivals: 40 }, ...times(5, { arrivals: 3 })], [0, 0, 0, 0, 0, 0]],
@@ -91,12 +91,12 @@ describe('the number of commands that are shed in each turn', () => {
     ['one short batch without excess', [{ arrivals: 1, batchMs: 10 }, double], [0, 4]],
     ['100 ms without excess', [{ arrivals: 4 }, double], [0, 0]],
     ['callers that were admitted behind enqueued commands', [{ arrivals: 12, enqueued: 12 }, { arrivals: 2 }], [0, 2]],
-  ])('of an overload, with %s', (_, turns, expected) => {
+  ])('during an overload, with %s', (_, turns, expected) => {
     expect(shedIn([...overload, ...turns]).map(({ length }) => length)).toEqual([0, 0, 12, ...expected])
   })
 })
 
-describe('an excess of 100 ms', () => {
+describe('an excess of commands that lasts 100 ms', () => {
   const calm = times(2, { arrivals: 4 })
   const stall = { arrivals: 4, batchMs: 2_000 }
   const stalls = times(4, [...calm, { ...stall, batchMs: 10_000 }]).flat()
@@ -121,7 +121,7 @@ describe('an excess of 100 ms', () => {
     expect(shedIn(turns, tookOver).at(-1)?.length ? 'shed' : 'queued').toBe(expected)
   })
 
-  it('is measured anew when the time to catch up after a stall has ended', () => {
+  it('is measured from the beginning again when the grace period after a stall has ended', () => {
     const turns = [...overload, { ...stall, arrivals: 40, enqueued: 40 }, double, ...excess(6_000)]
     expect(
       shedIn(turns)

@@ -79,13 +79,13 @@ async function running(options: Parameters<typeof createNotesApp>[0] = limits): 
   return n
 }
 
-describe('more than can be written', () => {
-  it('is written all the same while it is a burst', async () => {
+describe('a load above the write capacity', () => {
+  it('is written completely if it is only a short burst', async () => {
     const { app } = await running()
     expect(await committed(send(app, capacity * 40))).toBe(capacity * 40)
   })
 
-  it('is refused at once when it lasts, but for one batch', async () => {
+  it('is refused immediately if it persists, except for the commands that fit into one batch', async () => {
     const { app } = await running()
     await overload(app)
     const receipts = send(app, capacity * 5)
@@ -94,7 +94,7 @@ describe('more than can be written', () => {
     expect(errors.at(-1)).toMatchObject({ code: 'queue-slow', status: 503, retryAfterMs: 1_000 })
   })
 
-  it('is refused of the greedy one of ten tenants, and of none that asks for no more than its share, whoever comes first', async () => {
+  it('causes refusals only for the one tenant of ten that exceeds its share, in any order of arrival', async () => {
     const { app } = await running()
     await overload(app)
     const ofGreedy: TestReceipt[] = []
@@ -110,7 +110,7 @@ describe('more than can be written', () => {
     expect(await committed(ofGreedy)).toBe(2 * (capacity - 2 * small.length))
   })
 
-  it('is taken of the greedy one as far as the others leave room', async () => {
+  it('is accepted from a greedy tenant up to the capacity that the other tenants leave unused', async () => {
     const { app } = await running()
     await overload(app)
     const receipts = send(app, capacity * 5)
@@ -118,13 +118,13 @@ describe('more than can be written', () => {
     expect(await committed(receipts)).toBe(capacity - 1)
   })
 
-  it('is refused, too, when the burst before did not fit in memory', async () => {
+  it('is also refused if the preceding burst did not fit in memory', async () => {
     const { app } = await running({ ...limits, memoryCommandsMax: capacity })
     await overload(app)
     expect(await committed(send(app, capacity * 5))).toBeLessThanOrEqual(capacity)
   })
 
-  it('may wait behind a backlog that was acknowledged', async () => {
+  it('is not refused while it waits behind a larger backlog of acknowledged commands', async () => {
     const { app, batch: note } = await running()
     await overload(app)
     const after = batch()
@@ -133,7 +133,7 @@ describe('more than can be written', () => {
     expect(await committed(send(app, capacity * 3))).toBe(capacity * 3)
   })
 
-  it.each(['fewer come', 'nobody comes'])('is a burst again after a moment in which %s', async (moment) => {
+  it.each(['fewer come', 'nobody comes'])('is treated as a new burst after a short period in which %s', async (moment) => {
     const { app } = await running()
     await overload(app)
     const receipts: TestReceipt[] = []
@@ -149,7 +149,7 @@ describe('more than can be written', () => {
   })
 })
 
-describe('what has gathered while nothing was written', () => {
+describe('a backlog that builds up during a stall', () => {
   /** Sends twice the batch size during each of ten batches. Resolves with the distinct statuses and error codes of the responses. */
   async function backlog(app: App): Promise<string[]> {
     const receipts: TestReceipt[] = []
@@ -196,7 +196,7 @@ describe('what has gathered while nothing was written', () => {
     return n
   }
 
-  it('is written, and too much is refused again after three times as long', async () => {
+  it('is written, and excess commands are refused again after three times the length of the stall', async () => {
     const n = await inUse()
     await stand(n, 2_000)
     vi.advanceTimersByTime(5_000)
@@ -205,20 +205,20 @@ describe('what has gathered while nothing was written', () => {
     expect(await backlog(n.app)).toContain('queue-slow')
   })
 
-  it('has half a minute at most', async () => {
+  it('gets a grace period of at most 30 seconds', async () => {
     const n = await inUse()
     await stand(n, 600_000)
     vi.advanceTimersByTime(30_000)
     expect(await backlog(n.app)).toContain('queue-slow')
   })
 
-  it('is no excuse where every batch takes long', async () => {
+  it('gets no grace period if every batch is slow', async () => {
     const n = await running()
     for (let batches = 0; batches < 4; batches++) await stand(n, 2_000)
     expect(await backlog(n.app)).toContain('queue-slow')
   })
 
-  it('is no excuse where too much came before', async () => {
+  it('gets no grace period if the app was already overloaded', async () => {
     const { app } = await inUse()
     await lastingOverload(app)
     const after = nextEvent('headrace:batch')
@@ -229,14 +229,14 @@ describe('what has gathered while nothing was written', () => {
     expect(await committed(receipts)).toBe(capacity)
   })
 
-  it('is no excuse in an overload, though one batch had room for all', async () => {
+  it('gets no grace period during an overload, even if all waiting commands fit into one batch', async () => {
     const n = await inUse()
     await lastingOverload(n.app)
     await stand(n, 2_000)
     expect(await backlog(n.app)).toContain('queue-slow')
   })
 
-  it('is no excuse where a batch takes long for its size', async () => {
+  it('gets no grace period if the batch was slow only because it was large', async () => {
     const n = await running()
     await stand(n, 100)
     await stand(n, 100 * capacity, capacity)
@@ -248,7 +248,7 @@ describe('what has gathered while nothing was written', () => {
     ['one slow batch', [30, 900]],
     ['a long stop', [30, 600_000]],
     ['a long stop and a few batches', [30, 600_000, 30, 30]],
-  ])('is written when the stop comes with or after %s', async (_, before) => {
+  ])('is written if the stall occurs during or after %s', async (_, before) => {
     const n = await running()
     for (const ms of before) await stand(n, ms)
     vi.advanceTimersByTime(60_000)
@@ -256,7 +256,7 @@ describe('what has gathered while nothing was written', () => {
     expect(await backlog(n.app)).toEqual(['committed'])
   })
 
-  it('has more time after a further stop, but not for ever', async () => {
+  it('gets a longer grace period after each further stall, up to a limit', async () => {
     const n = await inUse()
     await stand(n, 1_000)
     const from = performance.now()
@@ -271,7 +271,7 @@ describe('what has gathered while nothing was written', () => {
     expect(performance.now() - from).toBeLessThan(70_000)
   })
 
-  it('is no excuse long after a write has failed', async () => {
+  it('gets no grace period long after a write has failed', async () => {
     const n = await inUse({ ...limits, batchRetriesMax: 0 })
     const unlock = lock(n)
     expect(await resultsOf(send(n.app, 1))).toEqual(['sql-busy'])
@@ -282,7 +282,7 @@ describe('what has gathered while nothing was written', () => {
     expect(await backlog(n.app)).toContain('queue-slow')
   })
 
-  it('is refused for the true cause while the storage fails, and written when it is back', async () => {
+  it('is refused with the storage error while the storage fails, and is written after it recovers', async () => {
     const n = await inUse({ ...limits, batchRetriesMax: 0 })
     const unlock = lock(n)
     const receipts: TestReceipt[] = []
@@ -297,8 +297,8 @@ describe('what has gathered while nothing was written', () => {
   })
 })
 
-describe('while others are refused', () => {
-  it('what was acknowledged is written, and so is what an owner before may have taken', async () => {
+describe('while commands are being shed,', () => {
+  it('acknowledged commands are written, and so are commands that a previous owner may have accepted', async () => {
     const { app } = await running()
     await overload(app)
     const acknowledged = send(app, 5)
@@ -311,7 +311,7 @@ describe('while others are refused', () => {
     expect(await committed([...acknowledged, ...again])).toBe(10)
   })
 
-  it('each key keeps its order', async () => {
+  it('the commands of each key stay in order', async () => {
     const { app, run, effects } = await running()
     await overload(app)
     for (let round = 0; round < 5; round++) {
@@ -325,7 +325,7 @@ describe('while others are refused', () => {
     expect(positions).toEqual(positions.toSorted((a, b) => a - b))
   })
 
-  it('commands of low priority are refused first, and none overtakes another', async () => {
+  it('low-priority commands are refused first, and no command overtakes another', async () => {
     const applied: string[] = []
     const commands = (['high', 'normal', 'low'] as const).map((priority) =>
       command(`ticket.${priority}`, {

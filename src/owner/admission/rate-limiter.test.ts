@@ -35,8 +35,8 @@ function counts(app: Rates, ofBuy: Rates = {}) {
   }
 }
 
-describe('a rate', () => {
-  it('lets all come at once, and then one each time that its share of the seconds has passed', () => {
+describe('a rate limit', () => {
+  it('allows the full amount as a burst, and then one command at regular intervals', () => {
     const { send, pass } = counts({ tenant: { commands: 3, seconds: 1 } })
     expect([send('a'), send('a'), send('a')]).toEqual([null, null, null])
     expect(send('a')).toMatchObject({ code: 'rate-limited', retryAfterMs: expect.closeTo(1_000 / 3) })
@@ -48,7 +48,7 @@ describe('a rate', () => {
     expect(send('a')).not.toBeNull()
   })
 
-  it('is counted for each tenant, and for each key of all tenants', () => {
+  it('is counted per tenant, and per key across all tenants', () => {
     const { send } = counts({ tenant: { commands: 2, seconds: 60 }, key: { commands: 3, seconds: 60 } })
     expect([send('a'), send('a'), send('b')]).toEqual([null, null, null])
     expect(send('a', 'other')).toMatchObject({ details: { of: 'tenant', rateLimit: { policy: 'tenant', commands: 2, seconds: 60 } } })
@@ -56,7 +56,7 @@ describe('a rate', () => {
     expect(send('b', 'other')).toBeNull()
   })
 
-  it('of a command counts that one alone, and that of the app counts all', () => {
+  it("of a command counts only that command, while the app's limit counts all commands", () => {
     const { send } = counts({ tenant: { commands: 3, seconds: 60 } }, { tenant: { commands: 1, seconds: 60 } })
     expect(send('a')).toBeNull()
     expect(send('a')).toMatchObject({ details: { rateLimit: { policy: 'buy/tenant' } } })
@@ -68,8 +68,8 @@ describe('a rate', () => {
 const sendSms = (rates: Rates) =>
   command('sms.send', { input: z.object({ to: z.string() }), key: ({ to }) => to, rates, run: () => accept() })
 
-describe('an app with rates', () => {
-  it('counts what it takes, and nothing that it refuses for another reason', async () => {
+describe('an app with rate limits', () => {
+  it('counts admitted commands, but not commands that are refused for another reason', async () => {
     const sms = sendSms({ key: { commands: 2, seconds: 3_600 } })
     const app = await startForTest(
       defineApp({ name: 'sms', commands: [sms], rates: { tenant: { commands: 3, seconds: 3_600 } }, dataDir: temporaryFolder() }),
@@ -84,7 +84,7 @@ describe('an app with rates', () => {
     expect(await codeOf(app.submit(sms, { to: 'cid' }, { tenant: 'other' }))).toBe('nothing')
   })
 
-  it('counts a command once, also when an edge or a node sends it again', async () => {
+  it('counts a command only once, even if an edge or a node resends it', async () => {
     const sms = sendSms({ key: { commands: 3, seconds: 3_600 } })
     const app = await startForTest(defineApp({ name: 'sms', commands: [sms], dataDir: temporaryFolder() }))
     const send = (number: number, again: boolean): Promise<unknown> =>
@@ -100,7 +100,7 @@ describe('an app with rates', () => {
     expect(await codeOf(app.submit(sms, { to: 'ann' }))).toBe('rate-limited')
   })
 
-  it('takes as much of the backlog of an earlier owner as the rate allows in two minutes, and is left with no debt', async () => {
+  it("admits two minutes' worth of a previous owner's backlog, without delaying later commands further", async () => {
     const sms = sendSms({ key: { commands: 2, seconds: 120 } })
     const app = await startForTest(defineApp({ name: 'sms', commands: [sms], dataDir: temporaryFolder() }))
     const backlog = Array.from({ length: 5 }, () => codeOf(sendCommand(app, 'sms.send', { to: 'ann' }, { again: true }).outcome))
@@ -110,7 +110,7 @@ describe('an app with rates', () => {
     expect(refused.retryAfterMs).toBeLessThanOrEqual(60_000)
   })
 
-  it('takes the backlog of an earlier owner although a slow schema changes its order', async () => {
+  it('admits the backlog of a previous owner even if a slow schema reorders the commands', async () => {
     const parts = { key: () => 'k', run: () => accept() }
     const commands = [
       command('slow', { ...parts, input: z.object({}).refine(async () => true) }),
@@ -146,7 +146,7 @@ describe('an app with rates', () => {
   })
 })
 
-it('does not walk through its names for each command, and still forgets those that are made up for', () => {
+it('does not scan its counters for every command, but still deletes expired counters', () => {
   let now = 0
   const rates = new RateLimiter({ key: { commands: 1, seconds: 1 } }, new Map([['c', { options: {} }]]), () => now)
   const walks = vi.spyOn(Map.prototype as unknown as { walk(): unknown }, Symbol.iterator as unknown as 'walk')

@@ -56,14 +56,14 @@ function spyOnReads() {
   return reads
 }
 
-describe('a command that a check would refuse by now', () => {
+describe('a resent command that no longer passes validation', () => {
   it.each([
     ['input', 'input-invalid'],
     ['slow input', 'input-invalid'],
     ['throwing input', 'handler-failed'],
     ['caller', 'caller-refused'],
     ['key', 'key-invalid'],
-  ] as const)('gets its outcome, and no other input, id or tenant gets that outcome: %s', async (check, code) => {
+  ] as const)('gets its stored outcome, which is not returned for another input, id or tenant: %s', async (check, code) => {
     const { app, send, state } = fickle(check)
     await startForTest(app)
     const outcome = await send('x')
@@ -74,7 +74,7 @@ describe('a command that a check would refuse by now', () => {
     expect(admissions.map(({ answer }) => answer)).toEqual(['taken', code, code, code])
   })
 
-  it('waits for its first copy while that is being applied', async () => {
+  it('waits for the original command while the original is being applied', async () => {
     const { app, put, state, gates } = fickle('input')
     await startForTest(app)
     const send = () => app.submit(put, { value: 1, gate: 'g' }, { id: 'x' })
@@ -110,7 +110,7 @@ describe('a command that a check would refuse by now', () => {
     expect(await sent).toBe('outcome-unknown')
   })
 
-  it('is no dead letter of the queue that another program has sent it to', async () => {
+  it('does not become a dead letter of the queue when another program publishes it there', async () => {
     const file = join(temporaryFolder(), 'queue.sqlite')
     const { app, send, state } = fickle('input', { queuePartitions: 1 })
     afterTest(() => app.stop())
@@ -133,14 +133,14 @@ describe('a command that a check would refuse by now', () => {
   })
 })
 
-describe('a command that a limit would refuse by now', () => {
+describe('a resent command that exceeds a limit', () => {
   const failing: NotesOptions = { retries: 0, does: ({ value }) => (value < 0 ? 'throw' : 'accept') }
 
   it.each<[string, NotesOptions]>([
     ['rate-limited', { rates: { key: { commands: 3, seconds: 3_600 } } }],
     ['key-blocked', { keyParkedMax: 1 }],
     ['queue-full', { waitingCommandsMax: 1 }],
-  ])('gets its outcome, or hears that it is kept, or waits for its outcome: %s', async (code, limits) => {
+  ])('gets its outcome, is confirmed as persisted, or waits for its outcome, instead of %s', async (code, limits) => {
     const n = createNotesApp({ ...failing, onDeadLetter: 'block', ...limits })
     await startForTest(n.app)
     const send = (id: string, value: number) => sendCommand(n.app, 'note.run', { key: 'a', value }, { id })
@@ -158,7 +158,7 @@ describe('a command that a limit would refuse by now', () => {
     expect(n.effects().map(({ id }) => id)).toEqual(['done', 'parked'])
   })
 
-  it('parses its input once, and reads nothing while it waits for a parked command', async () => {
+  it('has its input parsed once, and does not poll home while the original command is parked', async () => {
     const n = createNotesApp({ ...failing, onDeadLetter: 'block', keyParkedMax: 1 })
     await startForTest(n.app)
     const { position } = await n.app.submit(n.run, { key: 'a', value: -1 })
@@ -178,7 +178,7 @@ describe('a command that a limit would refuse by now', () => {
     expect(await resend).toMatchObject({ status: 'committed' })
   })
 
-  it('gets its outcome at deadLettersMax', async () => {
+  it('gets its stored outcome when deadLettersMax is reached', async () => {
     const n = createNotesApp({ ...failing, deadLettersMax: 1 })
     await startForTest(n.app)
     const send = (id: string) => n.app.submit(n.run, { key: 'a', value: -1 }, { id })
@@ -197,7 +197,7 @@ describe('a command that a limit would refuse by now', () => {
   })
 })
 
-it('a flood of invalid commands shares its reads of home, and is refused as overloaded past the limit of lookups', async () => {
+it('a flood of invalid commands shares its reads of home, and is refused as overloaded above the lookup limit', async () => {
   const n = createNotesApp({ inFlightMax: 2_000 })
   await startForTest(n.app)
   const reads = spyOnReads()
@@ -211,7 +211,7 @@ it('a flood of invalid commands shares its reads of home, and is refused as over
   expect(reads).toHaveBeenCalledTimes(2)
 })
 
-describe('with a queue in front', () => {
+describe('with a command queue', () => {
   /** Starts an app with a command queue. Resolves when the queue has delivered all messages that it contained at startup. */
   async function queued(check: Check, options: Parameters<typeof fickle>[1] = {}) {
     const file = join(temporaryFolder(), 'queue.sqlite')
@@ -230,7 +230,7 @@ describe('with a queue in front', () => {
     return { ...fickleApp, topic, message }
   }
 
-  it('invalid messages share their lookups, and hold up no valid message', async () => {
+  it('invalid messages share their id lookups, and do not delay a valid message', async () => {
     const { state, topic, message } = await queued('input')
     const home = deferred<Map<string, never>>()
     const reads = spyOnReads().mockReturnValueOnce(home.promise)
@@ -241,7 +241,7 @@ describe('with a queue in front', () => {
     expect(reads.mock.calls.length).toBeLessThanOrEqual(3)
   })
 
-  it('a resend of a command that the queue still has hears that it is kept', async () => {
+  it('a resend of a command that is still in the queue is confirmed as persisted', async () => {
     const rates = { key: { commands: 21, seconds: 3_600 } }
     const { app, put, state, gates } = await queued('input', { rates, memoryCommandsMax: 16, batchCommandsMax: 2 })
     await app.enqueue(put, { value: 0, gate: 'g' })
@@ -260,7 +260,7 @@ describe('with a queue in front', () => {
     expect(await waiting).toMatchObject({ status: 'committed' })
   })
 
-  it('a message that is held back hides only its own id', async () => {
+  it('deferred messages make only their own ids pending, and other ids stay unknown', async () => {
     const { app, send, state, topic, message } = await queued('throwing input', { retryBaseMs: 20, retryMaxMs: 20 })
     state.fails = true
     await topic.append([message('held', 1), message('behind', 1)])
@@ -273,7 +273,7 @@ describe('with a queue in front', () => {
   })
 })
 
-it('invalid bulk lines do not count toward the limit of lookups, and that limit makes no edge throttle valid commands', async () => {
+it('invalid bulk lines do not count toward the lookup limit, and that limit never throttles valid commands', async () => {
   const n = createNotesApp({ inFlightMax: 1_000 })
   await startForTest(n.app)
   const throttle = new Throttle(new Registry())

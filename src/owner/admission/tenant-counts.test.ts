@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { TenantCounts } from './tenant-counts.ts'
 
-test('names the greediest tenant among any number of quiet ones, with its refusals for too much', () => {
+test('reports the busiest tenant among many quiet tenants, with its overload and rate-limit refusals', () => {
   const counts = new TenantCounts(() => 0)
   for (let number = 0; number < 5_000; number++) {
     counts.recordAdmitted(`quiet-${number}`)
@@ -15,7 +15,7 @@ test('names the greediest tenant among any number of quiet ones, with its refusa
   expect(counts.read(10_000).greediest.length).toBeLessThanOrEqual(1_000)
 })
 
-test('forgets a flood ten seconds after its end', () => {
+test('stops reporting a flood of commands ten seconds after it ends', () => {
   let now = 0
   const counts = new TenantCounts(() => now)
   counts.recordRefused('greedy', 'overloaded')

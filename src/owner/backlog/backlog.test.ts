@@ -54,8 +54,8 @@ function createBacklog(options: Partial<Limits> = {}, tookOver = false) {
 
 const lost = new HeadraceError('storage-failed')
 
-describe('a caller hears once', () => {
-  it('when the owner fails after the answer, and then stops', () => {
+describe('a caller gets exactly one reply', () => {
+  it('when the owner fails after it has replied, and then stops', () => {
     const { backlog, received, add, commit } = createBacklog()
     add('a')
     commit(backlog.takeBatch())()
@@ -69,7 +69,7 @@ describe('a caller hears once', () => {
     expect(backlog.admission.callers).toBe(0)
   })
 
-  it('when it waits for room', () => {
+  it('when the backlog closes while its command waits for capacity', () => {
     const { backlog, received, add } = createBacklog({ inFlightMax: 1 })
     add('a')
     add('b', { patient: true })
@@ -79,7 +79,7 @@ describe('a caller hears once', () => {
     expect(backlog.admission.callers).toBe(0)
   })
 
-  it('and nobody is let in who would hear nothing', () => {
+  it('because a closed backlog refuses new callers immediately', () => {
     const { backlog, received, add } = createBacklog()
     backlog.close(lost)
     expect(() => add('a')).toThrow(lost)
@@ -91,7 +91,7 @@ describe('a caller hears once', () => {
   })
 })
 
-it('an outcome that a database does not show yet is told to nobody, wherever it is found', () => {
+it('sends an outcome to no caller until it is visible in all databases, wherever the outcome was found', () => {
   const { backlog, received, add, commit } = createBacklog()
   const { callers } = backlog
   add('a')
@@ -113,7 +113,7 @@ it('an outcome that a database does not show yet is told to nobody, wherever it 
   expect(backlog.admission.callers).toBe(0)
 })
 
-it('a command that was sent before hears that home is lost, and not that nothing is known: the next owner has its outcome', async () => {
+it('refuses a resent command as fenced, not as outcome-unknown, so that the next owner can return its outcome', async () => {
   const fenced = new HeadraceError('fenced')
   const arrivals = new ValidationQueue({
     inFlightMax: 1,
@@ -127,7 +127,7 @@ it('a command that was sent before hears that home is lost, and not that nothing
   expect(received).toBe(fenced)
 })
 
-it('a line that is sent again is not refused for want of room, and does not wait for any', () => {
+it('admits a resent bulk line immediately, even if there is no capacity', () => {
   vi.useFakeTimers({ toFake: ['performance'] })
   onTestFinished(() => void vi.useRealTimers())
   const { backlog, received, add } = createBacklog({ inFlightMax: 1, expectedWaitMsMax: 1 })
@@ -140,7 +140,7 @@ it('a line that is sent again is not refused for want of room, and does not wait
   expect(backlog.takeBatch().map(({ entry }) => entry.id)).toEqual(['thing.do/default/a', 'thing.do/default/c'])
 })
 
-it('a command is known here until home has it', () => {
+it('tracks the id of a command until home has persisted the command', () => {
   const { backlog, received, add } = createBacklog()
   const id = 'thing.do/default/a'
   add('a').keep()
@@ -151,14 +151,14 @@ it('a command is known here until home has it', () => {
   expect(backlog.has(id)).toBe(false)
 })
 
-it('an append has a bounded number of commands, and at least one however large it is', () => {
+it('limits the number of commands in an append, but includes at least one command of any size', () => {
   const small = Array.from({ length: 3_000 }, (_, position) => commandFor(position))
   expect(nextAppend(small, 2 ** 30)).toEqual(small.slice(0, 2_048))
   const large = [1, 2].map((position) => commandFor(position, { caller: JSON.stringify('x'.repeat(2_000)) }))
   expect(nextAppend(large, 1_024)).toEqual(large.slice(0, 1))
 })
 
-it('a queue may deliver nothing while memory has memoryBytesMax', () => {
+it('has no capacity for deliveries from a queue while memoryBytesMax is reached', () => {
   const { backlog } = createBacklog({ memoryBytesMax: 1_024 })
   const entry = entryFor(0, { input: JSON.stringify('x'.repeat(1_024)) })
   const message = { ...entry, patient: false, prompt: false, again: false }
@@ -168,7 +168,7 @@ it('a queue may deliver nothing while memory has memoryBytesMax', () => {
   expect(backlog.freeCapacity).toBeGreaterThan(0)
 })
 
-it('nothing passes a suspect that waits for another one under its id', () => {
+it('lets no command overtake a suspect that waits for another suspect with the same id', () => {
   const { backlog, add } = createBacklog()
   add('a', { suspect: true })
   add('a', { suspect: true })
@@ -179,18 +179,21 @@ it('nothing passes a suspect that waits for another one under its id', () => {
   expect(backlog.takeBatch().map(({ entry }) => entry.id)).toEqual(['thing.do/default/b'])
 })
 
-it.each(['in memory', 'in a batch'])('a caller hears that its command is kept when a later one has taken it to home: %s', (place) => {
-  const { backlog, received, add } = createBacklog()
-  const first = add('a')
-  add('b').keep()
-  backlog.persisted(backlog.takeToPersist(), [], new Map())
-  if (place === 'in a batch') backlog.takeBatch()
-  first.keep()
-  expect(received).toEqual(['b kept', 'a kept'])
-  expect(backlog.admission.callers).toBe(0)
-})
+it.each(['in memory', 'in a batch'])(
+  'confirms a command as persisted if it was already written to home together with a later command: %s',
+  (place) => {
+    const { backlog, received, add } = createBacklog()
+    const first = add('a')
+    add('b').keep()
+    backlog.persisted(backlog.takeToPersist(), [], new Map())
+    if (place === 'in a batch') backlog.takeBatch()
+    first.keep()
+    expect(received).toEqual(['b kept', 'a kept'])
+    expect(backlog.admission.callers).toBe(0)
+  },
+)
 
-it('a command that was sent before, and that the storage does not take, may have been applied', () => {
+it('reports outcome-unknown for a resent command when the storage is unavailable, since it may have been applied', () => {
   const { backlog, received, add } = createBacklog()
   add('a', { again: true })
   add('b')
@@ -203,7 +206,7 @@ it('a command that was sent before, and that the storage does not take, may have
 it.each([
   ['the first owner', false, 200],
   ['an owner that took over, and finds all who have waited for one,', true, 10_000],
-])('%s refuses a crowd that lasts, and not before', (_, tookOver, afterMs) => {
+])('%s sheds load only after the overload has lasted long enough', (_, tookOver, afterMs) => {
   vi.useFakeTimers({ toFake: ['performance'] })
   onTestFinished(() => void vi.useRealTimers())
   const startedAt = performance.now()

@@ -11,8 +11,8 @@ function due(sizes: Record<string, number>): BlockedKeys {
   return keys
 }
 
-describe('keys that are due', () => {
-  it('are taken a batch at a time, and one that has more commands goes behind the others', () => {
+describe('keys that are due for a retry', () => {
+  it('are taken one batch at a time, and a key with remaining commands moves to the back', () => {
     const keys = due({ a: 9, b: 9, c: 9 })
     expect(keys.takeDue(2).keys).toEqual(['a', 'b'])
     keys.continueOrFree('a')
@@ -25,11 +25,11 @@ describe('keys that are due', () => {
     [{ a: 10_000, b: 10_000, c: 10_000 }, 34],
     [{ a: 10_000, b: 1, c: 9 }, 90],
     [{ a: 60, b: 60, c: 20 }, 40],
-  ])('share a batch, so that it is full and little more is read: %j', (sizes, keyLimit) => {
+  ])('share a batch, with a per-key limit that fills the batch and reads few extra commands: %j', (sizes, keyLimit) => {
     expect(due(sizes).takeDue(100).keyLimit).toBe(keyLimit)
   })
 
-  it('are all applied, each in its order, when they are more than a batch', async () => {
+  it('are all applied, each key in order, when there are more keys than fit into a batch', async () => {
     let fails = true
     const n = createNotesApp({ batchCommandsMax: 2, retries: 0, onDeadLetter: 'block', does: () => (fails ? 'throw' : 'accept') })
     await startForTest(n.app)
@@ -43,7 +43,7 @@ describe('keys that are due', () => {
   })
 })
 
-it('lists keys by name, without one that only waits to be freed', () => {
+it('lists blocked keys by name, and omits a key that has no parked commands and is about to be unblocked', () => {
   const keys = due({ c: 1, b: 0 })
   keys.block('a', null)
   expect(listBlockedKeys(keys.all())).toEqual([
@@ -52,7 +52,7 @@ it('lists keys by name, without one that only waits to be freed', () => {
   ])
 })
 
-it('compares the errors of some keys for a doctor, counts the rest, and misses no dead letter behind them', () => {
+it('groups the errors of a limited number of keys for the doctor, counts the rest, and misses no dead letter', () => {
   const cause = { id: 'x', command: 'add', position: 1, acceptedAt: Date.now(), code: 'handler-failed', message: 'no' }
   const blocked = Array.from({ length: 5_001 }, (_, n) => ({ key: `k${n}`, retryAt: n < 5_000 ? 0 : null, parked: 1, cause }))
   const findings = keyFindings(blocked, { answer: { dead: 1, deadEvents: 0, events: 0, oldest: [] } })

@@ -9,7 +9,7 @@ async function open(options: NotesOptions = {}) {
 }
 
 describe('at deadLettersMax', () => {
-  it('every accepted command still becomes a dead letter; then its kind is refused, and other commands go on', async () => {
+  it('accepted commands still become dead letters, and only new commands with the failing name are refused', async () => {
     const n = await open()
     const release = await n.hold()
     const sent = [-1, -2, -3, -4].map(n.send)
@@ -19,7 +19,7 @@ describe('at deadLettersMax', () => {
     expect(await n.app.submit(n.batch, { key: 'a', value: 1 })).toMatchObject({ status: 'committed' })
   })
 
-  it.each(['drop', 'redrive'] as const)('a %s makes room', async (how) => {
+  it.each(['drop', 'redrive'] as const)('a %s frees capacity for new commands', async (how) => {
     let fails = true
     const n = await open({ does: () => (fails ? 'throw' : 'accept') })
     const { position } = await n.send(1)
@@ -30,7 +30,7 @@ describe('at deadLettersMax', () => {
     expect(await n.send(3)).toMatchObject({ status: 'committed' })
   })
 
-  it('a start refuses nothing until a command fails again', async () => {
+  it('a restarted app refuses nothing until a command fails again', async () => {
     const first = await open()
     for (const value of [-1, -2]) await first.send(value)
     await first.app.stop()
@@ -41,7 +41,7 @@ describe('at deadLettersMax', () => {
   })
 })
 
-it('half of deadLettersMax is a warning', async () => {
+it('warns when half of deadLettersMax is used', async () => {
   const n = await open()
   await n.send(-1)
   expect(await n.app.link.operations.troubles?.()).toContainEqual(expect.objectContaining({ check: 'room-letters', level: 'warn' }))

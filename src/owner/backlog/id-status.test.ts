@@ -34,8 +34,8 @@ async function waits(app: App, name: string, id: string, goOn: () => unknown): P
   expect(await outcome).toMatchObject({ status: 'committed' })
 }
 
-describe('a command waits for whoever asks', () => {
-  it('while it is applied', async () => {
+describe('a command is reported as pending', () => {
+  it('while it is being applied', async () => {
     const n = createNotesApp()
     await startForTest(n.app)
     sendCommand(n.app, 'gate.pass', { gate: 'x' }, { id: 'x' })
@@ -43,7 +43,7 @@ describe('a command waits for whoever asks', () => {
     await waits(n.app, 'gate.pass', 'x', () => n.gates.open('x'))
   })
 
-  it('while it is a line of a bulk request for which there is no room', async () => {
+  it('while it is a line of a bulk request that waits for capacity', async () => {
     const n = createNotesApp({ inFlightMax: 1 })
     await startForTest(n.app)
     const release = await n.hold()
@@ -54,7 +54,7 @@ describe('a command waits for whoever asks', () => {
     expect(await waitForOutcome(n.app, 'note.run', 'x', soon())).toMatchObject({ status: 'committed' })
   })
 
-  it('while a schema takes time to check it', async () => {
+  it('while a slow schema validates it', async () => {
     const checked = deferred<boolean>()
     const input = z.object({ id: z.string().refine(() => checked.promise) })
     const slow = command('thing.check', { input, key: ({ id }) => id, run: () => accept() })
@@ -64,7 +64,7 @@ describe('a command waits for whoever asks', () => {
   })
 })
 
-it('whoever waits for a command that is refused hears that there is none', async () => {
+it('a caller that waits for the outcome of a refused command gets outcome-missing', async () => {
   const n = createNotesApp({ inFlightMax: 1, expectedWaitMsMax: 1 })
   await startForTest(n.app)
   const release = await n.hold()
@@ -75,7 +75,7 @@ it('whoever waits for a command that is refused hears that there is none', async
   expect(await waiting).toBe('outcome-missing')
 })
 
-it('whoever waits for a command that its schema refuses hears that there is none', async () => {
+it('a caller that waits for the outcome of a command that fails validation gets outcome-missing', async () => {
   const checked = deferred<boolean>()
   const input = z.object({ id: z.string().refine(() => checked.promise) })
   const slow = command('thing.check', { input, key: ({ id }) => id, run: () => accept() })
@@ -89,10 +89,10 @@ it('whoever waits for a command that its schema refuses hears that there is none
   expect(await waiting).toBe('outcome-missing')
 })
 
-describe('a command that is sent again past the rate of its key', () => {
+describe('a resent command that exceeds the rate limit of its key', () => {
   const rates = { key: { commands: 2, seconds: 3_600 } }
 
-  it('gets the outcome of its own input alone', async () => {
+  it('gets the stored outcome only if its input is the same', async () => {
     const n = createNotesApp({ rates })
     await startForTest(n.app)
     for (const id of ['x', 'y']) await n.app.submit(n.run, { key: 'a', value: 1 }, { id })
@@ -101,7 +101,7 @@ describe('a command that is sent again past the rate of its key', () => {
     expect(await codeOf(again(2))).toBe('id-reused')
   })
 
-  it('is told that home keeps it', { timeout: 30_000 }, async () => {
+  it('is confirmed as persisted in home', { timeout: 30_000 }, async () => {
     const n = createNotesApp({ rates, retries: 0, onDeadLetter: 'block', does: () => 'throw' })
     await startForTest(n.app)
     await n.app.submit(n.run, { key: 'a', value: 1 })
@@ -114,7 +114,7 @@ describe('a command that is sent again past the rate of its key', () => {
   })
 })
 
-it('whoever asks while the queue in front may still have a command hears when it has none', async () => {
+it('an id is pending while the command queue may contain it, and a waiting caller then gets outcome-missing', async () => {
   const { app } = createNotesApp({ queuePartitions: 1 })
   afterTest(() => app.stop())
   await app.start({ queue: sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') }) })
@@ -123,7 +123,7 @@ it('whoever asks while the queue in front may still have a command hears when it
   expect(await pending).toBe('outcome-missing')
 })
 
-it('whoever asks for a dead letter while it is redriven hears that it waits', async () => {
+it('the id of a dead letter is reported as pending during its redrive', async () => {
   const redriven = [{ position: 1, key: 'k', known: undefined, blocked: true }]
   const acknowledged = deferred<void>()
   let [moved, isAcknowledged] = [false, false]
@@ -155,7 +155,7 @@ it('whoever asks for a dead letter while it is redriven hears that it waits', as
   expect(await redriving).toBe(redriven)
 })
 
-describe('an owner that knows no id, while home is away', () => {
+describe('an owner that does not know an id while home is unavailable', () => {
   const address = { command: 'thing.put', tenant: 'default', id: 'x' }
 
   function owner(resendWindowMs: number) {
@@ -177,7 +177,7 @@ describe('an owner that knows no id, while home is away', () => {
   it.each([
     ['a question', (ids: IdStatus) => ids.state(address)],
     ['a final refusal', (ids: IdStatus) => ids.resolveResend({ message: address } as never, new HeadraceError('input-invalid'))],
-  ])('lets %s wait, and refuses it when it hears of the next owner', async (_, request) => {
+  ])('delays %s, and fails it with home-taken when another owner has taken over', async (_, request) => {
     const { ids, callers, untilCheckedAgain } = owner(0)
     const pending = codeOf(request(ids))
     await untilCheckedAgain()
@@ -185,7 +185,7 @@ describe('an owner that knows no id, while home is away', () => {
     expect(await pending).toBe('home-taken')
   })
 
-  it('calls no id unknown that could still come when it was looked for', async () => {
+  it('reports the id as pending if the command could still have been resent when the lookup began', async () => {
     vi.useFakeTimers({ toFake: ['performance'] })
     afterTest(() => void vi.useRealTimers())
     const { ids, checkOwnership, untilCheckedAgain } = owner(5_000)
@@ -197,7 +197,7 @@ describe('an owner that knows no id, while home is away', () => {
   })
 })
 
-describe('an owner that follows another one', () => {
+describe('an owner that replaces a previous owner', () => {
   const put = command('thing.put', { input: z.object({}), key: () => 'k', run: () => accept() })
 
   async function follower() {
@@ -220,7 +220,7 @@ describe('an owner that follows another one', () => {
 
   const address = { command: 'thing.put', tenant: 'default', id: 'x' }
 
-  it('waits for what edges may still send again', async () => {
+  it('reports an id as pending while the edges may still resend its command', async () => {
     const owner = await follower()
     expect(await owner.outcome(address)).toEqual({ state: 'pending' })
     const outcome = owner.awaitOutcome(address, soon())
@@ -229,7 +229,7 @@ describe('an owner that follows another one', () => {
     expect(await outcome).toMatchObject({ status: 'committed' })
   })
 
-  it('says that nobody has taken a command when nothing can come again', async () => {
+  it('reports an id as unknown once no command can be resent any more', async () => {
     vi.useFakeTimers({ toFake: ['performance', 'setTimeout', 'clearTimeout'] })
     afterTest(() => vi.useRealTimers())
     const owner = await follower()

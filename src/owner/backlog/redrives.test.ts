@@ -17,8 +17,8 @@ async function withDeadLetters(keys: readonly string[], options: NotesOptions = 
   return { n, state, send, redriveMany, ends, applied, letters: await n.app.deadLetters.list() }
 }
 
-describe('a step of a redrive', () => {
-  it('takes no letter twice, also not one that has failed again since it was listed', async () => {
+describe('one page of a redrive', () => {
+  it('redrives no dead letter twice, even if the command has failed again since it was listed', async () => {
     const { n, state, ends, applied, letters: deadLetters } = await withDeadLetters(['a', 'a', 'b'])
     await expect.poll(Date.now, { interval: 1 }).toBeGreaterThan(deadLetters[2]?.diedAt ?? 0)
     state.fails = (value) => value === 2
@@ -27,7 +27,7 @@ describe('a step of a redrive', () => {
     expect(await n.app.deadLetters.list()).toMatchObject([{ key: 'b' }])
   })
 
-  it.each([{ batchCommandsMax: 2 }, { batchBytesMax: 1024 }])('is one batch at most, with %j', async (limits) => {
+  it.each([{ batchCommandsMax: 2 }, { batchBytesMax: 1024 }])('is no larger than one batch, with %j', async (limits) => {
     const { ends, letters: deadLetters } = await withDeadLetters(
       [...'abc'].map((key) => key.repeat(200)).concat('d'.repeat(200), 'e'.repeat(200)),
       limits,
@@ -35,14 +35,14 @@ describe('a step of a redrive', () => {
     expect((await ends(deadLetters)).length).toBe('batchCommandsMax' in limits ? 2 : 4)
   })
 
-  it('leaves half of keyParkedMax to live callers, and lets no letter pass one of its key', async () => {
+  it('leaves half of keyParkedMax for live callers, and keeps the dead letters of a key in order', async () => {
     const { ends, applied, letters: deadLetters } = await withDeadLetters(['a', 'a', 'a', 'b', 'a'], { keyParkedMax: 4 })
     expect(await ends(deadLetters)).toEqual(['queued', 'queued', 'later', 'queued', 'later'])
     expect(await ends(deadLetters)).toEqual(['gone', 'gone', 'queued', 'gone', 'queued'])
     await applied([0, 1, 3, 2, 4])
   })
 
-  it('leaves half of waitingCommandsMax to live callers, and says so', async () => {
+  it('leaves half of waitingCommandsMax for live callers, and reports that limit as the reason', async () => {
     const { redriveMany, letters: deadLetters } = await withDeadLetters(['a', 'b', 'c'], { waitingCommandsMax: 4 })
     expect(await redriveMany(deadLetters)).toMatchObject({
       ends: ['queued', 'queued', 'later'],
@@ -50,7 +50,7 @@ describe('a step of a redrive', () => {
     })
   })
 
-  it('takes the letter that blocks a key although what waits behind it has filled home', async () => {
+  it('redrives the dead letter that blocks a key, even if the commands parked behind it have filled home', async () => {
     const {
       n,
       ends,
@@ -62,7 +62,7 @@ describe('a step of a redrive', () => {
     await applied([0, 1, 2])
   })
 
-  it('leaves half of waitingCommandsMax in all when letters only join a key that stays blocked', async () => {
+  it('leaves half of waitingCommandsMax free across all pages if the key of the dead letters stays blocked', async () => {
     const { n, letters: deadLetters } = await withDeadLetters(['a', 'a', 'a', 'a'])
     await n.app.stop()
     const { ends } = await withDeadLetters(['a'], { dataDir: n.dataDir, onDeadLetter: 'block', waitingCommandsMax: 4 })
@@ -70,7 +70,7 @@ describe('a step of a redrive', () => {
     expect(await ends(deadLetters)).toEqual(['gone', 'gone', 'later', 'later'])
   })
 
-  it('reads a bounded number of bytes, also of letters that it does not take', async () => {
+  it('reads a bounded number of bytes, including the bytes of dead letters that it skips', async () => {
     const { n, state, ends } = await withDeadLetters([], { batchBytesMax: 256 * 1024 })
     state.fails = () => true
     for (let value = 0; value < 9; value++) await sendCommand(n.app, 'note.run', { key: 'a', value, more: 'x'.repeat(200_000) }).outcome
@@ -78,7 +78,7 @@ describe('a step of a redrive', () => {
     expect(await ends(others)).toEqual(Array(7).fill('gone'))
   })
 
-  it('puts nothing more on a key that waits for its next try', async () => {
+  it('adds no commands to a key that is waiting for its next retry', async () => {
     const failing = await withDeadLetters(['a', 'a', 'b'])
     await failing.n.app.stop()
     const { dataDir } = failing.n

@@ -17,8 +17,8 @@ const missing = serverMissing('postgres')
 const schema = `create table if not exists gift (n bigint not null);
   create or replace function give() returns bigint language sql as 'insert into gift values (1) returning n'`
 
-describe('the handle of a command that was undone', () => {
-  it.skipIf(missing !== null)(`commits nothing through a select with the next command${skipSuffix(missing)}`, async () => {
+describe('the database handle of a command that was rolled back', () => {
+  it.skipIf(missing !== null)(`cannot write through a SELECT that would commit with the next command${skipSuffix(missing)}`, async () => {
     const shop = postgres('shop', { url: await newDatabase('postgres'), schema })
     const participant = await shop.connect()
     afterTest(() => participant.close())
@@ -45,7 +45,7 @@ describe('the handle of a command that was undone', () => {
     expect(await app.query(gifts, {})).toEqual([])
   })
 
-  it('stops a loop of reads, for which the rollback would wait, without an error that nobody may hear', async () => {
+  it('suspends a loop of reads that would block the rollback, without raising an error that could go unhandled', async () => {
     const handles = createClosableHandles({ shop: { sql: async () => [] } as unknown as Database })
     handles.close()
     const poll = async (): Promise<void> => {

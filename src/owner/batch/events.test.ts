@@ -93,15 +93,15 @@ const empty = async (app: App): Promise<void> => {
   await expect.poll(async () => (await app.status()).counts.events).toBe(0)
 }
 
-describe('what a command emits', () => {
-  it('is not published when its save breaks a constraint, and once for the others of its batch', async () => {
+describe('an event that a command emits', () => {
+  it('is not published if save() violates a constraint, while the other events of the batch are published once', async () => {
     const { app, published } = await site()
     await Promise.all([1, 2, -1, 3].map((n) => send(app, 'order.batch', { sku: 'a', n })))
     await empty(app)
     expect((await published())['a']).toEqual([{ n: 1 }, { n: 2 }, { n: 3 }])
   })
 
-  it.each(['order.run', 'order.batch'])('is published when it has committed, in order per key (%s)', async (name) => {
+  it.each(['order.run', 'order.batch'])('is published after the command has committed, in order per key (%s)', async (name) => {
     const { app, published } = await site()
     await Promise.all(Array.from({ length: 50 }, (_, n) => send(app, name, { sku: `s${n % 2}`, n })))
     await empty(app)
@@ -113,7 +113,7 @@ describe('what a command emits', () => {
     }
   })
 
-  it.each(['order.run', 'order.batch'])('is not published when it is rejected or fails (%s)', async (name) => {
+  it.each(['order.run', 'order.batch'])('is not published if the command is rejected or fails (%s)', async (name) => {
     const { app, published } = await site()
     const bodies = await Promise.all(
       (['take', 'reject', 'throw', 'elsewhere', 'bulky'] as const).map((how, n) => send(app, name, { sku: `s${n}`, n, how })),
@@ -135,7 +135,7 @@ describe('what a command emits', () => {
     expect(await published()).toEqual({ a: [{ n: 1 }], 'mail a': [{ mail: 1 }] })
   })
 
-  it('waits in the journal while its queue is away, and is published by the next start, in order', async () => {
+  it('stays in home while its queue is unavailable, and is published in order after the next start', async () => {
     const { app, dataDir, file, published } = await site()
     await app.stop()
     const second = shop(dataDir, sqliteQueue({ file, timeoutMs: 200 }))
@@ -155,7 +155,7 @@ describe('what a command emits', () => {
     expect((await published())['a']).toEqual([0, 1, 2, 3, 4].map((n) => ({ n })))
   })
 
-  it('is published once, though others wait for a topic that is full and not declared any more', async () => {
+  it('is published once, even if earlier events belong to a full topic that is no longer declared', async () => {
     const dataDir = temporaryFolder()
     const file = join(dataDir, 'queue.sqlite')
     const emitting = command('emit', {
@@ -190,7 +190,7 @@ describe('what a command emits', () => {
     expect(published.filter(({ event }) => event === 'kept')).toHaveLength(3)
   })
 
-  it('keeps new commands out past eventsMax, until there is room in its topic', async () => {
+  it('counts toward eventsMax, at which new commands are refused until the topic has capacity again', async () => {
     const queue = sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') })
     const emitting = command('emit', {
       input: z.object({ events: z.number() }),
@@ -213,7 +213,7 @@ describe('what a command emits', () => {
     await expect.poll(() => codeOf(app.submit(emitting, { events: 0 }))).toBe('nothing')
   })
 
-  it('keeps new commands out past deadEventsMax, until enough of those that are set aside are dropped', async () => {
+  it('counts toward deadEventsMax once it is dead, and new commands are refused until enough are dropped', async () => {
     const dataDir = temporaryFolder()
     const emitting = command('emit', {
       input: z.object({ events: z.number() }),
@@ -243,7 +243,7 @@ describe('what a command emits', () => {
     expect(await refusal(next)).toBe('nothing')
   })
 
-  it('waits for its own topic alone, however much waits for one that is full; and that goes on in order', async () => {
+  it('is not delayed by the backlog of another topic that is full, and that backlog is later published in order', async () => {
     const dataDir = temporaryFolder()
     const queue = sqliteQueue({ file: join(dataDir, 'queue.sqlite') })
     const emitting = command('emit', {
@@ -272,7 +272,7 @@ describe('what a command emits', () => {
     expect(seen).toEqual(Array.from({ length: 3_000 }, (_, message) => message))
   })
 
-  it('needs a queue, and topics that are defined well', async () => {
+  it('requires a queue and valid topic definitions', async () => {
     const app = shop(temporaryFolder(), undefined)
     afterTest(() => app.stop())
     expect(await codeOf(app.start())).toBe('option-invalid')

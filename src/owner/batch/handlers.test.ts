@@ -25,7 +25,7 @@ const stored = (app: App): number[] =>
   rowsOf<{ n: number }>(`${app.definition.options.dataDir}/store.sqlite`, 'select n from t order by n').map(({ n }) => n)
 
 describe('a handler that never settles', () => {
-  it('in run is given up after its time, alone: its neighbours take effect', async () => {
+  it('times out in run(), and the other commands of its batch commit', async () => {
     const good = store()
     const databases = { store: good }
     let aborted = false
@@ -53,7 +53,7 @@ describe('a handler that never settles', () => {
     expect(stored(app)).toEqual([1, 3])
   })
 
-  it('is tried as often as its command says; others pass between its tries, and its caller gets an outcome', async () => {
+  it('is retried as configured, lets other commands run between attempts, and ends with a failed outcome', async () => {
     useSteppedClock(10)
     let attempts = 0
     const hang = command('hang.again', {
@@ -79,7 +79,7 @@ describe('a handler that never settles', () => {
   })
 
   for (const stage of ['load', 'save'] as const) {
-    it(`in ${stage} is given up after its time, and other commands go on`, async () => {
+    it(`times out in ${stage}(), and the other commands commit`, async () => {
       const databases = { store: store() }
       const handlers = {
         load: async (batch: readonly { readonly input: { readonly n: number } }[]) => {
@@ -108,7 +108,7 @@ describe('a handler that never settles', () => {
     })
   }
 
-  it('is bounded too when it answers with something that only looks like a promise', async () => {
+  it('also times out if it returns a thenable that is not a promise', async () => {
     // biome-ignore lint/suspicious/noThenProperty: query builders are such things
     const thenable = { then: () => undefined } as unknown as Promise<never>
     const hang = command('hang.thenable', { input, key, retries: 0, timeoutMs: 20, run: () => thenable })
@@ -116,7 +116,7 @@ describe('a handler that never settles', () => {
     expect(await app.submit(hang, { n: 1 })).toMatchObject({ status: 'failed', code: 'handler-timeout' })
   })
 
-  it('in an asynchronous schema is bounded at the door and in the lane', async () => {
+  it('times out in an asynchronous schema, and does not block later commands', async () => {
     let stuck = true
     const slow = command('hang.schema', {
       input: input.refine(async () => (stuck ? new Promise<boolean>(() => undefined) : true)),
@@ -132,8 +132,8 @@ describe('a handler that never settles', () => {
   })
 })
 
-describe('a handler that uses its handle after its end', () => {
-  it('is refused, and what it tried does not take effect', async () => {
+describe('a handler that uses its database handle after it has ended', () => {
+  it('gets transaction-closed, and its late write has no effect', async () => {
     const databases = { store: store() }
     let late: Database | undefined
     const keep = command('handle.keep', {
@@ -152,7 +152,7 @@ describe('a handler that uses its handle after its end', () => {
     expect(stored(app)).toEqual([])
   })
 
-  it('because it was too slow is refused, and leaves nothing', async () => {
+  it('by a timeout gets transaction-closed, and none of its writes remain', async () => {
     const databases = { store: store() }
     let lateCode: Promise<string> | undefined
     const slow = command('handle.slow', {
@@ -175,7 +175,7 @@ describe('a handler that uses its handle after its end', () => {
     expect(stored(app)).toEqual([])
   })
 
-  it.each(['failed', 'rejected'])('since one of two functions side by side has %s it leaves nothing of the other', async (status) => {
+  it.each(['failed', 'rejected'])('as %s in one of two concurrent functions commits no write of the other function', async (status) => {
     const both = command('handle.both', {
       input,
       key,
@@ -204,7 +204,7 @@ describe('a handler that uses its handle after its end', () => {
     expect(stored(app)).toEqual([1, 3])
   })
 
-  it('to read, since it has rejected early, gets no error for that', async () => {
+  it('with an early rejection can still read without an error', async () => {
     let reading: Promise<string> | undefined
     const early = command('handle.early', {
       input,
@@ -225,7 +225,7 @@ describe('a handler that uses its handle after its end', () => {
     expect(await reading).toBe('read')
   })
 
-  it('or does not await a statement that fails, cannot commit the rest of its work', async () => {
+  it('or that does not await a failing statement cannot commit its other writes', async () => {
     const databases = { store: store() }
     const careless = command('handle.careless', {
       input,
@@ -260,7 +260,7 @@ describe('a decide() that', () => {
         )),
     })
 
-  it('returns a promise fails its command, and the promise does no harm when it is rejected later', async () => {
+  it('returns a promise fails its command, and a later rejection of that promise does no harm', async () => {
     const later = batchOf('decide.later', (async () => {
       throw new Error('too late')
     }) as never)
@@ -277,7 +277,7 @@ describe('a decide() that', () => {
     ['a bare result', { orderId: 1 }],
     ['a rejection without a code', { accepted: false, code: '' }],
     ['a bigint', 5n],
-  ])('answers %s fails its command for good', async (_what, result) => {
+  ])('returns %s fails its command permanently', async (_what, result) => {
     let attempts = 0
     const odd = batchOf('decide.odd', (() => {
       attempts += 1
@@ -288,7 +288,7 @@ describe('a decide() that', () => {
     expect(attempts).toBe(1)
   })
 
-  it('answers with something that holds itself fails its command for good', async () => {
+  it('returns a circular object fails its command permanently', async () => {
     const ring: Record<string, unknown> = {}
     ring['ring'] = ring
     const odd = batchOf('decide.ring', (() => ring) as never)
@@ -296,7 +296,7 @@ describe('a decide() that', () => {
     expect(await app.submit(odd, { n: 1 })).toMatchObject({ status: 'failed', code: 'decide-invalid' })
   })
 
-  it('changes the state and then rejects fails its command; nothing of it is saved, and the others are decided without it', async () => {
+  it('changes the state and then rejects fails its command, and the change affects no other command', async () => {
     const impure = batchOf('decide.impure', ((state: { left: number; log: number[] }, { n }: { readonly n: number }) => {
       if (n === 13) state.left -= 2
       if (state.left < 1 || n === 13) return reject('sold-out')
@@ -337,7 +337,7 @@ describe('a result that', () => {
     ],
     ['is larger than resultBytesMax', 'x'.repeat(200)],
     ['has fewer characters than resultBytesMax, but more bytes', '日'.repeat(60)],
-  ])('%s fails its command for good and undoes what it wrote', async (_what, result) => {
+  ])('%s fails its command permanently and rolls back its writes', async (_what, result) => {
     const databases = { store: store() }
     const odd = command('result.odd', {
       input,
@@ -355,23 +355,23 @@ describe('a result that', () => {
     expect(retries).toEqual([])
   })
 
-  it('is nothing becomes null', async () => {
+  it('is undefined becomes null', async () => {
     const empty = command('result.empty', { input, key, run: () => accept(undefined) })
     const app = await appOf([empty])
     expect(await app.submit(empty, { n: 1 })).toMatchObject({ status: 'committed', result: null })
   })
 
-  it('is a rejection larger than resultBytesMax fails its command as well', async () => {
+  it('is a rejection larger than resultBytesMax also fails its command', async () => {
     const wordy = command('result.wordy', { input, key, run: () => reject('no', 'x'.repeat(200)) })
     const app = await appOf([wordy], { resultBytesMax: 100 })
     expect(await app.submit(wordy, { n: 1 })).toMatchObject({ status: 'failed', code: 'result-invalid' })
   })
 })
 
-describe('an error of Headrace that a handler throws', () => {
+describe('a HeadraceError that a handler throws', () => {
   // If the storage itself raised one of these errors, the node would stop or the whole batch would be retried.
   const codes = ['overloaded', 'fenced', 'storage-failed', 'data-corrupt', 'disk-full', 'sql-busy', 'stopping'] as const
-  it.each(codes)('fails that command alone, in run and in load: %s', async (code) => {
+  it.each(codes)('fails only that command, in run() and in load(): %s', async (code) => {
     const databases = { store: store() }
     const throwing = ({ n }: { readonly n: number }): void => {
       if (n === 2 || n === 12) throw new HeadraceError(code, 'thrown by a handler')
@@ -414,7 +414,7 @@ describe('an error of Headrace that a handler throws', () => {
   })
 })
 
-it('a handler that uses a lock whose engine is away fails alone, and others go on', async () => {
+it('a handler that uses a lock on an unavailable engine fails, and the other commands commit', async () => {
   const locks = createLocks(redisLocks({ url: `redis://${refusingAddress}` }))
   onTestFinished(() => locks.close())
   const locking = command('lock.use', {

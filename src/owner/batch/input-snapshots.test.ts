@@ -6,37 +6,40 @@ import { accept, command, defineApp, reject } from '../../index.ts'
 import { createRandom } from '../../std/random.ts'
 import { InputSnapshot, withBorrowedInputs } from './input-snapshots.ts'
 
-it.each(['rejected', 'failed'])('an input that decide() puts into its state counts once, beside a command that is %s', async (status) => {
-  let saved: unknown
-  const checks: string[] = []
-  const add = command('cart.add', {
-    input: z.object({ cart: z.string(), items: z.array(z.string().refine((item) => checks.push(item) > 0)) }),
-    key: ({ cart }) => cart,
-    retries: 0,
-    load: () => new Map<string, string[]>(),
-    decide(carts, { cart, items }) {
-      if (cart === 'rejected') return reject('no')
-      if (cart === 'failed') throw new Error('no')
-      if (carts.has(cart)) carts.get(cart)?.push(...items)
-      else carts.set(cart, items)
-      return accept()
-    },
-    save(carts) {
-      saved = carts.get('ann')
-    },
-  })
-  const app = await startForTest(defineApp({ name: 'shop', commands: [add], dataDir: temporaryFolder() }))
-  const inputs = [
-    { cart: 'ann', items: ['a'] },
-    { cart: 'ann', items: ['b'] },
-    { cart: status, items: [] },
-  ]
-  expect((await Promise.all(inputs.map((input) => app.submit(add, input)))).at(-1)).toMatchObject({ status })
-  expect(saved).toEqual(['a', 'b'])
-  expect(checks).toEqual(['a', 'b'])
-})
+it.each(['rejected', 'failed'])(
+  'an input that decide() stores in its state is applied once, when another command of the batch is %s',
+  async (status) => {
+    let saved: unknown
+    const checks: string[] = []
+    const add = command('cart.add', {
+      input: z.object({ cart: z.string(), items: z.array(z.string().refine((item) => checks.push(item) > 0)) }),
+      key: ({ cart }) => cart,
+      retries: 0,
+      load: () => new Map<string, string[]>(),
+      decide(carts, { cart, items }) {
+        if (cart === 'rejected') return reject('no')
+        if (cart === 'failed') throw new Error('no')
+        if (carts.has(cart)) carts.get(cart)?.push(...items)
+        else carts.set(cart, items)
+        return accept()
+      },
+      save(carts) {
+        saved = carts.get('ann')
+      },
+    })
+    const app = await startForTest(defineApp({ name: 'shop', commands: [add], dataDir: temporaryFolder() }))
+    const inputs = [
+      { cart: 'ann', items: ['a'] },
+      { cart: 'ann', items: ['b'] },
+      { cart: status, items: [] },
+    ]
+    expect((await Promise.all(inputs.map((input) => app.submit(add, input)))).at(-1)).toMatchObject({ status })
+    expect(saved).toEqual(['a', 'b'])
+    expect(checks).toEqual(['a', 'b'])
+  },
+)
 
-it('a rejection that changes the state is found beside a constant that decide() knows by its identity', async () => {
+it('detects a rejection that changes the state, even if decide() looks up a constant by object identity', async () => {
   const gold = { name: 'gold' }
   const prices = new Map([[gold, { cents: 60 }]])
   const buy = command('plan.buy', {
@@ -84,69 +87,72 @@ async function savedAfter<Input, State>(
   return saved
 }
 
-describe.each(['rejected', 'failed'])('beside a command that is %s, a part of an input in the state', (otherStatus) => {
-  /**
-   * Stores a first input in the state, and applies each of `changes` to it in a separate command, which has a fresh
-   * input of the same shape. Returns the stored input as it was saved.
-   */
-  async function changed<Input>(input: () => Input, ...changes: ((held: Input, next: Input) => unknown)[]): Promise<Input | undefined> {
-    class Rules {
-      check(): void {}
+describe.each(['rejected', 'failed'])(
+  'when another command of the batch is %s, an input object that decide() stored in the state',
+  (otherStatus) => {
+    /**
+     * Stores a first input in the state, and applies each of `changes` to it in a separate command, which has a fresh
+     * input of the same shape. Returns the stored input as it was saved.
+     */
+    async function changed<Input>(input: () => Input, ...changes: ((held: Input, next: Input) => unknown)[]): Promise<Input | undefined> {
+      class Rules {
+        check(): void {}
+      }
+      const saved = await savedAfter<Input, { held?: Input; rules: Rules }>(otherStatus, () => ({ rules: new Rules() }), [
+        [input, (state, first) => Object.assign(state, { held: first })],
+        ...changes.map((change, index): [() => Input, (state: { held?: Input; rules: Rules }, next: Input) => unknown] => [
+          input,
+          // A copy of the state has no methods, so this call makes the purity check stop before the second change.
+          (state, next) => [index > 0 && state.rules.check(), change(state.held as Input, next)],
+        ]),
+      ])
+      return saved?.held
     }
-    const saved = await savedAfter<Input, { held?: Input; rules: Rules }>(otherStatus, () => ({ rules: new Rules() }), [
-      [input, (state, first) => Object.assign(state, { held: first })],
-      ...changes.map((change, index): [() => Input, (state: { held?: Input; rules: Rules }, next: Input) => unknown] => [
-        input,
-        // A copy of the state has no methods, so this call makes the purity check stop before the second change.
-        (state, next) => [index > 0 && state.rules.check(), change(state.held as Input, next)],
-      ]),
-    ])
-    return saved?.held
-  }
 
-  it('is changed once, however wide its schema has made it', async () => {
-    const days = await changed(
-      () => Array.from({ length: 2_000 }, () => ({ booked: 0 })),
-      (held) => (held.at(-1) as { booked: number }).booked++,
-    )
-    expect(days?.at(-1)).toEqual({ booked: 1 })
-  })
+    it('is changed only once, even if its schema has made it very large', async () => {
+      const days = await changed(
+        () => Array.from({ length: 2_000 }, () => ({ booked: 0 })),
+        (held) => (held.at(-1) as { booked: number }).booked++,
+      )
+      expect(days?.at(-1)).toEqual({ booked: 1 })
+    })
 
-  it('is changed once when only its order changes', async () => {
-    const turn = (held: Set<string>, _: unknown, [first = ''] = held): unknown => held.delete(first) && held.add(first)
-    expect([...((await changed(() => new Set('abc'), turn)) ?? [])]).toEqual(['b', 'c', 'a'])
-  })
+    it('is changed only once if only the order of its items changes', async () => {
+      const turn = (held: Set<string>, _: unknown, [first = ''] = held): unknown => held.delete(first) && held.add(first)
+      expect([...((await changed(() => new Set('abc'), turn)) ?? [])]).toEqual(['b', 'c', 'a'])
+    })
 
-  it('is not left half way between two changes that undo each other', async () => {
-    const add = (cents: number) => (held: { cents: number }) => (held.cents += cents)
-    expect(await changed(() => ({ cents: 0 }), add(5), add(-5))).toEqual({ cents: 0 })
-  })
+    it('is not left in the state between two changes that cancel each other out', async () => {
+      const add = (cents: number) => (held: { cents: number }) => (held.cents += cents)
+      expect(await changed(() => ({ cents: 0 }), add(5), add(-5))).toEqual({ cents: 0 })
+    })
 
-  it('is not taken for an equal part of another input', async () => {
-    const cart = await changed(
-      () => ({ items: [] as string[] }),
-      (held) => held.items.push('x'),
-      (held, next) => Object.assign(held, { items: next.items }),
-    )
-    expect(cart).toEqual({ items: [] })
-  })
+    it('is not confused with an equal object from another input', async () => {
+      const cart = await changed(
+        () => ({ items: [] as string[] }),
+        (held) => held.items.push('x'),
+        (held, next) => Object.assign(held, { items: next.items }),
+      )
+      expect(cart).toEqual({ items: [] })
+    })
 
-  it('keeps the constants of the app in it', async () => {
-    const [tin, gold] = [{ name: 'tin' }, { name: 'gold' }]
-    const left = await changed(
-      () => [tin, gold],
-      (held) => held.shift(),
-    )
-    expect(left?.[0]).toBe(gold)
-  })
-})
+    it("preserves the identity of the app's constants that it contains", async () => {
+      const [tin, gold] = [{ name: 'tin' }, { name: 'gold' }]
+      const left = await changed(
+        () => [tin, gold],
+        (held) => held.shift(),
+      )
+      expect(left?.[0]).toBe(gold)
+    })
+  },
+)
 
 const snapshotOf = (value: unknown): InputSnapshot => new InputSnapshot({ value, caller: null }, { input: '', caller: '' })
 
 it.each([
   [2_000, 'for one command, not for each', 1],
   [20_000, 'never', 0],
-])('a constant of the app with %i items is read %s', (length, _, times) => {
+])('an app constant with %i items is read %s', (length, _, times) => {
   let reads = 0
   const getOwnPropertyDescriptor = (target: object, name: string) => {
     reads += 1
@@ -158,7 +164,7 @@ it.each([
   expect(reads).toBe(times)
 })
 
-it('no getter is called, and a new object has the getters, symbols, hidden fields and holes of the old one', () => {
+it('a snapshot calls no getter, and a restored object has the original getters, symbols, hidden fields and holes', () => {
   const currency = Symbol('currency')
   const never = (): never => expect.unreachable()
   const plan = Object.defineProperty({}, 'perks', { get: never, enumerable: true })
@@ -173,7 +179,7 @@ it('no getter is called, and a new object has the getters, symbols, hidden field
   expect(borrowed.plan === plan).toBe(true)
 })
 
-it('whatever is done to objects that hold each other, they are given as before, and a trial leaves them as they were', () => {
+it('a snapshot restores objects that reference each other after any change, and borrowing them leaves no trace', () => {
   const format = (value: unknown): string => inspect(value, { depth: null })
   for (let seed = 1; seed <= 200; seed++) {
     const random = createRandom(seed)

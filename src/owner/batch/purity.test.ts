@@ -61,7 +61,7 @@ const order = (spoils: Order['spoils']): fc.Arbitrary<Order> =>
   })
 
 describe('a decide() that rejects before its first change', () => {
-  it('is never accused, whatever is ordered, with maps, sets and nested state', () => {
+  it('is never reported as impure, for any orders and with maps, sets and nested state', () => {
     fc.assert(
       fc.property(
         fc.nat(30),
@@ -71,7 +71,7 @@ describe('a decide() that rejects before its first change', () => {
     )
   })
 
-  it('is never accused when it decides by chance', () => {
+  it('is never reported as impure if its decisions are random', () => {
     fc.assert(
       fc.property(fc.array(fc.boolean(), { minLength: 1, maxLength: 60 }), (coins) => {
         let toss = 0
@@ -85,13 +85,13 @@ describe('a decide() that rejects before its first change', () => {
     )
   })
 
-  it('is never accused for a state that cannot be copied', () => {
+  it('is never reported as impure if the state cannot be copied', () => {
     const withFunction = { left: 1, log: (): void => undefined }
     expect(snapshotState(withFunction)).toBeNull()
     expect(impureIndexes(withFunction, [2, 1, 2], (state, quantity) => quantity <= state.left)).toEqual([])
   })
 
-  it('is never accused for a state of classes, whose copies have lost their methods', () => {
+  it('is never reported as impure if the state is a class instance, whose copy has no methods', () => {
     class Stock {
       left = 3
       take(quantity: number): boolean {
@@ -103,7 +103,7 @@ describe('a decide() that rejects before its first change', () => {
     expect(impureIndexes(new Stock(), [2, 2, 1, 1], (stock, quantity) => stock.take(quantity))).toEqual([])
   })
 
-  it('is never accused when it rejects everything, or nothing', () => {
+  it('is never reported as impure if it rejects all commands or none', () => {
     expect(impureIndexes(newShop(0), [{ sku: 'a', buyer: 'x', quantity: 1, spoils: 'nothing' }], buy)).toEqual([])
     expect(impureIndexes(newShop(9), [{ sku: 'a', buyer: 'x', quantity: 1, spoils: 'map' }], buy)).toEqual([])
   })
@@ -111,7 +111,7 @@ describe('a decide() that rejects before its first change', () => {
 
 describe('a decide() that changes the state and then rejects', () => {
   for (const spoils of ['map', 'set', 'nested', 'array', 'addition'] as const) {
-    it(`is found, and exactly the commands to blame are named (${spoils})`, () => {
+    it(`is detected, and only the responsible commands are reported (${spoils})`, () => {
       const spoiled: Order = { sku: 'a', buyer: 'x', quantity: 99, spoils }
       fc.assert(
         fc.property(fc.array(order('nothing'), { maxLength: 20 }), fc.nat(20), (orders, at) => {
@@ -123,14 +123,14 @@ describe('a decide() that changes the state and then rejects', () => {
     })
   }
 
-  it('is found when several did it in one batch', () => {
+  it('is detected for several commands in one batch', () => {
     const bad: Order = { sku: 'b', buyer: 'y', quantity: 50, spoils: 'set' }
     const other: Order = { sku: 'a', buyer: 'z', quantity: 50, spoils: 'nested' }
     const good: Order = { sku: 'a', buyer: 'x', quantity: 1, spoils: 'nothing' }
     expect(impureIndexes(newShop(5), [good, bad, good, other, good], buy)).toEqual([1, 3])
   })
 
-  it('is found when the first command of the batch did it', () => {
+  it('is detected for the first command of a batch', () => {
     expect(impureIndexes(newShop(0), [{ sku: 'a', buyer: 'x', quantity: 1, spoils: 'map' }], buy)).toEqual([0])
   })
 })

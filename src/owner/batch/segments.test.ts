@@ -24,7 +24,7 @@ describe('the segments of a batch', () => {
     )
   })
 
-  it('hold every command exactly once, and one kind of command each', () => {
+  it('contain every command exactly once, and only one command name per segment', () => {
     fc.assert(
       fc.property(mix(4, 6), (input) => {
         const segments = segmentsOf(input)
@@ -42,7 +42,7 @@ describe('the segments of a batch', () => {
     )
   })
 
-  it('are one per command when no key has commands of two kinds, however they are mixed', () => {
+  it('are one per command name if no key has commands with different names, in any order of arrival', () => {
     fc.assert(
       fc.property(fc.array(fc.nat(3), { minLength: 1, maxLength: 200, size: 'max' }), (commands) => {
         const input = commands.map((command, index) =>
@@ -53,7 +53,7 @@ describe('the segments of a batch', () => {
     )
   })
 
-  it('are no more than the commands change on one key, and no fewer', () => {
+  it('are as many as the commands of a single key that alternates between two names', () => {
     const alternating = Array.from({ length: 10 }, (_, index) =>
       commandFor(index + 1, { command: index % 2 === 0 ? 'a' : 'b', key: 'one' }),
     )
@@ -65,7 +65,7 @@ describe('the segments of a batch', () => {
     expect(segmentsOf([...alternating, ...others])).toHaveLength(10)
   })
 
-  it('are never more than the longest chain of changes on any key asks for', () => {
+  it('are one more than the number of times that the command name changes on a key', () => {
     fc.assert(
       fc.property(mix(2, 1), (input) => {
         const changes = input.filter((each, index) => index > 0 && input[index - 1]?.entry.command !== each.entry.command).length

@@ -27,15 +27,15 @@ function foreseen(perSecondAt: (hours: number) => number, from: number, until: n
 }
 const alarms = (forecasts: readonly (number | null)[]): number => forecasts.filter((hours) => hours !== null).length
 
-test.each([0, 5])('a rate that is too high is foreseen to the minute, by an owner that began after %i hours', (from) => {
+test.each([0, 5])('predicts to the minute when an excessive rate reaches the limit, for an owner that started after %i hours', (from) => {
   expect(foreseen(() => 3_000, from, 6).at(-1)).toBeCloseTo(most / 3_000 / 3_600 - 6, 2)
 })
 
-test.each([0, 10, 30])('a rate that fits is never foreseen to reach the limit, by an owner that began after %i hours', (from) => {
+test.each([0, 10, 30])('never predicts that a sustainable rate reaches the limit, for an owner that started after %i hours', (from) => {
   expect(alarms(foreseen(() => 2_200, from, 60))).toBe(0)
 })
 
-test.each([0, 29])('what expires meanwhile is counted, by an owner that began after %i hours', (from) => {
+test.each([0, 29])('accounts for outcomes that expire in the meantime, for an owner that started after %i hours', (from) => {
   const hours = foreseen((at) => (at < 30 ? 1_000 : 5_000), from, 31).at(-1) as number
   const truly = (most - 86.4e6) / 4_000 / 3_600 - 1
   // An owner does not know the ages of the outcomes that an earlier owner wrote, so its forecast is conservative.
@@ -43,33 +43,33 @@ test.each([0, 29])('what expires meanwhile is counted, by an owner that began af
   expect(hours).toBeGreaterThan(truly * (from === 0 ? 0.99 : 0.75))
 })
 
-test('a spike of ten minutes is no reason for a forecast, whenever it comes', () => {
+test('ignores a ten-minute spike, whenever it occurs', () => {
   for (const begin of [0, 0.25, 1]) expect(alarms(foreseen((at) => (at >= begin && at < begin + 0.166 ? 50_000 : 500), 0, 2))).toBe(0)
 })
 
-test('the peak of each day is no reason, once there is a day before it', () => {
+test('ignores a daily peak once there is a full day of history', () => {
   const forecasts = foreseen((at) => (at % 24 < 10 ? 4_000 : 300), 0, 72)
   expect(alarms(forecasts.slice(0, 24 * 60))).toBeGreaterThan(0)
   expect(alarms(forecasts.slice(24 * 60))).toBe(0)
 })
 
-test('a peak that lasts longer than that of the day before is foreseen to reach the limit', () => {
+test('predicts that the limit is reached if a peak lasts longer than the peak of the previous day', () => {
   expect(foreseen((at) => (at < 10 || at >= 24 ? 4_000 : 300), 0, 35).at(-1)).toBeLessThan(3)
 })
 
-test('a home that keeps outcomes for longer than the retention grows on after it', () => {
+test('predicts further growth after the retention period if home stores outcomes for longer than that period', () => {
   const forecast = new OutcomeForecast(24 * hour, 30 * hour, 0)
   for (let at = 1; at <= 25 * 60; at++) forecast.record(at * minute, at * 120_000)
   expect((forecast.msUntil(180e6, most) as number) / hour).toBeCloseTo(20e6 / 2_000 / 3_600, 2)
 })
 
-test('outcomes that have outlived their retention are not counted on to go', () => {
+test('does not assume that outcomes which are already past their retention will be deleted', () => {
   const forecast = new OutcomeForecast(hour, hour, 0)
   for (let at = 1; at <= 120; at++) forecast.record(at * minute, Math.max(0, at - 90) * 600)
   expect(forecast.msUntil(100_000, 106_000)).toBeCloseTo(10 * minute, -3)
 })
 
-test('a trail tells the growth of a steady number over any span, however unevenly it is noted', () => {
+test('a time series reports the growth of a steadily rising value over any span, even with irregular samples', () => {
   fc.assert(
     fc.property(fc.array(fc.integer({ min: 0, max: 5_000 })), fc.integer({ min: 0, max: 3_600 }), (gaps, ms) => {
       const series = new TimeSeries(3_600, 0, 7)

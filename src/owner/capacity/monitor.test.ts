@@ -44,7 +44,7 @@ function watched({ diskBytes = 1_000 * gib, othersBytes = 0, memoryBytes = 16 * 
   }
 }
 
-test.each([false, true])('the default options carry 1,000 commands a second without a warning (shared: %s)', (shared) => {
+test.each([false, true])('the default options sustain 1,000 commands per second without a warning (shared: %s)', (shared) => {
   const { write, near } = watched({ shared })
   for (let hours = 0; hours < (shared ? 30 : 24); hours++) {
     write(1_000, 60)
@@ -52,7 +52,7 @@ test.each([false, true])('the default options carry 1,000 commands a second with
   }
 })
 
-test('outcomesMax is warned of twelve hours ahead, with the time and the remedy', async () => {
+test('warns twelve hours before outcomesMax is reached, with the remaining time and the remedy', async () => {
   const { write, near, firstFinding } = watched()
   write(3_000, 6 * 60)
   expect(near()).toEqual([])
@@ -66,7 +66,7 @@ test('outcomesMax is warned of twelve hours ahead, with the time and the remedy'
   })
 })
 
-test('the disk is foreseen by what outcomes really take', async () => {
+test('forecasts disk usage from the actual size of the outcomes', async () => {
   const [small, large] = [watched({ diskBytes: 100 * gib }), watched({ diskBytes: 100 * gib })]
   small.write(1_000, 60)
   large.write(1_000, 60, 5_000)
@@ -74,7 +74,7 @@ test('the disk is foreseen by what outcomes really take', async () => {
   expect(await large.firstFinding()).toMatchObject({ check: 'room-disk', found: expect.stringContaining('limit is reached in 5 h') })
 })
 
-test('the disk is foreseen when the rows of the app fill it, though outcomes expire as fast as they come', () => {
+test("predicts a full disk if the app's own rows grow, even though outcomes expire as fast as they arrive", () => {
   const { write, near, load, state } = watched({ diskBytes: 300 * gib })
   const { diskBytes } = outcomeCosts.sqlite
   write(1_000, 24 * 60, diskBytes + 1_000)
@@ -86,7 +86,7 @@ test('the disk is foreseen when the rows of the app fill it, though outcomes exp
   expect(hoursLeft()).toBeCloseTo(12, 0)
 })
 
-test('large outcomes that have stopped growing are not taken for rows that fill the disk', () => {
+test('does not mistake a stable number of large outcomes for app rows that fill the disk', () => {
   const { write, near, load } = watched({ diskBytes: 300 * gib })
   write(1_000, 24 * 60, 2_800)
   for (let minutes = 0; minutes < 24 * 60; minutes++) {
@@ -96,7 +96,7 @@ test('large outcomes that have stopped growing are not taken for rows that fill 
   }
 })
 
-test('free pages of home do not hide a disk that has no room for its log', () => {
+test("warns if the disk has no space for home's write-ahead log, even if home has free pages", () => {
   const { near, state, watch } = watched({ diskBytes: 100 * gib, othersBytes: 50 * gib })
   const withFree = (bytes: number): string[] => {
     state.reusableBytes = 50 * gib - bytes
@@ -106,13 +106,13 @@ test('free pages of home do not hide a disk that has no room for its log', () =>
   expect([5 * gib, gib / 2].map(withFree)).toEqual([[], ['room-disk']])
 })
 
-test('memory is foreseen by what the next start needs', () => {
+test('forecasts memory usage from the memory that the next start needs', () => {
   const { write, near } = watched({ memoryBytes: gib / 8 + 20e6 * idBytesAtStart, shared: true })
   write(1_000, 60)
   expect(near()).toEqual(['room-memory'])
 })
 
-test('a disk that other things have nearly filled is a trouble only when little is left', () => {
+test('reports a disk that other data has nearly filled only when little space is left', () => {
   expect(watched({ othersBytes: 980 * gib }).near()).toEqual([])
   expect(watched({ othersBytes: 999 * gib }).near()).toEqual(['room-disk'])
   expect(watched({ diskBytes: gib }).near()).toEqual([])
@@ -125,7 +125,7 @@ test.each([
   ['bytesInHome', 'waitingBytesMax', 'room-bytes', 0.5],
   ['events', 'eventsMax', 'room-events', 0.5],
   ['deadEvents', 'deadEventsMax', 'room-dead-events', 0.5],
-] as const)('%s near %s is a trouble before a command is refused, and does not flicker', async (count, limit, check, from) => {
+] as const)('reports %s near %s as a problem before any command is refused, and does not flap', async (count, limit, check, from) => {
   const { load, near, firstFinding, watch } = watched()
   const at = (share: number): string[] => {
     load[count] = (limits[limit] as number) * share
@@ -138,7 +138,7 @@ test.each([
   expect([load.refusal(1)?.code, (await firstFinding())?.level]).toEqual(['queue-full', 'error'])
 })
 
-test('a machine that is too small is told its rate and what it lacks', () => {
+test('reports the sustainable rate of a machine that is too small, and which resources it lacks', () => {
   const day = (perSecond: number) => capacityFor({ home: 'sqlite', perSecond, retentionMs: limits.outcomeRetentionMs })
   const findingFor = (diskRate: number, memoryRate: number, overrides = {}) =>
     checkSustainableRate(
@@ -158,7 +158,7 @@ test('a machine that is too small is told its rate and what it lacks', () => {
   expect(findingFor(345, 1_000, { outcomesMax: 1_000_000 }).level).toBe('ok')
 })
 
-test('the outcomes that home has count as room, and the rows of the app do not', () => {
+test("counts the space of existing outcomes as available for outcomes, but not the space of the app's rows", () => {
   const space = { homeBytes: 50 * gib, usedBytes: 60 * gib, leftBytes: gib, reusableBytes: 0 }
   expect(diskForOutcomes(space, 1e6)).toBe(gib + 1e6 * outcomeCosts.sqlite.diskBytes)
 })

@@ -5,7 +5,7 @@ import { afterTest, nextEvent, createNotesApp, startForTest } from '../../../tes
 import { serve } from '../../edge/index.ts'
 import { listen } from '../../std/diagnostics.ts'
 
-test('a limit that is near is in the metrics, the doctor and the log, while commands are still taken', async () => {
+test('reports a nearly reached limit in the metrics, the doctor and the log, while commands are still accepted', async () => {
   const { eventLoopUtilization } = performance
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval', 'performance'] })
   // The metrics need `eventLoopUtilization`, and the version from the fake timers returns nothing.
@@ -29,7 +29,7 @@ test('a limit that is near is in the metrics, the doctor and the log, while comm
   expect(await n.app.submit(n.batch, { key: 'k', value: 1 })).toMatchObject({ status: 'committed' })
 })
 
-test('the start says once what a machine carries that is too small, as the doctor does; and nothing of another', async () => {
+test('logs the sustainable rate once at startup only if the machine is too small, and the doctor reports the same', async () => {
   const notices: unknown[] = []
   afterTest(listen('headrace:notice', (notice) => notice.details?.['check'] === 'room' && notices.push(notice)))
   await startForTest(createNotesApp({ outcomeRetentionMs: 1_000 }).app)
@@ -42,13 +42,13 @@ test('the start says once what a machine carries that is too small, as the docto
   expect(await app.link.operations.troubles?.()).toContainEqual(expect.objectContaining({ check: 'room', level: 'info', found: words }))
 })
 
-test('the memory of a control group counts', async () => {
+test('respects the memory limit of a cgroup', async () => {
   const constrained = vi.spyOn(process, 'constrainedMemory').mockReturnValue(512 * 1024 ** 2)
   afterTest(() => constrained.mockRestore())
   expect((await (await startForTest(createNotesApp().app)).link.describe()).room).toContain('of memory (it has 512 MiB)')
 })
 
-test('an owner foresees a limit from the commands that it applies', async () => {
+test('an owner predicts from the commands that it applies when a limit will be reached', async () => {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval', 'performance'] })
   afterTest(() => vi.useRealTimers())
   const n = createNotesApp({ outcomesMax: 1_000 })

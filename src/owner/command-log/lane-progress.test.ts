@@ -9,7 +9,7 @@ const step = fc.oneof(
   fc.record({ ending: fc.array(fc.nat(), { maxLength: 4 }), fails: fc.boolean() }),
 )
 
-it('keeps the position before the first entry that home lacks, and sets each letter aside once, with the commit that passes it', () => {
+it('persists the position before the first unfinished entry, and stores each dead event once when it is passed', () => {
   const run = (steps: readonly (typeof step extends fc.Arbitrary<infer Step> ? Step : never)[]): void => {
     let storedPositions = '{"gone":"7"}'
     const lanes = new LaneProgress(storedPositions)

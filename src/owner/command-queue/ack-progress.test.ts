@@ -2,8 +2,8 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { AckProgress } from './ack-progress.ts'
 
-describe('progress', () => {
-  it('reaches exactly as far as everything is done, in whatever order it is', () => {
+describe('the acknowledged position', () => {
+  it('advances exactly up to the first unfinished message, in whatever order the messages finish', () => {
     fc.assert(
       fc.property(
         fc

@@ -127,7 +127,7 @@ async function checking(
 
 for (const [name, { missing }] of Object.entries(engines)) {
   describe.skipIf(missing !== null)(`commands in a queue in ${name}${missing === null ? '' : ` (${missing})`}`, () => {
-    it('are left there by a stop that finds them on their way', async () => {
+    it('stay in the queue if the app stops before they are applied', async () => {
       const at = await place(name)
       const sent = Array.from({ length: 200 }, (_, value) => message(`m-${value}`, { key: 'k', value }, { key: keyIn(value % 2) }))
       const keyless = Array.from({ length: 50 }, (_, value) => ({
@@ -156,7 +156,7 @@ for (const [name, { missing }] of Object.entries(engines)) {
       expect(await deadLettersOf(at)).toEqual([])
     })
 
-    it('wait while their check fails, each in front of what came behind it of its key', async () => {
+    it('wait while their validation throws, and stay ahead of the later commands of their key', async () => {
       const at = await place(name)
       let isUnavailable = true
       const validated: string[] = []
@@ -179,7 +179,7 @@ for (const [name, { missing }] of Object.entries(engines)) {
 }
 
 describe('a command in a queue', () => {
-  it('waits for room in the partition of its key', async () => {
+  it('waits for capacity in the partition of its key', async () => {
     const at = await place()
     const n = createNotesApp({ queuePartitions: 2, waitingCommandsMax: 1 })
     afterTest(() => n.app.stop())
@@ -196,7 +196,7 @@ describe('a command in a queue', () => {
     expect(await deadLettersOf(at)).toEqual([])
   })
 
-  it('is applied where somebody has sent it, when its own partition is full as well', async () => {
+  it('is applied from the wrong partition if its own partition is also full', async () => {
     const at = await place()
     const misplaced = [0, 1].map((partition) =>
       message(`m-${partition}`, { key: keyIn(1 - partition), value: 1 }, { key: keyIn(partition) }),
@@ -212,7 +212,7 @@ describe('a command in a queue', () => {
 
   const missing = serverMissing('postgres')
   it.skipIf(missing !== null)(
-    `waits in home for a node that knows it, and holds up no other in the queue${skipSuffix(missing)}`,
+    `waits in home for a node that knows its name, and blocks no other command in the queue${skipSuffix(missing)}`,
     async () => {
       const at = await place('sqlite', 1)
       const url = await newDatabase('postgres')
@@ -249,7 +249,7 @@ describe('a command in a queue', () => {
     },
   )
 
-  it('is checked again beside the others of its batch, when it was accepted and its input is refused now', async () => {
+  it('is validated again concurrently with the rest of its batch, if it was accepted but its input is now refused', async () => {
     const at = await place()
     const calls = new Map<string, number>()
     const delivered = deferred<void>()
@@ -276,7 +276,7 @@ describe('a command in a queue', () => {
     expect(await deadLettersOf(at)).toEqual([])
   })
 
-  it('does not keep its owner from stopping when the server of the queue is silent', async () => {
+  it('does not prevent the owner from stopping while the queue server does not respond', async () => {
     const at = await place()
     const engine = at.engine()
     const { topic } = at
@@ -305,7 +305,7 @@ describe('a command in a queue', () => {
     expect(await withTimeout(n.app.stop(), 20_000)).not.toBe(timedOut)
   })
 
-  it('waits no longer for its check when that has failed for all of its name for a minute, and counts tries again when one has gone through', () => {
+  it('waits at most a minute while all validations of its name throw, and counts attempts again after one succeeds', () => {
     const checks = new ValidationFailures()
     for (const now of [0, 10_000, 60_000]) expect(checks.recordFailure('say', 'one', now)).toBe(0)
     expect(checks.recordFailure('say', 'one', 60_001)).toBe(Number.POSITIVE_INFINITY)
@@ -313,14 +313,14 @@ describe('a command in a queue', () => {
     expect(checks.recordFailure('say', 'one', 60_002)).toBe(1)
   })
 
-  it('waits for its check in an outage that comes long after another one', () => {
+  it('waits for its validation again in a new outage that begins long after the previous outage', () => {
     const checks = new ValidationFailures()
     checks.recordFailure('say', 'one', 0)
     checks.remove('one')
     expect(checks.recordFailure('say', 'two', 3_600_000)).toBe(0)
   })
 
-  it('waits for room when it is a line of a bulk request, and keeps its place', async () => {
+  it('waits for capacity if it is a line of a bulk request, and stays in order', async () => {
     const n = createNotesApp({ inFlightMax: 2, queuePartitions: 2 })
     afterTest(() => n.app.stop())
     await n.app.start({ queue: (await place()).engine() })
@@ -335,7 +335,7 @@ describe('a command in a queue', () => {
     await expect(last?.outcome).rejects.toMatchObject({ code: 'stopping' })
   })
 
-  it('is not said to be nowhere before the queue has taken what was sent after it', () => {
+  it('stays in flight while unconfirmed, until a later message is confirmed and its partition is empty', () => {
     const stopped = new AbortController().signal
     const inFlight = new InFlightCommands({ home: {} as Home, callers: {} as Callers, retryBaseMs: 1, retryMaxMs: 1, stopped })
     const poll = (): void => inFlight.beginDepthPoll()(() => 0)
@@ -350,7 +350,7 @@ describe('a command in a queue', () => {
     expect(inFlight.has('sent')).toBe(false)
   })
 
-  it('is looked up in home anew when it is repeated during a look', async () => {
+  it('is looked up in home again if it is resent during a lookup', async () => {
     const lookups: Deferred<Map<string, never>>[] = []
     const outcomes = () => lookups[lookups.push(deferred()) - 1]?.promise
     const home = { waitingAmong: async () => new Map(), outcomes } as unknown as Home
@@ -368,7 +368,7 @@ describe('a command in a queue', () => {
     await expect.poll(() => lookups.length).toBe(2)
   })
 
-  it('is given up when its check fails although it goes through for others, and holds up nobody', async () => {
+  it('becomes a dead letter if its validation throws while other commands pass, and blocks no other command', async () => {
     const at = await place()
     const { applied } = await checking(at, async (text) => {
       if (text === 'bad') throw new Error('no text for it')
@@ -383,7 +383,7 @@ describe('a command in a queue', () => {
     expect(await deadLettersOf(at)).toEqual(['bad: handler-failed', 'keyless: handler-failed'])
   })
 
-  it('is pending at each moment on its way', async () => {
+  it('is reported as pending at every moment until it has an outcome', async () => {
     const at = await place()
     const n = createNotesApp({ queuePartitions: 2, does: ({ value }) => (value === 1 ? 'throw' : 'accept'), retries: 2, retryBaseMs: 5 })
     afterTest(() => n.app.stop())
@@ -401,7 +401,7 @@ describe('a command in a queue', () => {
     expect([...seen].sort()).toEqual(['done', 'pending'])
   })
 
-  it('is pending for the next owner, too, before that is given it', async () => {
+  it('is also reported as pending by the next owner before the queue delivers it', async () => {
     const at = await place()
     await at.topic.setPaused('apply', true)
     const first = createNotesApp({ queuePartitions: 2 })
@@ -423,7 +423,7 @@ describe('a command in a queue', () => {
     await expect.poll(async () => (await stateOf(second.app, 'note.run', 'never')).state).toBe('unknown')
   })
 
-  it('is unknown again when it was sent twice, and its outcome is forgotten', async () => {
+  it('is reported as unknown again after it was sent twice and its outcome has expired', async () => {
     const at = await place()
     const n = createNotesApp({ queuePartitions: 2, outcomeRetentionMs: 1_000 })
     afterTest(() => n.app.stop())
@@ -440,7 +440,7 @@ describe('a command in a queue', () => {
     await expect.poll(async () => (await stateOf(n.app, 'note.run', 'twice')).state).toBe('unknown')
   })
 
-  it('is answered when it is sent again while home is away, as soon as home is back', async () => {
+  it('that is resent while home is unavailable gets its outcome as soon as home recovers', async () => {
     const at = await place()
     const dataDir = temporaryFolder()
     const book = sqlite('book', { schema: 'create table if not exists t (n integer primary key)' })

@@ -5,7 +5,7 @@ import { EventFeed, type EventHome } from './event-feed.ts'
 
 const event = (topic: string, id: number) => ({ topic, key: 'a', id: String(id), headers: '{}', body: '1', at: 1 })
 
-it('finds an event behind the backlog of a held topic without reading that, and gives the whole backlog later', async () => {
+it('finds an event behind the backlog of a blocked topic without reading the backlog, and returns all of it later', async () => {
   const home = await openOn(newFolder(), ['left'])
   const backlog = Array.from({ length: 15_000 }, (_, id) => event('full', id))
   await commitOf(home, { events: [...backlog, event('news', 0)] })

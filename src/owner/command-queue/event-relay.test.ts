@@ -12,7 +12,7 @@ const eventOf = (n: number, topic: string): QueuedEvent => ({ n, topic, key: 'a'
 const markEvents = async (): Promise<number> => 0
 const skipEvents: EventHome['skipEvents'] = async (_topics, after) => after
 
-it('forgets each event that is published, also one that is published while others are forgotten', async () => {
+it('deletes every published event, including an event that is published while a deletion is in progress', async () => {
   let events = [eventOf(1, 'quick'), eventOf(2, 'slow')]
   const forgetting: Deferred<void>[] = []
   const home: EventHome = {
@@ -57,7 +57,7 @@ it('forgets each event that is published, also one that is published while other
   await expect.poll(() => [events, forgotten]).toEqual([[], 2])
 })
 
-it('lets no event pass an earlier one of its key that has failed', async () => {
+it('lets no event overtake an earlier event of its key whose publication has failed', async () => {
   let events = [eventOf(1, 'placed')]
   const home: EventHome = {
     skipEvents,
@@ -86,7 +86,7 @@ it('lets no event pass an earlier one of its key that has failed', async () => {
   await expect.poll(() => published).toEqual(['1', '2'])
 })
 
-it('lets the event loop turn while it sets a backlog aside', async () => {
+it('yields to the event loop while it sets a backlog of events aside', async () => {
   const events = Array.from({ length: 1_500 }, (_, n) => eventOf(n + 1, 'removed'))
   let waiting = events.length
   const home: EventHome = {
@@ -104,7 +104,7 @@ it('lets the event loop turn while it sets a backlog aside', async () => {
   await expect.poll(() => waiting, { interval: 5 }).toBe(0)
 })
 
-it('publishes an event whose redrive had its effect, and failed', async () => {
+it('publishes an event whose redrive took effect but returned an error', async () => {
   let events: QueuedEvent[] = [{ ...eventOf(1, 'placed'), refusal: { code: 'message-too-large', message: '', diedAt: 1 } }]
   const home: EventHome = {
     skipEvents,
@@ -124,7 +124,7 @@ it('publishes an event whose redrive had its effect, and failed', async () => {
   await expect.poll(() => events, { interval: 5 }).toEqual([])
 })
 
-describe('while the queue of the events cannot be opened', () => {
+describe('while the event queue cannot be opened,', () => {
   /**
    * Opens a relay with one event. Declaring the event's topic fails once with each code in `refusals`, and then
    * succeeds. Returns the list that collects the ids of the published events.
@@ -152,18 +152,18 @@ describe('while the queue of the events cannot be opened', () => {
     return published
   }
 
-  it.each([true, false])('they wait, and nothing else does (first start: %s)', async (isFirst) => {
+  it.each([true, false])('the events wait, but the startup does not (first start: %s)', async (isFirst) => {
     const published = await begun(isFirst, 'engine-unavailable', 'engine-timeout')
     await expect.poll(() => published).toEqual(['1'])
   })
 
-  it('a first start says what is wrong for good; whoever follows an owner goes on as that one did', async () => {
+  it('a first start fails on a permanent error, but an owner that takes over keeps retrying', async () => {
     expect(await codeOf(begun(true, 'engine-refused'))).toBe('engine-refused')
     const published = await begun(false, 'engine-refused', 'engine-refused')
     await expect.poll(() => published).toEqual(['1'])
   })
 
-  it('an owner that has left home does not publish them when it can be', async () => {
+  it('a relay that has been closed publishes nothing when the queue becomes available', async () => {
     const declaring = deferred<void>()
     const published = vi.fn()
     const engine = { declare: () => declaring.promise.then(() => ({ append: published })) } as unknown as QueueEngine

@@ -113,14 +113,14 @@ describe.each([
   ['the events of an app', startApp],
   ['an outbox', startOutbox],
 ] as const)('the relay of %s', (_name, start: (broker: Broker, topics: Topics) => Promise<Running>) => {
-  it('publishes all others beside a message that is too large, also the later ones of its key, and repeats those before it once', async () => {
+  it('skips an oversized message, repeats the messages before it once, and publishes all later messages of any key', async () => {
     const broker = new Broker()
     const running = await start(broker, { news: one })
     await running.add([news('a 1', 'a'), news('b 1', 'b'), large('a 2', 'a'), news('a 3', 'a'), news('b 2', 'b')])
     await expect.poll(() => broker.arrived, quickly).toEqual(['a 1', 'b 1', 'a 1', 'b 1', 'a 3', 'b 2'])
   })
 
-  it('holds up nobody for more than a page of such messages', async () => {
+  it('is not blocked by more than a page of oversized messages', async () => {
     const broker = new Broker()
     const running = await start(broker, { news: one })
     await running.add([...many(1_100, large), news('last')])
@@ -128,7 +128,7 @@ describe.each([
     expect(broker.refusals).toBe(1_100)
   })
 
-  it('sets them aside with their reason, over a restart too, until they are redriven or dropped', async () => {
+  it('stores oversized messages as dead letters with the reason, across restarts, until they are redriven or dropped', async () => {
     const broker = new Broker()
     const counted = collectEvents('headrace:queue-publish')
     const first = await start(broker, { news: one })
@@ -157,7 +157,7 @@ describe.each([
     expect(await second.dead()).toEqual([])
   })
 
-  it('lets more than a page wait for a topic that is full, with nobody else behind it', async () => {
+  it('lets more than a page of messages wait for a full topic without blocking other topics', async () => {
     const broker = new Broker()
     const running = await start(broker, { full: { ...one, messagesMax: 1 }, news: one })
     await running.add([...many(1_100, (message) => ({ topic: 'full', key: 'a', message })), news('last')])
@@ -166,7 +166,7 @@ describe.each([
   })
 })
 
-it('sets the events of a topic aside that the app does not declare, and publishes them in order when it does again', async () => {
+it('sets aside the events of an undeclared topic, and publishes them in order once the topic is declared again', async () => {
   const broker = new Broker()
   const old = (message: string): Item => ({ topic: 'old', key: 'a', message })
   const first = await startApp(broker, { old: { ...one, messagesMax: 1 } })

@@ -42,7 +42,7 @@ async function blocked(limits: NotesOptions) {
   }
 }
 
-describe('a blocked key with a queue in front', () => {
+describe('a blocked key in an app with a command queue', () => {
   it('accepts keyParkedMax commands, including those that are still in the queue', async () => {
     const n = await blocked({ keyParkedMax: 3 })
     expect(await n.enqueue('a', 1)).toBe('nothing')
@@ -67,7 +67,7 @@ describe('a blocked key with a queue in front', () => {
   it.each([
     ['waitingCommandsMax', { waitingCommandsMax: 50 }],
     ['waitingBytesMax', { waitingBytesMax: 1_024 }],
-  ])('leaves the messages of other programs in the queue while home is at %s', async (_, limit) => {
+  ])('leaves the messages of other programs in the queue while home has reached %s', async (_, limit) => {
     const n = await blocked({ ...limit, memoryCommandsMax: 16, batchCommandsMax: 16 })
     const values = Array.from({ length: 90 }, (_, value) => value)
     // Publish in two parts, because the queue itself holds at most `waitingCommandsMax` messages.

@@ -24,27 +24,35 @@ async function withOwnRole(url: string) {
 }
 
 const missing = serverMissing('postgres')
-describe.skipIf(missing !== null)(`an owner whose signs of life do not get to home${skipSuffix(missing)}`, () => {
-  it.each(['hold', 'cut'] as const)('leaves what waits to the next one when it has lost its way there: %s', async (fault) => {
-    const [url, queueUrl] = [await createDatabase(), await newDatabase('postgres')]
-    const home = await TcpProxy.to(Number(new URL(url).port))
-    onTestFinished(() => home.close())
-    const throughProxy = Object.assign(new URL(url), { hostname: '127.0.0.1', port: String(home.port) }).href
-    const options = () => ({ queue: postgresQueue({ url: queueUrl }), queuePartitions: 1, queueLeaseTtlMs: 600_000, stopTimeoutMs: 1_000 })
-    const first = await startApp(countingApp(throughProxy, { ...options(), nodeName: 'a' }))
-    const { app, add } = await startApp(countingApp(url, { ...options(), nodeName: 'b' }))
-    await expect.poll(() => nodes(app)).toHaveLength(2)
-    await app.submit(add, { id: 'one' })
-    home[fault]()
-    expect(await app.submit(add, { id: 'one' })).toMatchObject({ result: { n: 2 } })
-    const owner = (await (await connectClient(url)).query('select node from headrace.headrace_home')).rows
-    expect(owner).toEqual([{ node: 'b' }])
-    home.heal()
-    expect(await first.app.submit(first.add, { id: 'one' })).toMatchObject({ result: { n: 3 } })
-  })
+describe.skipIf(missing !== null)(`an owner whose heartbeats do not reach home${skipSuffix(missing)}`, () => {
+  it.each(['hold', 'cut'] as const)(
+    'releases the queued commands to the next owner when its connection to home fails: %s',
+    async (fault) => {
+      const [url, queueUrl] = [await createDatabase(), await newDatabase('postgres')]
+      const home = await TcpProxy.to(Number(new URL(url).port))
+      onTestFinished(() => home.close())
+      const throughProxy = Object.assign(new URL(url), { hostname: '127.0.0.1', port: String(home.port) }).href
+      const options = () => ({
+        queue: postgresQueue({ url: queueUrl }),
+        queuePartitions: 1,
+        queueLeaseTtlMs: 600_000,
+        stopTimeoutMs: 1_000,
+      })
+      const first = await startApp(countingApp(throughProxy, { ...options(), nodeName: 'a' }))
+      const { app, add } = await startApp(countingApp(url, { ...options(), nodeName: 'b' }))
+      await expect.poll(() => nodes(app)).toHaveLength(2)
+      await app.submit(add, { id: 'one' })
+      home[fault]()
+      expect(await app.submit(add, { id: 'one' })).toMatchObject({ result: { n: 2 } })
+      const owner = (await (await connectClient(url)).query('select node from headrace.headrace_home')).rows
+      expect(owner).toEqual([{ node: 'b' }])
+      home.heal()
+      expect(await first.app.submit(first.add, { id: 'one' })).toMatchObject({ result: { n: 3 } })
+    },
+  )
 
   it.each(['connection limit 0', 'set default_transaction_read_only = on'])(
-    'leaves it as well when its sessions can write nothing: %s',
+    'also releases the queued commands when its sessions cannot write: %s',
     async (change) => {
       const [url, queueUrl] = [await createDatabase(), await newDatabase('postgres')]
       const { client, role, ownUrl } = await withOwnRole(url)
@@ -58,7 +66,7 @@ describe.skipIf(missing !== null)(`an owner whose signs of life do not get to ho
     },
   )
 
-  it('keeps its partitions while home answers', async () => {
+  it('keeps its partitions while home responds', async () => {
     const url = await createDatabase()
     const inFront = { queue: postgresQueue({ url }), queuePartitions: 1 }
     const { app, add } = await startApp(countingApp(url, inFront))
@@ -72,7 +80,7 @@ describe.skipIf(missing !== null)(`an owner whose signs of life do not get to ho
     expect(releaseLease).not.toHaveBeenCalled()
   })
 
-  it('keeps them while its batches have the one session that is left', async () => {
+  it('keeps its partitions while its batches use the only remaining session', async () => {
     const { client, role, ownUrl } = await withOwnRole(await createDatabase())
     const work = command('work', {
       input: z.object({ endsOthers: z.boolean() }),

@@ -9,7 +9,7 @@ const settled = async (): Promise<void> => {
   for (let turn = 0; turn < 5; turn++) await new Promise(setImmediate)
 }
 
-describe('what other nodes send', () => {
+describe('a command from another node', () => {
   /** Creates an `OwnershipCheck` whose polls of home finish only when the test resolves them. */
   function owner() {
     const stop = new Lifetime()
@@ -36,7 +36,7 @@ describe('what other nodes send', () => {
     return { stop, looks: polls, published, send }
   }
 
-  it('is published in its order, each after a look at home that began when it was there', async () => {
+  it('is published in order, after an ownership poll that began after the command arrived', async () => {
     const { looks: polls, published, send } = owner()
     send('a')
     await settled()
@@ -55,7 +55,7 @@ describe('what other nodes send', () => {
     expect(published).toEqual(['a', 'b', 'c', 'd'])
   })
 
-  it('is not published when home answers that another node owns it', async () => {
+  it('is not published if home reports that another node is the owner', async () => {
     const { stop, looks: polls, published, send } = owner()
     send('a', 'b')
     await settled()
@@ -65,7 +65,7 @@ describe('what other nodes send', () => {
     expect(published).toEqual(['a queue-closed', 'b queue-closed'])
   })
 
-  it('is published however long home takes to answer', async () => {
+  it('is published even if home responds slowly', async () => {
     vi.useFakeTimers({ toFake: ['performance'] })
     onTestFinished(() => void vi.useRealTimers())
     const { looks: polls, published, send } = owner()

@@ -15,7 +15,7 @@ const message = (id: string): NewMessage => ({
   availableAt: null,
 })
 
-it('takes a partition again whose lease it has lost, although the queue still knows that lease', async () => {
+it('reacquires a partition after losing its lease, even if the queue still records that lease', async () => {
   const engine = sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') })
   afterTest(() => engine.close())
   const topic = await engine.declare({ name: 'notes.commands', partitions: 1, groups: ['apply'], messagesMax: 100 })
@@ -53,7 +53,7 @@ it('takes a partition again whose lease it has lost, although the queue still kn
   await expect.poll(() => admitted).toContain('after')
 })
 
-it('settles without room for a message, once the queue says that none waits', async () => {
+it('considers a partition settled once the queue reports it empty, even without capacity to fetch a message', async () => {
   const engine = sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') })
   afterTest(() => engine.close())
   const topic = await engine.declare({ name: 'notes.commands', partitions: 1, groups: ['apply'], messagesMax: 100 })

@@ -29,51 +29,54 @@ function listenToCosts() {
 
 const noPostgres = serverMissing('postgres')
 
-test.skipIf(noPostgres !== null)(`charges the round trips of each form to its own command name${skipSuffix(noPostgres)}`, async () => {
-  const { handle: shop } = await openDatabase('postgres', schema)
-  const tables = { stock: table<Stock>(shop, 'stock').key('id') }
-  const commands = [
-    command('run', {
-      ...common,
-      databases: { shop },
-      async run({ databases }) {
-        for (let count = 0; count < 3; count++) await databases.shop.sql`select 1`
-        return accept()
-      },
-    }),
-    command('load', {
-      ...common,
-      databases: { shop },
-      load: (_, databases) => databases.shop.sql`select 1`,
-      decide: () => accept(),
-      save: async (_, __, databases) => void (await databases.shop.sql`select 2`),
-    }),
-    command('one-wave', { ...common, tables, run: async ({ tables }) => accept(await tables.stock.get(1)) }),
-    command('three-waves', {
-      ...common,
-      tables,
-      async run({ tables }) {
-        for (const id of [1, 2, 3]) await tables.stock.get(id)
-        return accept()
-      },
-    }),
-  ] as const
-  const app = await startForTest(defineApp({ name: 'costs', dataDir: temporaryFolder(), commands, handlerTimeoutMs: 30_000 }))
-  const submitAll = () =>
-    Promise.all(commands.flatMap((each, place) => [0, 1, 2, 3].map((id) => app.submit(each as never, { id: place * 4 + id } as never))))
-  await submitAll()
-  const { sum } = listenToCosts()
-  await submitAll()
-  expect(commands.map(({ name }) => sum(name, 'attempts'))).toEqual([4, 4, 4, 4])
-  expect(sum('run', 'roundTrips')).toBe(4 * 3)
-  expect(sum('load', 'roundTrips')).toBe(2)
-  // The two table commands share two round trips, and each command is charged half of both: the first wave of reads, and the
-  // final check of the table definitions.
-  expect(sum('one-wave', 'roundTrips')).toBe(0.5 + 0.5)
-  expect(sum('three-waves', 'roundTrips')).toBe(0.5 + 2 + 0.5)
-})
+test.skipIf(noPostgres !== null)(
+  `attributes round trips to the right command name, for each handler form${skipSuffix(noPostgres)}`,
+  async () => {
+    const { handle: shop } = await openDatabase('postgres', schema)
+    const tables = { stock: table<Stock>(shop, 'stock').key('id') }
+    const commands = [
+      command('run', {
+        ...common,
+        databases: { shop },
+        async run({ databases }) {
+          for (let count = 0; count < 3; count++) await databases.shop.sql`select 1`
+          return accept()
+        },
+      }),
+      command('load', {
+        ...common,
+        databases: { shop },
+        load: (_, databases) => databases.shop.sql`select 1`,
+        decide: () => accept(),
+        save: async (_, __, databases) => void (await databases.shop.sql`select 2`),
+      }),
+      command('one-wave', { ...common, tables, run: async ({ tables }) => accept(await tables.stock.get(1)) }),
+      command('three-waves', {
+        ...common,
+        tables,
+        async run({ tables }) {
+          for (const id of [1, 2, 3]) await tables.stock.get(id)
+          return accept()
+        },
+      }),
+    ] as const
+    const app = await startForTest(defineApp({ name: 'costs', dataDir: temporaryFolder(), commands, handlerTimeoutMs: 30_000 }))
+    const submitAll = () =>
+      Promise.all(commands.flatMap((each, place) => [0, 1, 2, 3].map((id) => app.submit(each as never, { id: place * 4 + id } as never))))
+    await submitAll()
+    const { sum } = listenToCosts()
+    await submitAll()
+    expect(commands.map(({ name }) => sum(name, 'attempts'))).toEqual([4, 4, 4, 4])
+    expect(sum('run', 'roundTrips')).toBe(4 * 3)
+    expect(sum('load', 'roundTrips')).toBe(2)
+    // The two table commands share two round trips, and each command is charged half of both: the first wave of reads, and the
+    // final check of the table definitions.
+    expect(sum('one-wave', 'roundTrips')).toBe(0.5 + 0.5)
+    expect(sum('three-waves', 'roundTrips')).toBe(0.5 + 2 + 0.5)
+  },
+)
 
-describe('a slow table command in a segment of fast ones', () => {
+describe('a slow table command in a segment of fast commands', () => {
   const slowMs = 200
   const compute = (): unknown => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, slowMs)
 
@@ -81,7 +84,7 @@ describe('a slow table command in a segment of fast ones', () => {
     ['waits for an outside service', ({ stock }) => stock.get(1).then(() => sleep(slowMs)), true],
     ['computes before its first read', () => compute(), false],
     ['computes after a read', ({ stock }) => stock.get(1).then(compute), false],
-  ])('is charged with its own time if it %s', async (_, step, isOutside) => {
+  ])('is charged for its own time if it %s', async (_, step, isOutside) => {
     const { handle } = await openDatabase('sqlite', schema)
     const tables = { stock: table<Stock>(handle, 'stock').key('id') }
     const fast = command('fast', { ...common, tables, run: async ({ tables }) => accept(await tables.stock.get(1)) })
@@ -157,7 +160,7 @@ describe('a fallback is reported with its reason', () => {
     expect(of('alone')).toMatchObject([{ fallbacks: [{ reason: 'databases', count: 2 }] }])
   })
 
-  test('and commands that only write to the same row have none', async () => {
+  test('but commands that only update the same row need no fallback', async () => {
     const { batch } = await startShop()
     const { of } = listenToCosts()
     const take: Step = async ({ stock }) => stock.update(1, { units: (await stock.get(1)).units - 1 })

@@ -21,7 +21,7 @@ const fellBack = (reason: Fallback['reason'], detail: string | null = null, coun
   fallbacks: [{ reason, table: 'stock', detail, count }],
 })
 
-test('adds up the last minute, with the slowest command first', () => {
+test('sums the costs of the last minute, and lists the slowest command first', () => {
   let now = 7_000
   const history = new CostHistory('shop', () => now)
   history.add([cost('old', 500)])
@@ -37,7 +37,7 @@ test('adds up the last minute, with the slowest command first', () => {
   expect(history.read().commands).toEqual([])
 })
 
-test('logs a fallback that comes from the schema once for each command and reason', () => {
+test('logs a fallback that the schema causes only once per command and reason', () => {
   const notices = collectEvents('headrace:notice')
   const history = new CostHistory('shop')
   for (let count = 0; count < 3; count++) {
@@ -65,7 +65,7 @@ describe('the doctor', () => {
   const findings = (...costs: CommandCost[]) =>
     costFindings({ overMs: 60_000, commands: costs }, new Map(commands.map((each) => [each.name, each])))
 
-  test('says nothing about an idle app, and gives a quiet app one line', () => {
+  test('reports nothing for an idle app, and one line for a lightly loaded app', () => {
     expect(findings()).toEqual([])
     const costs = [cost('sql', 2_400, { roundTrips: 3_000 }), cost('table', 21, { roundTrips: 31 }), cost('bare', 2), cost('load', 1)]
     expect(findings(...costs)).toEqual([
@@ -96,7 +96,7 @@ describe('the doctor', () => {
     ['table', fellBack('side-effects', 'has triggers'), /triggersSet/],
     ['table', fellBack('side-effects', 'may have triggers, which an account without the TRIGGER privilege cannot see'), /^Grant/],
     ['table', fellBack('own-write'), /^Make all reads before/],
-  ])('has a remedy for a slow %s command with %j', (name, more, remedy) => {
+  ])('suggests a remedy for a slow %s command with %j', (name, more, remedy) => {
     expect(findings(cost(name, 54_000, more)).slice(1)).toMatchObject([
       { level: 'warn', found: expect.stringContaining(`'${name}' takes 90%`), remedy: expect.stringMatching(remedy) },
     ])

@@ -110,7 +110,7 @@ describe.skipIf(noPostgres !== null).each(roles)(`PostgreSQL %s${because(noPostg
     await (await open()).expectToFailAlone(text)
   })
 
-  it('a command fails alone and at once, whichever failure of a server its function or deferred trigger raises', async () => {
+  it('a command fails alone and immediately if its function or deferred trigger raises any server error code', async () => {
     const { app, expectToFailAlone } = await open()
     for (const state of ['53100', '53300', '57014', '57P01', '08006', '26000', 'EMPTY']) {
       await expectToFailAlone(`select fail('${state}')`)
@@ -140,7 +140,7 @@ describe.skipIf(noPostgres !== null).each(roles)(`PostgreSQL %s${because(noPostg
     expect(await app.deadLetters.list()).toEqual([])
   })
 
-  it('a command is not blamed for the time that it takes to get a transaction, as after a slow login', async () => {
+  it("the time needed to begin a transaction, as after a slow login, does not count toward a command's timeout", async () => {
     let slowUntil = 0
     const through = await interceptedUrl(url, (piece) =>
       piece.includes('begin isolation level') ? pause(Math.max(0, slowUntil - performance.now())).then(() => piece) : piece,
@@ -150,7 +150,7 @@ describe.skipIf(noPostgres !== null).each(roles)(`PostgreSQL %s${because(noPostg
     expect(await app.submit(hasty, { key: 'a' })).toMatchObject({ status: 'committed' })
   })
 
-  it('a command is applied once when a pooler answers its commit with FATAL', async () => {
+  it('a command is applied once if a connection pooler responds to its commit with FATAL', async () => {
     const fields = Buffer.from('SFATAL\0CXX000\0Mconnection to database closed\0\0')
     const fatal = Buffer.concat([Buffer.from([0x45, 0, 0, 0, fields.length + 4]), fields])
     const lost: string[] = []
@@ -169,7 +169,7 @@ describe.skipIf(noPostgres !== null).each(roles)(`PostgreSQL %s${because(noPostg
 
 const noMariadb = serverMissing('mariadb')
 
-describe.skipIf(noMariadb !== null)(`MariaDB is beside home${because(noMariadb)}`, { timeout: 60_000 }, () => {
+describe.skipIf(noMariadb !== null)(`MariaDB as a database other than home${because(noMariadb)}`, { timeout: 60_000 }, () => {
   let server: Server
   let admin: mysql2.Connection
   let url: string
@@ -205,7 +205,7 @@ describe.skipIf(noMariadb !== null)(`MariaDB is beside home${because(noMariadb)}
     await (await open()).expectToWait(change('new'), change(''))
   })
 
-  it('a command fails alone and at once, whichever failure of a server its trigger signals', async () => {
+  it('a command fails alone and immediately if its trigger signals any server error number', async () => {
     await admin.query(`use test; create table failing (number int primary key);
       create trigger failing before insert on failing for each row
       begin declare chosen int default new.number; signal sqlstate '45000' set mysql_errno = chosen, message_text = 'read-only'; end`)
@@ -223,14 +223,17 @@ describe.skipIf(noMariadb !== null)(`MariaDB is beside home${because(noMariadb)}
     await (await open()).expectToWait(send('alter database test read only = 1'), send('alter database test read only = 0'))
   })
 
-  it.skipIf(mysqld() === null)(`callers may try again while the server is in offline mode${onlyOn('MySQL')}`, async () => {
-    const { app, write } = await open()
-    afterTest(send('set global offline_mode = 0'))
-    await admin.query('set global offline_mode = 1')
-    await expect(app.submit(write, { key: 'a' })).rejects.toMatchObject({ code: 'engine-unavailable' })
-  })
+  it.skipIf(mysqld() === null)(
+    `callers get the retryable engine-unavailable while the server is in offline mode${onlyOn('MySQL')}`,
+    async () => {
+      const { app, write } = await open()
+      afterTest(send('set global offline_mode = 0'))
+      await admin.query('set global offline_mode = 1')
+      await expect(app.submit(write, { key: 'a' })).rejects.toMatchObject({ code: 'engine-unavailable' })
+    },
+  )
 
-  it('commands wait while ProxySQL reaches no server', async () => {
+  it('commands wait while ProxySQL cannot reach any server', async () => {
     const error = Buffer.from('\xff\x29\x23#HY000Max connect timeout reached while reaching hostgroup 0', 'latin1')
     const response = Buffer.concat([Buffer.from([error.length, 0, 0, 1]), error])
     let isUnavailable = false

@@ -25,7 +25,7 @@ describe('on SQLite', () => {
     invalidRows: [{ n: 'many' }],
   })
 
-  it.each(Object.entries(errorHidingWrites))('knows the constraint when a handler %s the error', async (_, write) => {
+  it.each(Object.entries(errorHidingWrites))('identifies the constraint when a handler %s the error', async (_, write) => {
     const { add } = await openShop(shop(), { constraints, write })
     // Both handler forms run in one batch. A savepoint of the second form must not clear the failure of the first form.
     expect(await Promise.all(forms.map((form) => add(form, twice(form))))).toEqual([
@@ -34,7 +34,7 @@ describe('on SQLite', () => {
     ])
   })
 
-  it('knows it from the statement of a query builder, and leaves nothing in another file', async () => {
+  it("identifies the constraint from a query builder's statement, and rolls back the writes to another file", async () => {
     const sql = 'insert into item (id, file) values (?, ?) returning id'
     const { add, dataDir } = await openShop(shop(), {
       constraints,
@@ -46,7 +46,7 @@ describe('on SQLite', () => {
     expect(rowsOf(join(dataDir, 'file.sqlite'), 'select id from seen')).toHaveLength(2)
   })
 
-  it('keeps what an undone save writes later out of the batch', async () => {
+  it('does not commit the late writes of a save() that was rolled back', async () => {
     const { add, dataDir } = await openShop(shop(), {
       constraints,
       async write(shop, table, rows) {
@@ -61,7 +61,7 @@ describe('on SQLite', () => {
     expect(rowsOf(join(dataDir, 'shop.sqlite'), `select id from item where id like '%a2%'`)).toEqual([])
   })
 
-  it('finds the culprit where no savepoint does: at the commit, and when a trigger ends the transaction', async () => {
+  it('finds the violating command where savepoints cannot: at commit, and when a trigger ends the transaction', async () => {
     const more = `create table if not exists child (id text primary key not null, parent text references item deferrable initially deferred);
       create trigger if not exists no_x before insert on child when new.id = 'x' begin select raise(rollback, 'not x'); end`
     const { add } = await openShop(shop(more), { constraints: { 'FOREIGN KEY': 'no-parent', 'not x': 'no-x' } })
@@ -71,7 +71,7 @@ describe('on SQLite', () => {
     }
   })
 
-  it('knows the message of a trigger, from a verb and from sql', async () => {
+  it('recognises the message of a trigger, both from a database method and from sql', async () => {
     const more = `create trigger if not exists no_x before insert on item when new.id = 'x' begin select raise(abort, 'not x'); end`
     const { add } = await openShop(shop(more), {
       constraints: { 'not x': 'no-x' },
@@ -87,7 +87,7 @@ describe('on SQLite', () => {
     ['rollback', "with given (id) as (values ('x')) insert into item (id, file) select id, 'returning' from given"],
     ['abort', "insert into item (id, file) values ('x', 'x') returning id"],
     ['fail', "with given (id) as (values ('x')) insert into item (id, file) select id, id from given returning id"],
-  ])('knows the message of raise(%s) in %j', async (action, sql) => {
+  ])('recognises the message of raise(%s) in %j', async (action, sql) => {
     // The trigger raises the same message as a failing disk, and must not be mistaken for a disk failure.
     const more = `create trigger if not exists no_x before insert on item begin select raise(${action}, 'disk I/O error'); end`
     const { add } = await openShop(shop(more), {
@@ -97,7 +97,7 @@ describe('on SQLite', () => {
     expect(await add('run', [{}])).toEqual(['no-x'])
   })
 
-  it('makes dead letters of all when save breaks a constraint for each, in two tries a command', async () => {
+  it('turns all commands into dead letters if save() fails for each, with at most two attempts per command', async () => {
     let saves = 0
     const { add } = await openShop(shop(), {
       write(shop, table) {
@@ -109,7 +109,7 @@ describe('on SQLite', () => {
     expect(saves).toBeLessThanOrEqual(80)
   })
 
-  it('blocks the key where the command asks for it, and then judges what has waited, by its input as it came', async () => {
+  it('blocks the key if onDeadLetter is block, and later applies the parked commands with their original input', async () => {
     const { app, add, dataDir } = await openShop(shop(), {
       constraints,
       onDeadLetter: 'block',
@@ -128,18 +128,18 @@ describe('on SQLite', () => {
   })
 })
 
-it('answers the same through a queue', async () => {
+it('returns the same outcomes through a command queue', async () => {
   const { add } = await openShop(shop(), { constraints, queue: sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') }) })
   expect(await add('fast', [...twice('a'), item('b', { n: 0 }), item('c')])).toEqual([1, 'file-taken', 2, 'sql-failed', 3])
 })
 
-it('names the primary key of a database in memory', async () => {
+it('identifies a primary key violation in the in-memory database', async () => {
   const handle = memory('shop', { tables: { item: { key: 'id' } }, sql: (_text, _values, database) => database.rows('item') })
   const { add } = await openShop(handle, { constraints: { item_pkey: 'id-taken' } })
   expect(await add('fast', [item('a'), item('a'), item('b')])).toEqual([1, 'id-taken', 2])
 })
 
-it('cuts commands around the one that has the refused value, and else in half', () => {
+it('splits the commands around the command that contains the violating value, and otherwise in half', () => {
   const commands = Array.from({ length: 70 }, (_, n) => commandFor(n, { input: JSON.stringify({ shop: 'one', file: `f${n}`, n }) }))
   const sizes = (count: number, value: string | null) =>
     splitAtViolation(commands.slice(0, count), { error: new HeadraceError('sql-failed'), names: [], value, mayBeRace: true }).map(

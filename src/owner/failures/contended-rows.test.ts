@@ -12,7 +12,7 @@ function wanted(...args: [TemplateStringsArray, ...unknown[]]) {
   return rows !== null && 'parts' in rows ? [table, rows.parts.join('?'), ...rows.values] : [table]
 }
 
-it('a plain update, delete or locking select names its rows, with the values of its condition alone', () => {
+it('finds the rows of a simple update, delete or locking select, using only the values of its WHERE clause', () => {
   expect(wanted`update product set n = n - ${3} where id = ${7} and n >= ${4} returning n + ${9}`).toEqual([
     'product',
     'select * from product where id = ? and n >= ?',
@@ -33,7 +33,7 @@ it('a plain update, delete or locking select names its rows, with the values of 
   ])
 })
 
-it('any other statement names its table alone', () => {
+it('finds only the table for any other statement', () => {
   expect([
     wanted`update a set n = 1`,
     wanted`update a set n = b.n from b where a.id = b.id`,

@@ -42,8 +42,8 @@ const valuesOf = (n: Notes, key?: string): number[] =>
     .map(({ value }) => value)
 
 for (const form of ['batch', 'run'] as const) {
-  describe(`a poisoned command in the ${form} form`, () => {
-    it('is found in its batch, and all others commit, each once', async () => {
+  describe(`a failing command in the ${form} form`, () => {
+    it('is isolated from its batch, and every other command commits exactly once', async () => {
       const n = createNotesApp({ ...fast, retries: 0, does: ({ value }) => (value === 37 ? 'throw' : 'accept') })
       await startForTest(n.app)
       const release = await n.hold()
@@ -59,7 +59,7 @@ for (const form of ['batch', 'run'] as const) {
       expect(batches.length).toBeLessThanOrEqual(3)
     })
 
-    it('is tried again as often as the command says, then dead-lettered with its error', async () => {
+    it('is retried as often as configured, and then becomes a dead letter with its error', async () => {
       let attempts = 0
       const n = createNotesApp({
         ...fast,
@@ -105,7 +105,7 @@ for (const form of ['batch', 'run'] as const) {
       expect(valuesOf(n)).toEqual([])
     })
 
-    it('that fails for a while takes effect once, before the followers of its key, and holds up no other key', async () => {
+    it('that recovers is applied once, before the later commands of its key, and delays no other key', async () => {
       const n = createNotesApp({ ...fast, retries: 3, does: failing({ 1: 2 }) })
       await startForTest(n.app)
       const release = await n.hold()
@@ -133,7 +133,7 @@ describe.each([
   { how: 'throws', bad: 0.5, splits: [32] },
   { how: 'hangs', bad: hangsInSave, splits: [32, 16, 8, 4, 2] },
 ])('a command whose save $how', ({ bad, splits }) => {
-  it('is found by halving the batch, though nobody names it, and the others commit once', async () => {
+  it('is found by bisecting the batch, and the other commands commit once', async () => {
     useSteppedClock(20)
     const n = createNotesApp({ ...fast, retries: 0 })
     await startForTest(n.app)
@@ -154,7 +154,7 @@ describe.each([
     // Command 1 starts to fail only after the failure of the later command 9 has been handled. If the batch is split, command 1
     // is in the half before command 9.
     { first: 1, applied: [], dead: 1 },
-  ])('lets no later failure of a key pass what came before it ($first)', async ({ first, applied, dead }) => {
+  ])('lets no later failure of a key overtake the earlier commands of that key ($first)', async ({ first, applied, dead }) => {
     useSteppedClock(20)
     const retries = collectEvents('headrace:retry')
     const isLate = (): boolean => retries.some(({ way }) => way === (bad === hangsInSave ? 'split' : 'alone'))
@@ -173,7 +173,7 @@ describe.each([
 })
 
 describe('a dead letter', () => {
-  it('lets the followers of its key go on when the command says skip', async () => {
+  it('lets the later commands of its key proceed if onDeadLetter is skip', async () => {
     const n = createNotesApp({ ...fast, retries: 0, onDeadLetter: 'skip', does: ({ value }) => (value === 1 ? 'throw' : 'accept') })
     await startForTest(n.app)
     const release = await n.hold()
@@ -184,7 +184,7 @@ describe('a dead letter', () => {
     expect(await n.app.deadLetters.blockedKeys()).toEqual([])
   })
 
-  it('holds the followers of its key when the command says block, and nobody else', async () => {
+  it('blocks the later commands of its key, and no other key, if onDeadLetter is block', async () => {
     const n = createNotesApp({ ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 1 ? 'throw' : 'accept') })
     await startForTest(n.app)
     const release = await n.hold()
@@ -201,7 +201,7 @@ describe('a dead letter', () => {
   })
 
   for (const form of ['batch', 'run'] as const) {
-    it(`takes effect before those it held when it is redriven, in the ${form} form`, async () => {
+    it(`is applied before the commands that it blocked when it is redriven, in the ${form} form`, async () => {
       let poisoned = true
       const n = createNotesApp({
         ...fast,
@@ -231,7 +231,7 @@ describe('a dead letter', () => {
     })
   }
 
-  it('lets its key go on when it is dropped, and its outcome stays failed', async () => {
+  it('unblocks its key when it is dropped, and its outcome stays failed', async () => {
     const n = createNotesApp({ ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 1 ? 'throw' : 'accept') })
     await startForTest(n.app)
     const release = await n.hold()
@@ -246,7 +246,7 @@ describe('a dead letter', () => {
     expect(await n.app.deadLetters.list()).toEqual([])
   })
 
-  it('that is redriven waits while another one blocks its key', async () => {
+  it('that is redriven waits while another dead letter blocks its key', async () => {
     const dataDir = temporaryFolder()
     const before = createNotesApp({ dataDir, retries: 0, does: () => 'throw' })
     await startForTest(before.app)
@@ -264,14 +264,14 @@ describe('a dead letter', () => {
     expect(valuesOf(n, 'a')).toEqual([1, 2, 3])
   })
 
-  it('that is not there is refused by name', async () => {
+  it('that does not exist is reported as dead-letter-unknown', async () => {
     const n = createNotesApp()
     await startForTest(n.app)
     for (const request of [n.app.deadLetters.get(7), n.app.deadLetters.redrive(7), n.app.deadLetters.drop(7)])
       expect(await codeOf(request)).toBe('dead-letter-unknown')
   })
 
-  it('of a blocked key bounds how many may wait behind it, and tells the rest at once', async () => {
+  it('that blocks its key lets keyParkedMax commands wait, and further commands are refused immediately', async () => {
     const n = createNotesApp({
       ...fast,
       retries: 0,
@@ -297,8 +297,8 @@ describe('a dead letter', () => {
   })
 })
 
-describe('a command that fails for good', () => {
-  it('is not tried again when no try can end otherwise', async () => {
+describe('a command that fails permanently', () => {
+  it('is not retried if every attempt would fail in the same way', async () => {
     let attempts = 0
     const bad = command('bad.statement', {
       input: z.object({}),
@@ -316,7 +316,7 @@ describe('a command that fails for good', () => {
   })
 })
 
-it('a command whose save fails waits longer before each try, whoever stands behind it', async () => {
+it('a command whose save() fails backs off longer before each attempt, even with commands waiting behind it', async () => {
   useSteppedClock(10)
   const n = createNotesApp({ retries: 3, retryBaseMs: 200, retryMaxMs: 5_000 })
   await startForTest(n.app)
@@ -327,8 +327,8 @@ it('a command whose save fails waits longer before each try, whoever stands behi
   expect(performance.now() - startedAt).toBeGreaterThan(700)
 })
 
-describe('a suspect, whose owner died with it,', () => {
-  it('that fails is tried as often as any other command, and then is a dead letter', async () => {
+describe('a suspect from the batch of a crashed owner', () => {
+  it('that fails is retried as often as any other command, and then becomes a dead letter', async () => {
     const attempts: number[] = []
     const does = ({ value }: NoteContext): 'throw' | 'accept' => {
       attempts.push(value)
@@ -344,7 +344,7 @@ describe('a suspect, whose owner died with it,', () => {
     expect(await n.app.deadLetters.list()).toMatchObject([{ id: `note.run/default/${bad.id}`, attempts: 3 }])
   })
 
-  it('is not overtaken by what comes behind it, whenever it comes', async () => {
+  it('is not overtaken by a later command of its key, whenever that command arrives', async () => {
     const n = createNotesApp(fast)
     await startForTest(n.app)
     const pair: TestReceipt[] = []
@@ -361,7 +361,7 @@ describe('a suspect, whose owner died with it,', () => {
     expect(valuesOf(n, 'a')).toEqual([1, 2])
   })
 
-  it('is not overtaken when a client repeats it and the next suspect of its key', async () => {
+  it('is not overtaken when a client resends both it and the next suspect of its key', async () => {
     const n = createNotesApp(fast)
     await startForTest(n.app)
     const send = (value: number, suspect: boolean) => sendCommand(n.app, 'note.run', { key: 'a', value }, { id: `id-${value}`, suspect })
@@ -373,7 +373,7 @@ describe('a suspect, whose owner died with it,', () => {
   it.each([
     ['in memory', 8],
     ['in home', 40],
-  ])('does not overtake the repeat of an earlier suspect that waits behind other keys %s', async (_, others) => {
+  ])('does not overtake the resent copy of an earlier suspect that waits behind other keys %s', async (_, others) => {
     const n = createNotesApp({ ...fast, batchCommandsMax: 2, memoryCommandsMax: 16 })
     await startForTest(n.app)
     const send = (value: number, suspect: boolean) => sendCommand(n.app, 'note.run', { key: 'a', value }, { id: `id-${value}`, suspect })
@@ -383,7 +383,7 @@ describe('a suspect, whose owner died with it,', () => {
     expect(valuesOf(n, 'a')).toEqual([1, 2])
   })
 
-  it('keeps its place when its repeat and a later command of its key arrive before it', async () => {
+  it('keeps its position if its resent copy and a later command of its key arrive before it', async () => {
     const n = createNotesApp(fast)
     await startForTest(n.app)
     const send = (value: number, suspect: boolean) => sendCommand(n.app, 'note.run', { key: 'a', value }, { id: `id-${value}`, suspect })
@@ -391,7 +391,7 @@ describe('a suspect, whose owner died with it,', () => {
     expect(valuesOf(n, 'a')).toEqual([1, 2])
   })
 
-  it('waits behind the dead letter of its key, as all do', async () => {
+  it('waits behind a dead letter that blocks its key, like any other command', async () => {
     const n = createNotesApp({ ...fast, retries: 0, onDeadLetter: 'block', does: ({ value }) => (value === 1 ? 'throw' : 'accept') })
     await startForTest(n.app)
     await n.app.submit(n.run, { key: 'a', value: 1 })
@@ -407,9 +407,9 @@ describe('a suspect, whose owner died with it,', () => {
   })
 })
 
-describe('a retry never overtakes', () => {
+describe('retries preserve the order of each key', () => {
   const seeds = [1, 2, 3, 4, 5]
-  it.each(seeds)('with seed %i: whatever fails how often, each key takes effect in the order it was sent', async (seed) => {
+  it.each(seeds)('with seed %i, whichever commands fail and however often', async (seed) => {
     const random = createRandom(seed)
     const times: Record<number, number> = {}
     const total = repeatCount({ some: 100, all: 300 })

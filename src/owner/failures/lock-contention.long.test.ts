@@ -143,31 +143,34 @@ async function oldEndpoint(shop: Awaited<ReturnType<typeof shopOn>>, holdMs = 10
 
 for (const engine of ['postgres', 'mariadb'] as const) {
   const missing = serverMissing(engine)
-  describe.skipIf(missing !== null)(`beside an old endpoint on ${engine}${skipSuffix(missing)}`, { timeout: 60_000 }, () => {
-    it.each(['fast', 'plain', 'opaque'] as const)('commands get their turn, in order, and nobody is a victim (%s)', async (form) => {
-      const shop = await shopOn(engine)
-      const stop = await oldEndpoint(shop)
-      const [retries, batches] = [collectEvents('headrace:retry'), collectEvents('headrace:batch')]
-      const orders = Array.from({ length: 2 * customers }, (_, place) => shop.app.submit(shop[form], { customer: place % customers }))
-      expect(new Set((await Promise.all(orders)).map(({ status }) => status))).toEqual(new Set(['committed']))
-      const { commits, victims } = await stop()
-      expect(retries).toEqual([])
-      // The shortest lock timeout of MySQL (unlike MariaDB) is one second. So on MySQL, the server detects a deadlock before the
-      // batch can back off.
-      if (engine === 'postgres' || mysqld() === null) expect(victims).toBe(0)
-      expect(await shop.runSql('select sold from product')).toEqual([{ sold: commits + orders.length }])
-      const applied = batches.flatMap(({ outcomes }) => [...outcomes.keys()].map(({ entry }) => entry))
-      const positions = applied.filter(({ key }) => key === '0').map(({ position }) => position)
-      expect(positions).toEqual([...positions].sort((a, b) => a - b))
-    })
+  describe.skipIf(missing !== null)(`concurrently with a legacy endpoint on ${engine}${skipSuffix(missing)}`, { timeout: 60_000 }, () => {
+    it.each(['fast', 'plain', 'opaque'] as const)(
+      'commands acquire their rows and commit in order, and no transaction is a deadlock victim (%s)',
+      async (form) => {
+        const shop = await shopOn(engine)
+        const stop = await oldEndpoint(shop)
+        const [retries, batches] = [collectEvents('headrace:retry'), collectEvents('headrace:batch')]
+        const orders = Array.from({ length: 2 * customers }, (_, place) => shop.app.submit(shop[form], { customer: place % customers }))
+        expect(new Set((await Promise.all(orders)).map(({ status }) => status))).toEqual(new Set(['committed']))
+        const { commits, victims } = await stop()
+        expect(retries).toEqual([])
+        // The shortest lock timeout of MySQL (unlike MariaDB) is one second. So on MySQL, the server detects a deadlock before the
+        // batch can back off.
+        if (engine === 'postgres' || mysqld() === null) expect(victims).toBe(0)
+        expect(await shop.runSql('select sold from product')).toEqual([{ sold: commits + orders.length }])
+        const applied = batches.flatMap(({ outcomes }) => [...outcomes.keys()].map(({ entry }) => entry))
+        const positions = applied.filter(({ key }) => key === '0').map(({ position }) => position)
+        expect(positions).toEqual([...positions].sort((a, b) => a - b))
+      },
+    )
 
-    it('a line that is longer than any blind wait is waited out, since its row changes', async () => {
+    it('a command waits longer than the default lock wait for a row that keeps changing', async () => {
       const shop = await shopOn(engine)
       await oldEndpoint(shop, 100)
       expect(await shop.app.submit(shop.fast, { customer: 1 })).toMatchObject({ status: 'committed' })
     })
 
-    it('the log names tables and commands, once', async () => {
+    it('the log names the contended tables and the commands, only once', async () => {
       const { app, fast, runSql } = await shopOn(engine, { retryMaxMs: 50 })
       const [notices, conflicts] = [collectEvents('headrace:notice'), collectEvents('headrace:conflict')]
       await runSql('begin')
@@ -183,42 +186,48 @@ for (const engine of ['postgres', 'mariadb'] as const) {
 
 const missing = serverMissing('postgres')
 describe.skipIf(missing !== null)(`on PostgreSQL${skipSuffix(missing)}`, { timeout: 60_000 }, () => {
-  it.each([false, true])('a handler whose time runs out in line for a row loses no try (beside a file: %s)', async (withFile) => {
-    const { app, hasty, runSql } = await shopOn('postgres', { withFile })
-    await runSql('begin')
-    await runSql('select * from product for update')
-    const backedOff = nextEvent('headrace:conflict')
-    const order = app.submit(hasty, { customer: 1 })
-    expect(await Promise.any([backedOff, order])).toMatchObject({ command: 'hasty' })
-    await runSql('commit')
-    expect(await order).toMatchObject({ status: 'committed' })
-  })
+  it.each([false, true])(
+    'a handler that times out while waiting for a row lock does not lose an attempt (with a SQLite file: %s)',
+    async (withFile) => {
+      const { app, hasty, runSql } = await shopOn('postgres', { withFile })
+      await runSql('begin')
+      await runSql('select * from product for update')
+      const backedOff = nextEvent('headrace:conflict')
+      const order = app.submit(hasty, { customer: 1 })
+      expect(await Promise.any([backedOff, order])).toMatchObject({ command: 'hasty' })
+      await runSql('commit')
+      expect(await order).toMatchObject({ status: 'committed' })
+    },
+  )
 
-  it('a turn does not wait for those who only refer to the row', async () => {
+  it('acquiring a row does not wait for transactions that hold only a key-share lock on it', async () => {
     const shop = await shopOn('postgres')
     await shop.runSql('begin; select * from product for key share')
     await oldEndpoint(shop, 30)
     expect(await shop.app.submit(shop.fast, { customer: 1 })).toMatchObject({ status: 'committed' })
   })
 
-  it.each([false, true])('a deferred foreign key gives way, and has its turn at the commit (beside a file: %s)', async (withFile) => {
-    const shop = await shopOn('postgres', { withFile })
-    await shop.runSql('create table line (product int references product deferrable initially deferred)')
-    await oldEndpoint(shop, 60, '; select * from product for update')
-    const [retries, conflicts] = [collectEvents('headrace:retry'), collectEvents('headrace:conflict')]
-    expect(await shop.app.submit(shop.child, { customer: 1 })).toMatchObject({ status: 'committed' })
-    expect(retries).toEqual([])
-    expect(conflicts.length).toBeLessThan(20)
-  })
+  it.each([false, true])(
+    'a batch backs off from a deferred foreign key, and then waits for the row at commit (with a SQLite file: %s)',
+    async (withFile) => {
+      const shop = await shopOn('postgres', { withFile })
+      await shop.runSql('create table line (product int references product deferrable initially deferred)')
+      await oldEndpoint(shop, 60, '; select * from product for update')
+      const [retries, conflicts] = [collectEvents('headrace:retry'), collectEvents('headrace:conflict')]
+      expect(await shop.app.submit(shop.child, { customer: 1 })).toMatchObject({ status: 'committed' })
+      expect(retries).toEqual([])
+      expect(conflicts.length).toBeLessThan(20)
+    },
+  )
 
   const noPooler = serverMissing('pgbouncer')
-  it.skipIf(noPooler !== null)(`a command gets its turn behind PgBouncer${skipSuffix(noPooler)}`, async () => {
+  it.skipIf(noPooler !== null)(`a command acquires a contended row behind PgBouncer${skipSuffix(noPooler)}`, async () => {
     const shop = await shopOn('postgres', { isPooled: true })
     await oldEndpoint(shop, 60)
     expect(await shop.app.submit(shop.fast, { customer: 1 })).toMatchObject({ status: 'committed' })
   })
 
-  it('a command that meets serialization failures is never refused', async () => {
+  it('a command that encounters serialization failures is never refused', async () => {
     const shop = await shopOn('postgres', { isolation: 'repeatable read', batchRetriesMax: 0 })
     const stop = await oldEndpoint(shop)
     const notice = nextEvent('headrace:notice')

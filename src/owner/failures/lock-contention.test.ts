@@ -64,17 +64,20 @@ function withContendedRow(holdMs: number) {
   }
 }
 
-it.each([110, 1_000, 1_900, 3_000])('turns at a row that is held %i ms at a time leave other keys most of the time', async (holdMs) => {
-  const { share } = await withContendedRow(holdMs)(holdMs * 20)
-  expect(share).toBeGreaterThan(0)
-  expect(share).toBeLessThan(0.35)
-})
+it.each([110, 1_000, 1_900, 3_000])(
+  'waiting for a row that is locked for %i ms at a time leaves most of the time for other keys',
+  async (holdMs) => {
+    const { share } = await withContendedRow(holdMs)(holdMs * 20)
+    expect(share).toBeGreaterThan(0)
+    expect(share).toBeLessThan(0.35)
+  },
+)
 
-it('a key that is alone takes one turn after the other', async () => {
+it('the only active key waits for its row again and again, without a cooldown', async () => {
   expect((await withContendedRow(1_000)(20_000, { isAlone: true })).share).toBeGreaterThan(0.5)
 })
 
-it('a row that is held for long gets few and short turns, also when a batch has written it since the last hold', async () => {
+it('waits rarely and briefly for a row that stays locked, even if a batch has written it since the last lock', async () => {
   const hold = withContendedRow(Number.POSITIVE_INFINITY)
   for (const round of [1, 2]) {
     const { share, longestMs } = await hold(60_000)

@@ -55,35 +55,39 @@ async function counting(withFile: boolean) {
   return { app, run, batch, admin }
 }
 
-describe.skipIf(missing !== null)(`a row that another program holds${missing === null ? '' : ` (${missing})`}`, { timeout: 60_000 }, () => {
-  for (const home of ['PostgreSQL', 'a file'] as const) {
-    for (const form of ['run', 'batch'] as const) {
-      it(`delays its key alone, for as long as it is held, and makes no dead letter (${form}, home is ${home})`, async () => {
-        const { app, admin, ...forms } = await counting(home === 'a file')
-        const add = forms[form]
-        await app.submit(add, { name: 'held' })
-        const other = await admin.connect()
-        afterTest(() => other.release(true))
-        await other.query(`begin; update account set balance = balance where name = 'held'`)
+describe.skipIf(missing !== null)(
+  `a row that another program has locked${missing === null ? '' : ` (${missing})`}`,
+  { timeout: 60_000 },
+  () => {
+    for (const home of ['PostgreSQL', 'a file'] as const) {
+      for (const form of ['run', 'batch'] as const) {
+        it(`delays only its own key until it is unlocked, and causes no dead letter (${form}, home is ${home})`, async () => {
+          const { app, admin, ...forms } = await counting(home === 'a file')
+          const add = forms[form]
+          await app.submit(add, { name: 'held' })
+          const other = await admin.connect()
+          afterTest(() => other.release(true))
+          await other.query(`begin; update account set balance = balance where name = 'held'`)
 
-        const held = [1, 2, 3].map(() => app.submit(add, { name: 'held' }))
-        const free = Array.from({ length: 20 }, (_, place) => app.submit(add, { name: `free-${place % 7}` }))
-        expect(new Set((await Promise.all(free)).map(({ status }) => status))).toEqual(new Set(['committed']))
-        // Wait for more batches than the command has attempts.
-        for (let batches = 0; batches < 2 * (retries + 1); batches++) await nextEvent('headrace:batch')
-        expect(await app.deadLetters.list()).toEqual([])
+          const held = [1, 2, 3].map(() => app.submit(add, { name: 'held' }))
+          const free = Array.from({ length: 20 }, (_, place) => app.submit(add, { name: `free-${place % 7}` }))
+          expect(new Set((await Promise.all(free)).map(({ status }) => status))).toEqual(new Set(['committed']))
+          // Wait for more batches than the command has attempts.
+          for (let batches = 0; batches < 2 * (retries + 1); batches++) await nextEvent('headrace:batch')
+          expect(await app.deadLetters.list()).toEqual([])
 
-        await other.query('commit')
-        const outcomes = await Promise.all(held)
-        expect(outcomes.map(({ status }) => status)).toEqual(['committed', 'committed', 'committed'])
-        expect((await admin.query(`select balance::int from account where name = 'held'`)).rows).toEqual([{ balance: 4 }])
-      })
+          await other.query('commit')
+          const outcomes = await Promise.all(held)
+          expect(outcomes.map(({ status }) => status)).toEqual(['committed', 'committed', 'committed'])
+          expect((await admin.query(`select balance::int from account where name = 'held'`)).rows).toEqual([{ balance: 4 }])
+        })
+      }
     }
-  }
-})
+  },
+)
 
 it.skipIf(missing !== null)(
-  `a server that stands still for longer than a handler may take costs its command no try${skipSuffix(missing)}`,
+  `a command loses no attempt if its server stalls for longer than the handler timeout${skipSuffix(missing)}`,
   { timeout: 60_000 },
   async () => {
     const url = new URL(await newDatabase('postgres'))

@@ -101,7 +101,7 @@ for (const engine of ['sqlite', 'postgres'] as const) {
       expect(handled).toBeLessThanOrEqual(2 * count * (form === 'run' || form === 'tables' ? 1 : 2 + Math.log2(count)))
     })
 
-    it.each(some(['load', 'decide', 'save', 'statement'], ['decide']))('a failure in %s harms no other command', async (form) => {
+    it.each(some(['load', 'decide', 'save', 'statement'], ['decide']))('a failure in %s affects no other command', async (form) => {
       const fails = (id: number): boolean => id % 7 === 3 || (id > 40 && id < 46)
       const inputs = ids.map((id) => ({ key: `k${id % 16}`, id }))
       const { statuses, deadLetters, rows } = await send(engine, form, inputs, 1, fails)

@@ -87,7 +87,7 @@ describe.skipIf(missing !== null).each(['PostgreSQL', 'a file'])(`with home in %
   it.concurrent.each([
     ['is read-only', 'set default_transaction_read_only = on', 'reset all'],
     ['refuses their account', 'nologin', 'login'],
-  ])('commands wait while their server %s, hold up no others, and are no dead letters', async (_, change, undo) => {
+  ])('commands wait while their server %s, block no other commands, and do not become dead letters', async (_, change, undo) => {
     const { app, remote, local, proxy, alterAccount } = await shop(home === 'a file', { batchRetriesMax: 100, retryMaxMs: 200 })
     await alterAccount(change)
     proxy.drop()
@@ -101,7 +101,7 @@ describe.skipIf(missing !== null).each(['PostgreSQL', 'a file'])(`with home in %
   })
 
   it.concurrent.each(['locks', 'sort', 'session', 'account', 'readOnly'] as const)(
-    'a command that its server fails for (%s) is a dead letter, alone',
+    'only the command that causes a server error (%s) becomes a dead letter',
     async (fault) => {
       const { app, remote } = await shop(home === 'a file')
       const all = await Promise.all(['a', 'b', 'bad', 'c'].map((key) => app.enqueue(remote, key === 'bad' ? { key, fault } : { key })))
@@ -111,19 +111,22 @@ describe.skipIf(missing !== null).each(['PostgreSQL', 'a file'])(`with home in %
     },
   )
 
-  it.each(['table', 'conflict'] as const)('a command that cannot help its failure (%s) waits, and lets others pass', async (fault) => {
-    const { app, remote, state } = await shop(home === 'a file')
-    const [bad, good] = await Promise.all([app.enqueue(remote, { key: 'bad', fault }), app.enqueue(remote, { key: 'good' })])
-    expect(await good.outcome()).toMatchObject(committed)
-    for (let batches = 0; batches < 3; batches++) await nextEvent('headrace:batch')
-    state.isMended = true
-    expect(await bad.outcome()).toMatchObject(committed)
-    expect(await app.deadLetters.list()).toEqual([])
-  })
+  it.each(['table', 'conflict'] as const)(
+    'a command that is not the cause of its failure (%s) waits, and other commands proceed',
+    async (fault) => {
+      const { app, remote, state } = await shop(home === 'a file')
+      const [bad, good] = await Promise.all([app.enqueue(remote, { key: 'bad', fault }), app.enqueue(remote, { key: 'good' })])
+      expect(await good.outcome()).toMatchObject(committed)
+      for (let batches = 0; batches < 3; batches++) await nextEvent('headrace:batch')
+      state.isMended = true
+      expect(await bad.outcome()).toMatchObject(committed)
+      expect(await app.deadLetters.list()).toEqual([])
+    },
+  )
 })
 
-describe.skipIf(missing !== null)(`a database beside home that is away${skipped}`, { timeout: 60_000 }, () => {
-  it.concurrent.each(['cut', 'hold'] as const)('holds up its own commands and their keys alone (%s)', async (fault) => {
+describe.skipIf(missing !== null)(`an unavailable database other than home${skipped}`, { timeout: 60_000 }, () => {
+  it.concurrent.each(['cut', 'hold'] as const)('blocks only the commands that use it, and their keys (%s)', async (fault) => {
     const { app, remote, local, proxy, order } = await shop(true, { statementTimeoutMs: 1_000 })
     proxy[fault]()
     const receipt = await app.enqueue(remote, { key: 'a' })
@@ -137,7 +140,7 @@ describe.skipIf(missing !== null)(`a database beside home that is away${skipped}
     expect(await app.deadLetters.list()).toEqual([])
   })
 
-  it('has its tries once, and not for each batch of a backlog that hides other commands', async () => {
+  it('uses up its retries only once, not for each batch of a backlog that is ahead of other commands', async () => {
     const { app, remote, local, proxy } = await shop(true, {
       batchCommandsMax: 2,
       memoryCommandsMax: 16,
@@ -152,7 +155,7 @@ describe.skipIf(missing !== null)(`a database beside home that is away${skipped}
     expect(retries.length).toBeLessThan(80)
   })
 
-  it('for a moment only delays its commands, while no others wait', async () => {
+  it('only delays its commands if the outage is short and no other commands are waiting', async () => {
     const { app, remote, proxy } = await shop(true, { batchRetriesMax: 100, retryMaxMs: 500 })
     proxy.cut()
     const outcome = app.submit(remote, { key: 'a' })
@@ -162,10 +165,10 @@ describe.skipIf(missing !== null)(`a database beside home that is away${skipped}
   })
 })
 
-describe.skipIf(missing !== null)(`the pause before a batch is tried again${skipped}`, { timeout: 20_000 }, () => {
+describe.skipIf(missing !== null)(`the delay before a batch is retried${skipped}`, { timeout: 20_000 }, () => {
   const aMinute = { retryBaseMs: 60_000, retryMaxMs: 60_000 }
 
-  it('ends when home is back', async () => {
+  it('ends when home is available again', async () => {
     const { app, remote, proxy } = await shop(false, aMinute)
     proxy.cut()
     const outcome = app.submit(remote, { key: 'a' })
@@ -175,7 +178,7 @@ describe.skipIf(missing !== null)(`the pause before a batch is tried again${skip
     expect(await outcome).toMatchObject(committed)
   })
 
-  it('ends when home came back between the last try and the first question', async () => {
+  it('ends if home recovered between the last attempt and the first probe', async () => {
     const { app, remote, proxy } = await shop(false, { ...aMinute, retryBaseMs: 4_000 })
     proxy.cut()
     const outcome = app.submit(remote, { key: 'a' })
@@ -187,7 +190,7 @@ describe.skipIf(missing !== null)(`the pause before a batch is tried again${skip
     expect(performance.now() - healedAt).toBeLessThan(4_000)
   })
 
-  it('lasts while home answers and takes no writes', async () => {
+  it('is not shortened while home responds but refuses writes', async () => {
     const { app, remote, proxy, alterAccount } = await shop(false, aMinute)
     await alterAccount('set default_transaction_read_only = on')
     proxy.drop()

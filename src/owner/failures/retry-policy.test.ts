@@ -58,7 +58,7 @@ function failing(
 }
 
 describe('a command that failed alone', () => {
-  it('is tried again as often as it says, then skipped or blocked, as it says', () => {
+  it('is retried as often as configured, and then skipped or blocks its key according to onDeadLetter', () => {
     fc.assert(
       fc.property(fc.nat(10), fc.nat(10), fc.constantFrom<OnDeadLetter>('skip', 'block'), (attempts, retries, onDeadLetter) => {
         expect(verdictOf(failing(1, { attempts, retries, onDeadLetter }), new Error('x'))).toBe(attempts < retries ? 'retry' : onDeadLetter)
@@ -84,17 +84,17 @@ describe('a command that failed alone', () => {
     'topic-unknown',
     'message-invalid',
     'message-too-large',
-  ])('is not tried again after %s, which every try would meet', (code) => {
+  ])('is not retried after %s, which is a permanent error', (code) => {
     expect(verdictOf(failing(1), new HeadraceError(code))).toBe('skip')
     expect(verdictOf(failing(1, { onDeadLetter: 'block' }), new HeadraceError(code))).toBe('block')
   })
 
-  it('is tried again after an error that another try may not meet', () => {
+  it('is retried after an error that may be transient', () => {
     for (const error of [new HeadraceError('sql-failed'), new HeadraceError('handler-timeout'), new Error('x'), 'text', undefined])
       expect(verdictOf(failing(1), error)).toBe('retry')
   })
 
-  it('that the app does not know any more is skipped', () => {
+  it('is skipped if the app no longer defines it', () => {
     expect(verdictOf(commandFor(1), new HeadraceError('command-unknown'))).toBe('skip')
   })
 
@@ -126,7 +126,7 @@ describe('a command that failed alone', () => {
     expect(verdictOf(command, new Error('x'))).toBe(expected)
   })
 
-  it('keeps its code and message, whatever was thrown', () => {
+  it('records an error code and a message for any thrown value', () => {
     const ring: { self?: unknown } = {}
     ring.self = ring
     const odd = Object.assign(new Error('x'), { message: 5 })
@@ -160,7 +160,7 @@ describe('a command that failed alone', () => {
 })
 
 describe('a suspect', () => {
-  it('is judged by the tries that ended with its process, and those that failed', () => {
+  it('counts both the attempts that crashed the process and the attempts that failed', () => {
     const died = new HeadraceError('handler-died')
     expect(decideRetry(failing(1, { suspect: true, attempts: 4 }), died, limits)).toMatchObject({
       retryAt: null,
@@ -171,7 +171,7 @@ describe('a suspect', () => {
     expect(verdictOf(failing(1, { suspect: true, attempts: 3 }), new Error('x'))).toBe('skip')
   })
 
-  it('is hopeless when its process has ended with every try, and not because somebody killed the process a few times', () => {
+  it('is given up if every attempt crashed the process, but not after a few external kills', () => {
     expect(crashLimitError(failing(1, { suspect: true, attempts: 3 }))).toBeNull()
     expect(crashLimitError(failing(1, { suspect: true, attempts: 4 }))?.code).toBe('handler-died')
     expect(crashLimitError(failing(1, { suspect: true, kills: killsMax - 1 }))).toBeNull()
@@ -201,7 +201,7 @@ describe('a command that cannot run yet', () => {
   })
 })
 
-describe('an error of the storage', () => {
+describe('a storage error', () => {
   const errorOf = (code: ErrorCode, details: Record<string, unknown> = {}, cause?: unknown) =>
     new HeadraceError(code, 'It failed.', { details, cause })
   const readOnly = { readOnly: true, database: 'wallet' }

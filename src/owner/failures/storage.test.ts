@@ -38,7 +38,7 @@ beforeEach(() => useSteppedClock(25))
 const fast = { retryBaseMs: 1, retryMaxMs: 5 }
 
 describe('a database that another program has locked', () => {
-  it('delays the commands on it, which then take effect once; nobody is told otherwise', async () => {
+  it('delays its commands, which are then applied once and return no error', async () => {
     const n = createNotesApp(fast)
     await startForTest(n.app)
     const release = lock(join(n.dataDir, 'book.sqlite'))
@@ -50,7 +50,7 @@ describe('a database that another program has locked', () => {
     expect(n.effects().map(({ value }) => value)).toEqual([1, 2, 3])
   })
 
-  it('for too long gives back what only memory has, and keeps what was promised', async () => {
+  it('for too long causes commands that are only in memory to be refused, while acknowledged commands are kept', async () => {
     const n = createNotesApp({
       ...fast,
       batchRetriesMax: 1,
@@ -72,7 +72,7 @@ describe('a database that another program has locked', () => {
     expect((await n.app.status()).inFlight).toBe(0)
   })
 
-  it('for a moment while the app stops lets no command pass those before it', async () => {
+  it('briefly while the app stops lets no command overtake an earlier command', async () => {
     const n = createNotesApp({ ...fast, batchCommandsMax: 1 })
     await startForTest(n.app)
     const leave = await n.hold()
@@ -92,7 +92,7 @@ describe('a database that another program has locked', () => {
 })
 
 describe('a home that another program has locked', () => {
-  it('refuses what asks to be kept, with nothing kept, and takes it afterwards', async () => {
+  it('refuses enqueued commands without storing them, and accepts them once it is unlocked', async () => {
     const n = createNotesApp({ ...fast, batchRetriesMax: 1 })
     await startForTest(n.app)
     const release = lock(join(n.dataDir, 'book.sqlite'))
@@ -104,7 +104,7 @@ describe('a home that another program has locked', () => {
     expect(n.effects()).toHaveLength(1)
   })
 
-  it('for a moment only delays what asks to be kept', async () => {
+  it('only delays enqueued commands if the lock is brief', async () => {
     const n = createNotesApp(fast)
     await startForTest(n.app)
     const release = lock(join(n.dataDir, 'book.sqlite'))
@@ -116,7 +116,7 @@ describe('a home that another program has locked', () => {
     expect(n.effects()).toHaveLength(1)
   })
 
-  it('gives a failed command back as well, and is not asked without a pause', async () => {
+  it('also refuses a command that has failed, and is not retried in a busy loop', async () => {
     const n = createNotesApp({
       retryBaseMs: 20,
       retryMaxMs: 20,
@@ -135,7 +135,7 @@ describe('a home that another program has locked', () => {
     expect((await n.app.status()).inFlight).toBe(0)
   })
 
-  it('delays the retry of a failed command, and the app goes on', async () => {
+  it('delays the retry of a failed command, and the app stays ready', async () => {
     let failures = 1
     const n = createNotesApp({ ...fast, does: ({ value }) => (value === 1 && failures-- > 0 ? 'throw' : 'accept') })
     await startForTest(n.app)
@@ -154,7 +154,7 @@ describe('a home that another program has locked', () => {
     expect((await n.app.status()).state).toBe('ready')
   })
 
-  it('does not keep a stop waiting', async () => {
+  it('does not delay stopping the app', async () => {
     const n = createNotesApp({ ...fast, dataDir: temporaryFolder(), stopTimeoutMs: 60_000 })
     await startForTest(n.app)
     const release = lock(join(n.dataDir, 'book.sqlite'))
@@ -166,7 +166,7 @@ describe('a home that another program has locked', () => {
   })
 })
 
-describe('a statement that SQLite refuses with the code of a storage failure', () => {
+describe('a statement that SQLite refuses with the error code of a storage failure', () => {
   // The full-text indexes are deliberately inconsistent with their tables: one has a row that its table lacks, and one lacks a
   // row that its table has.
   const schema = [
@@ -200,7 +200,7 @@ describe('a statement that SQLite refuses with the code of a storage failure', (
     // SQLite ignores all text after a NUL character, so this query cannot be wrapped in another query.
     ["select rowid, bm25(word) from word where word match 'common'\0", 'virtual table'],
     ['insert into counter values (9223372036854775807), (null)', 'AUTOINCREMENT'],
-  ])('fails alone: %s', async (sql, cause) => {
+  ])('fails only its own command: %s', async (sql, cause) => {
     const { app, send } = await sending()
     const good = 'insert into counter values (null)'
     const outcomes = await Promise.all([good, sql, good].map((sql, key) => app.submit(send, { key: String(key), sql })))
@@ -208,14 +208,14 @@ describe('a statement that SQLite refuses with the code of a storage failure', (
     expect(await app.deadLetters.list()).toMatchObject([{ code: 'sql-failed', message: expect.stringContaining(cause) }])
   })
 
-  it('is not blamed when the file has reached max_page_count', async () => {
+  it('is reported as disk-full, not as a failed command, if the file has reached max_page_count', async () => {
     const { app, send } = await sending(['create table page (id integer primary key, bytes blob); pragma max_page_count = 100'])
     expect(await codeOf(app.submit(send, { key: 'a', sql: 'insert into page values (1, zeroblob(1000000))' }))).toBe('disk-full')
   })
 })
 
-describe('several culprits of one key in one batch', () => {
-  it('are judged in their order, also when the later one is found first', async () => {
+describe('several failing commands of one key in one batch', () => {
+  it('are handled in their order, even if the later failure is detected first', async () => {
     let healed = false
     const n = createNotesApp({
       ...fast,
@@ -241,7 +241,7 @@ describe('several culprits of one key in one batch', () => {
     expect(n.effects().map(({ value }) => value)).toEqual([2, 3])
   })
 
-  it('are judged one after the other when the key must wait: each blocks on its own', async () => {
+  it('block their key one after the other, each as a separate dead letter', async () => {
     const picky = (fails: readonly number[], first: () => void = () => {}) =>
       command('note.run', {
         input: z.object({ key: z.string(), value: z.number() }).refine(({ value }) => !fails.includes(value)),

@@ -80,7 +80,7 @@ const scenarios: Record<string, { readonly innocent: readonly number[]; send(sta
   },
 }
 
-describe('a stored command that kills its process becomes a dead letter, and the others commit,', () => {
+describe('a stored command that crashes its process becomes a dead letter, and the other commands commit,', () => {
   it.each(Object.entries(scenarios))('if it %s', async (_, { send, innocent }) => {
     let { n, state } = await startRun()
     await send({ n, state })
@@ -99,7 +99,7 @@ describe('a stored command that kills its process becomes a dead letter, and the
   })
 })
 
-it('after a crash, parked commands that do not kill the process still run in batches', async () => {
+it('after a crash, parked commands that do not crash the process still run in batches', async () => {
   const held = { onDeadLetter: 'block', retries: 0, batchCommandsMax: 16 } as const
   const first = await startRun(held)
   await store(

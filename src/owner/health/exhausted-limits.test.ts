@@ -6,7 +6,7 @@ import { diagnose, type DiagnosedNode } from '../../link/diagnosis.ts'
 import { AdmissionControl } from '../admission/admission-control.ts'
 import { ExhaustedLimits } from './exhausted-limits.ts'
 
-it('at outcomesMax, the status and the doctor say that the app is not ready, and a resend still gets its outcome', async () => {
+it('at outcomesMax, the status and the doctor report the app as not ready, and a resend still gets its outcome', async () => {
   const n = createNotesApp({ outcomesMax: 1_000 })
   await startForTest(n.app)
   const send = (value: number) => n.app.submit(n.batch, { key: 'k', value }, { id: String(value) })
@@ -20,7 +20,7 @@ it('at outcomesMax, the status and the doctor say that the app is not ready, and
   expect(await send(0)).toEqual(outcomes[0])
 })
 
-it('a backlog at its limit makes the app unready after two seconds, until there is room', async () => {
+it('a backlog at its limit makes the app unready after two seconds, until capacity is free again', async () => {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval', 'performance'] })
   afterTest(() => vi.useRealTimers())
   const n = createNotesApp({
@@ -61,7 +61,7 @@ describe('a limit', () => {
   it.each([
     ['eventsMax', { events: 1_000 }],
     ['waitingBytesMax', { waitingBytes: 99_990 }],
-  ])('that drains by itself counts only while no command gets in: %s', (name, counts) => {
+  ])('that drains by itself makes the app unready only while no command is admitted: %s', (name, counts) => {
     const { limits, pass } = full(counts)
     pass(10, () => limits.recordAdmission())
     expect(limits.reason).toBeNull()
@@ -69,11 +69,11 @@ describe('a limit', () => {
     expect(limits.reason).toContain(name)
   })
 
-  it('of dead events counts at once', () => {
+  it('on dead events makes the app unready immediately', () => {
     expect(full({ deadEvents: 10 }).limits.reason).toContain('deadEventsMax')
   })
 
-  it('of dead letters counts when it refuses every command of the app', () => {
+  it('on dead letters makes the app unready only if it refuses every command name of the app', () => {
     const { load, limits } = full({})
     load.deadLettersAdded([{ command: 'a' }])
     expect(limits.reason).toBeNull()

@@ -49,7 +49,7 @@ trackConcurrentTests()
 
 // The tests run concurrently, because each test must wait until a problem has lasted long enough to be reported.
 describe.skipIf(missing !== null).concurrent(`on PostgreSQL${missing === null ? '' : skipped(missing)}`, () => {
-  test('a long reader that keeps expired outcomes on the disk is named, and commands go on', async () => {
+  test('names a long-running reader that blocks the deletion of expired outcomes, while commands continue', async () => {
     const url = await createDatabase()
     const reader = await holding(url, "set application_name = 'pg_dump'; select from headrace.headrace_outcome_3")
     const { app } = await startApp(countingApp(url, { outcomeRetentionMs: 1_000 }))
@@ -58,7 +58,7 @@ describe.skipIf(missing !== null).concurrent(`on PostgreSQL${missing === null ? 
     await add(app).outcome
   })
 
-  test('sessions that share a lock are named as those that may hold it', async () => {
+  test('names all sessions that share a lock as possible holders', async () => {
     const url = await createDatabase()
     const app = await running(url)
     const share = 'select * from counter for share'
@@ -70,7 +70,7 @@ describe.skipIf(missing !== null).concurrent(`on PostgreSQL${missing === null ? 
     ['locks a table of that name in another schema', 'lock table archive.counter in share mode'],
     ['holds a row of a table of that name in another schema', 'update archive.counter set n = 0'],
     ['keeps a query of the app waiting', 'lock table step in access share mode; lock table report'],
-  ])('an innocent session is not named that %s', async (_, text) => {
+  ])('does not name an unrelated session that %s', async (_, text) => {
     const url = await createDatabase()
     const app = await running(url)
     await (await connectClient(url)).query('create schema archive; create table archive.counter as table counter; create table report ()')
@@ -81,7 +81,7 @@ describe.skipIf(missing !== null).concurrent(`on PostgreSQL${missing === null ? 
     expect(details?.['holders']).toMatchObject([{ session: pid, isSure: true }])
   })
 
-  test('an innocent session is not blamed for a slow commit', async () => {
+  test('does not blame an unrelated session for a slow commit', async () => {
     const url = await createDatabase()
     const app = await running(url)
     await (await connectClient(url)).query(`create table report ();
@@ -92,7 +92,7 @@ describe.skipIf(missing !== null).concurrent(`on PostgreSQL${missing === null ? 
     expect((await cause(app, /for their commit|Commits are slow/)).found).not.toContain('held by')
   })
 
-  test('a prepared transaction is named by its name', async () => {
+  test('reports the name of a prepared transaction that holds the lock', async () => {
     const url = await createDatabase()
     const app = await running(url)
     const [client, name] = [await connectClient(url), `left ${randomUUID()}`]
@@ -101,7 +101,7 @@ describe.skipIf(missing !== null).concurrent(`on PostgreSQL${missing === null ? 
     expect((await cause(app, new RegExp(`is held by a transaction .*prepared as '${name}'`))).remedy).toContain('prepared transaction')
   })
 
-  test('a role without rights on the statistics learns the session of another role, and what it lacks for the rest', async () => {
+  test("names another role's session without the statistics privilege, and says which privilege would show more", async () => {
     const url = await createDatabase()
     const role = `doctor_${randomUUID().slice(0, 8)}`
     const privileges = `grant all on all tables in schema public, headrace to ${role}; grant all on schema headrace to ${role}`
@@ -111,14 +111,14 @@ describe.skipIf(missing !== null).concurrent(`on PostgreSQL${missing === null ? 
     await cause(app, new RegExp(`is held by session ${pid} \\(user '.*pg_read_all_stats`))
   })
 
-  test('a lock on a table of Headrace is named as what home waits for', async () => {
+  test('reports a lock on a Headrace table as a problem of home', async () => {
     const url = await createDatabase()
     const app = await running(url)
     const pid = await holding(url, 'lock table headrace.headrace_home in share mode')
     expect(await cause(app, new RegExp(`is held by session ${pid} `))).toMatchObject({ check: 'home', level: 'error' })
   })
 
-  test('a commit that does not end is what home waits for', async () => {
+  test('reports a commit that does not finish as a problem of home', async () => {
     const url = await createDatabase()
     const app = await running(url)
     await (await connectClient(url)).query(`

@@ -28,7 +28,7 @@ async function found(happen: (stalls: Stalls, pass: (ms: number) => void) => voi
 test.each([
   [5, 'warn', 'has taken 9 s so far'],
   [2_000, 'error', 'waited 2 s so far for their commit'],
-])('does not charge a commit of %i ms with the time of the handlers', async (commitMs, level, words) => {
+])('does not add the time of the handlers to a commit of %i ms', async (commitMs, level, words) => {
   const finding = await found((stalls, pass) => {
     stalls.workStarted('handlers', 1)
     pass(9_000)
@@ -38,7 +38,7 @@ test.each([
   expect(finding).toMatchObject({ level, found: expect.stringContaining(words) })
 })
 
-test('tells the wait and the holder of one key, in the schema that its statement names, and only counts other keys', async () => {
+test('reports the wait of one key and the schema-qualified table of its statement, and only counts the other keys', async () => {
   const finding = await found((stalls, pass) => {
     for (const [row, key] of ['hot', 'warm'].entries()) {
       const details = { database: 'shop', lockedTable: 'counter', lockedRow: `(0,${row})` }

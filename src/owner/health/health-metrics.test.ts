@@ -9,14 +9,14 @@ import { TenantCounts } from '../admission/tenant-counts.ts'
 import { oldestUnparkedMs, ownerHealthMetrics } from './health-metrics.ts'
 import { Backlog } from '../backlog/backlog.ts'
 
-test('what a rate limit refuses is told apart from what the app has no room for', () => {
+test('counts rate-limit refusals separately from overload refusals', () => {
   const tenants = new TenantCounts(() => 0)
   for (const code of ['rate-limited', 'rate-limited', 'overloaded'] as const) tenants.recordRefused('greedy', code)
 
   expect(ownerHealthMetrics(new Stalls(1_000), tenants, 0)).toMatchObject({ refusedPerSecond: 1, limitedPerSecond: 2 })
 })
 
-test('the oldest unparked command may be in memory, in a batch or in the queue, and is never of a blocked key', () => {
+test('the oldest unparked command may be in memory, in a batch or in the queue, but never belongs to a blocked key', () => {
   const blocked = [{ key: 'blocked', retryAt: null, parked: 1 }]
   const waiting = new Backlog({ limits: resolveOptions({}, {}), commands: new Map(), firstPosition: 1, counts: noCounts, blocked })
   onTestFinished(() => waiting.close(new HeadraceError('stopping')))

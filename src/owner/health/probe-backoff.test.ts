@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { ProbeBackoff } from './probe-backoff.ts'
 
-it('ignores probe writes for longer each time that a probe was wrong, until a real write succeeds', () => {
+it('ignores successful probes for longer after each false recovery, until a real write succeeds', () => {
   vi.useFakeTimers({ toFake: ['performance'] })
   onTestFinished(() => void vi.useRealTimers())
   const holdOff = new ProbeBackoff()

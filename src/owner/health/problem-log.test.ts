@@ -32,11 +32,11 @@ async function logged(polls: string, isClosed = false): Promise<string[]> {
 
 const began = 'Problem began (disk): It is full. Make room.'
 
-test('logs a trouble once when it has lasted, and once when it is over', async () => {
+test('logs a problem once when it has persisted, and once when it has ended', async () => {
   expect(await logged(`${'x'.repeat(100)}${'.'.repeat(100)}`)).toEqual([began, 'Problem ended (disk) after N s.'])
 })
 
-test('logs nothing of troubles that pass, and no end of one that comes and goes', async () => {
+test('does not log brief problems, and does not log the end of a problem that keeps recurring', async () => {
   expect(await logged('xxxx.'.repeat(20), true)).toEqual([])
   expect(await logged(`xxxxx${'....x'.repeat(20)}`)).toEqual([began])
 })
@@ -45,15 +45,15 @@ test('does not count the time for which the process was paused', async () => {
   expect(await logged('xppx')).toEqual([])
 })
 
-test('does not call a trouble over that another one hides', async () => {
+test('does not log a problem as ended while another problem hides it', async () => {
   expect(await logged(`xxxxx${'h'.repeat(20)}`)).toEqual([began])
 })
 
-test('an owner that leaves does not say that a trouble is over', async () => {
+test('does not log a problem as ended when the owner stops', async () => {
   expect(await logged('xxxxx', true)).toEqual([began, 'Problem is no longer watched here (disk).'])
 })
 
-test('docs/operate/monitoring.md has a line for each trouble that is logged', () => {
+test('docs/operate/monitoring.md has a row for each problem that is logged', () => {
   const read = (path: string): string => readFileSync(new URL(path, import.meta.url), 'utf8')
   const checks = [...read('health-checks.ts').matchAll(/\breport\('([\w-]+)'/g)].map(([, check]) => check)
   expect(checks.length).toBeGreaterThan(5)
@@ -61,7 +61,7 @@ test('docs/operate/monitoring.md has a line for each trouble that is logged', ()
   expect([...checks, 'database', 'owner', 'nodes'].filter((check) => !page.includes(`| \`Problem began (${check})`))).toEqual([])
 })
 
-test('commits are slow when they have been for seconds in a row, and not for long after', () => {
+test('reports slow commits after consecutive slow commits have taken seconds, and stops reporting them soon after', () => {
   let now = 0
   const stalls = new Stalls(1_000, () => now)
   for (const ms of [2_900, 5, 1_000, 1_000]) stalls.recordCommitTime(ms)

@@ -8,7 +8,7 @@ const commandOf = (key: string) => ({ entry: { key, command: 'order.buy' } }) as
 const locked = new HeadraceError('row-locked', undefined, { details: { database: 'shop' } })
 const decided = (command: Command) => ({ outcomes: new Map([[command, {} as StoredOutcome]]), repeated: new Set<Command>() })
 
-test('tells the step of the work in hand, and counts its time over all tries', () => {
+test('reports the phase of the current batch, and measures its duration across all attempts', () => {
   let now = 0
   const stalls = new Stalls(5_000, () => now)
   stalls.workStarted('begin', 3)
@@ -23,7 +23,7 @@ test('tells the step of the work in hand, and counts its time over all tries', (
   expect(stalls.read().work).toBeNull()
 })
 
-test('a key is held from its first conflict until it has an outcome, or is tried no more', () => {
+test('reports a key as blocked by a lock from its first conflict until it has an outcome or is no longer retried', () => {
   let now = 0
   const stalls = new Stalls(5_000, () => now)
   const [held, innocent] = [commandOf('held'), commandOf('innocent')]

@@ -30,7 +30,7 @@ function watched(...commands: string[]) {
   return { responses, writeHealth: new WriteHealth(home, lifetime, known) }
 }
 
-it('databases beside home make a node unready only when each command needs one that is away', async () => {
+it('unavailable databases other than home make a node unready only if every command needs one of them', async () => {
   const { responses, writeHealth } = watched('a', 'b', 'ab')
   responses['a'] = never
   await pass(3_000)
@@ -40,7 +40,7 @@ it('databases beside home make a node unready only when each command needs one t
   expect(writeHealth.reason).toBe("The database 'a' does not respond.")
 })
 
-it('a full disk beside home stops only the commands that use it, and that of home stops all', () => {
+it('a full disk of another database stops only the commands that use it, but a full disk of home stops all', () => {
   const { writeHealth } = watched('a', 'b')
   writeHealth.recordFailure(fullIn('a'))
   expect([writeHealth.reason, writeHealth.faults]).toEqual([null, ['full']])
@@ -49,7 +49,7 @@ it('a full disk beside home stops only the commands that use it, and that of hom
   expect([writeHealth.reason, writeHealth.refusalOf('b')?.code]).toEqual(["'home' is full.", 'disk-full'])
 })
 
-it('a trouble that is over does not name the next one', async () => {
+it('does not report a new problem with the cause of a problem that has ended', async () => {
   const { responses, writeHealth } = watched('a')
   const locked = new HeadraceError('sql-busy')
   responses['home'] = fails(locked)
@@ -63,7 +63,7 @@ it('a trouble that is over does not name the next one', async () => {
   expect(writeHealth.faults).toEqual(['away'])
 })
 
-it('a server is asked to write only from a failed write on, until it does', async () => {
+it('probes a server with a write only after a failed write, and until such a probe succeeds', async () => {
   const { responses, writeHealth } = watched('a')
   const readOnly = new HeadraceError('engine-refused', 'It is read-only.')
   responses['a'] = async (mayWrite) => (mayWrite ? fails(readOnly)() : undefined)
@@ -78,7 +78,7 @@ it('a server is asked to write only from a failed write on, until it does', asyn
   expect([writeHealth.reason, probes.slice(0, 3)]).toEqual([null, [true, false, false]])
 })
 
-it('a server that shows room though its tables cannot grow is believed later each time', async () => {
+it('waits longer each time before it trusts a server that reports free space although writes fail', async () => {
   const { writeHealth } = watched('a')
   const unreadyMs: number[] = []
   for (let time = 0; time < 5; time++) {

@@ -35,7 +35,7 @@ async function appOf(queries: readonly AnyQuery[], options: AppOptions = {}): Pr
 }
 
 describe('a query', () => {
-  it('sees what was committed before it, and nothing that is not', async () => {
+  it('sees committed data, and no uncommitted data', async () => {
     const gates = new Gates()
     const slow = command('thing.slow', {
       input: z.object({ id: z.string() }),
@@ -80,7 +80,7 @@ describe('a query', () => {
     expect(await codeOf(app.query(write, {}))).toBe('statement-refused')
   })
 
-  it('whose input does not fit is refused', async () => {
+  it('is refused if its input does not match the schema or its name is unknown', async () => {
     const get = query('thing.get', { input: z.object({ id: z.string() }), load: ({ id }) => id })
     const app = await appOf([get])
     expect(await codeOf(app.query(get, { id: 7 } as never))).toBe('input-invalid')
@@ -89,7 +89,7 @@ describe('a query', () => {
     expect(error.message).toContain("did you mean 'thing.get'?")
   })
 
-  it('whose answer JSON has no word for says what to do', async () => {
+  it('whose result cannot be serialized as JSON fails with a message that suggests a fix', async () => {
     const input = z.object({})
     const load = (): { n: bigint } => ({ n: 2n ** 64n })
     const huge = query('thing.huge', { input, load })
@@ -101,7 +101,7 @@ describe('a query', () => {
     }
   })
 
-  it('that throws says so, without taking anything with it', async () => {
+  it('that throws reports its error, and does not affect later queries', async () => {
     const broken = query('query.broken', {
       input: z.object({}),
       load: () => {
@@ -116,13 +116,13 @@ describe('a query', () => {
     expect(events.map(({ ok }) => ok)).toEqual([false, false])
   })
 
-  it('that does not end is given up after its time', async () => {
+  it('that never finishes times out', async () => {
     const hang = query('query.hang', { input: z.object({}), timeoutMs: 20, load: () => new Promise<never>(() => undefined) })
     const app = await appOf([hang])
     expect(await codeOf(app.query(hang, {}))).toBe('query-timeout')
   })
 
-  it('that waits to know which answers are old is given up after its time as well', async () => {
+  it('also times out while it waits to learn which cached results are invalid', async () => {
     const cached = query('query.kept', { input: z.object({}), key: () => 'k', timeoutMs: 20, load: () => 1 })
     const { definition } = defineApp({ name: 'asking', commands: [put], queries: [cached] })
     const queries = new Queries(definition, { load: async () => '1' }, () => new Promise(() => undefined))
@@ -130,7 +130,7 @@ describe('a query', () => {
     expect(await codeOf(queries.run({ query: 'query.kept', tenant: 'default', caller: '', input: '{}' }, undefined))).toBe('query-timeout')
   })
 
-  it('past queriesMax is refused at once, also while the caller of an earlier one has left', async () => {
+  it('above queriesMax is refused immediately, even if the caller of an earlier query has aborted', async () => {
     const gates = new Gates()
     const wait = query('query.wait', { input: z.object({ gate: z.string() }), load: ({ gate }) => gates.pass(gate) })
     const app = await appOf([wait], { queriesMax: 2 })
@@ -151,8 +151,8 @@ describe('a query', () => {
   })
 })
 
-describe('a caller who left before it began', () => {
-  it('hears so at once, and what fails behind him later harms nobody', async () => {
+describe('a caller whose signal aborted before its query began', () => {
+  it('gets wait-aborted immediately, and a later failure of the query causes no unhandled rejection', async () => {
     const gates = new Gates()
     const fails = query('query.fails', {
       input: z.object({}),
@@ -170,21 +170,24 @@ describe('a caller who left before it began', () => {
 })
 
 describe('a query with a key', () => {
-  it.each([[''], ['x'.repeat(513)], [7 as never]])('a command that names %j as such a key changes nothing', async (key) => {
-    const input = z.object({ id: z.string(), n: z.number() })
-    const run = async ({ input: row, databases: { store } }: RunContext<z.infer<typeof input>, typeof databases>) => {
-      await store.insertMany('t', [row])
-      return accept(null, { invalidates: [key] })
-    }
-    const bad = command('thing.bad', { input, key: ({ id }) => id, databases, run })
-    const dataDir = temporaryFolder()
-    const app = await startForTest(defineApp({ name: 'asking', commands: [bad, put], dataDir }))
-    expect(await app.submit(bad, { id: 'a', n: 1 })).toMatchObject({ status: 'failed', code: 'cache-key-invalid' })
-    expect(await app.submit(put, { id: 'b', n: 2 })).toMatchObject({ status: 'committed' })
-    expect(rowsOf(join(dataDir, 'store.sqlite'), 'select id from t')).toEqual([{ id: 'b' }])
-  })
+  it.each([[''], ['x'.repeat(513)], [7 as never]])(
+    'cannot have the key %j, so a command that invalidates it fails and writes nothing',
+    async (key) => {
+      const input = z.object({ id: z.string(), n: z.number() })
+      const run = async ({ input: row, databases: { store } }: RunContext<z.infer<typeof input>, typeof databases>) => {
+        await store.insertMany('t', [row])
+        return accept(null, { invalidates: [key] })
+      }
+      const bad = command('thing.bad', { input, key: ({ id }) => id, databases, run })
+      const dataDir = temporaryFolder()
+      const app = await startForTest(defineApp({ name: 'asking', commands: [bad, put], dataDir }))
+      expect(await app.submit(bad, { id: 'a', n: 1 })).toMatchObject({ status: 'failed', code: 'cache-key-invalid' })
+      expect(await app.submit(put, { id: 'b', n: 2 })).toMatchObject({ status: 'committed' })
+      expect(rowsOf(join(dataDir, 'store.sqlite'), 'select id from t')).toEqual([{ id: 'b' }])
+    },
+  )
 
-  it('also falls by what only the decision knows', async () => {
+  it('is also invalidated by keys that the decision returns', async () => {
     const unread = query('room.unread', {
       input: z.object({ member: z.string() }),
       key: ({ member }) => `unread:${member}`,
@@ -235,7 +238,7 @@ describe('a query with a key', () => {
     ])
   })
 
-  it('is read once, until a command that names its key has changed what it read', async () => {
+  it('is loaded once, and cached until a command invalidates its key', async () => {
     let loads = 0
     const cached = query('thing.cached', {
       input: z.object({ id: z.string() }),
@@ -264,7 +267,7 @@ describe('a query with a key', () => {
     expect(loads).toBe(20)
   })
 
-  it('is not kept when it was loaded before every database showed a commit', async () => {
+  it('is not cached if it was loaded before a commit was visible in every database', async () => {
     const remote = new RemoteDatabase('stock')
     const stock = remote.handle
     const change = command('item.change', {
@@ -299,7 +302,7 @@ describe('a query with a key', () => {
     expect(await app.query(get, {})).toBe(2)
   })
 
-  it('is dropped before anybody is told the outcome, also one who only asks for it', async () => {
+  it('is invalidated before any caller gets the outcome, including a caller that only looks up the id', async () => {
     const change = command('thing.change', {
       input: z.object({ id: z.string(), n: z.number() }),
       key: ({ id }) => id,

@@ -16,7 +16,7 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
   describe.skipIf(missing !== null)(`tables${skipSuffix(missing)}`, { timeout: 60_000 }, () => {
     tablesOn(engine)
 
-    it('loses no update of another program that writes the same row all the time', async () => {
+    it('loses no update of another program that constantly writes the same row', async () => {
       const shop = await startItems(engine)
       const theirs = async () => {
         for (let round = 0; round < 50; round++) await shop.runExternal('update item set n = n + 1000 where id = 1')
@@ -51,7 +51,7 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
       expect(await shop.values()).toEqual([0, 0, 0, 101])
     })
 
-    it('takes another id when another program has used the one from nextId', async () => {
+    it('gets a new id if another program has already used the id from nextId()', async () => {
       const { handle, runExternal } = await openDatabase(engine, 'create table line (id serial primary key, n integer)')
       const shop = await startSteps({ line: table<{ id: number }>(handle, 'line').key('id') })
       let races = 3
@@ -64,7 +64,7 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
       expect(await runExternal('select n from line where n = 0')).toHaveLength(engine === 'postgres' ? 1 : 3)
     })
 
-    it('fails no command while another program alters the table again and again', async () => {
+    it('fails no command while another program repeatedly alters the table', async () => {
       const shop = await startItems(engine, '', { retryBaseMs: 1, retryMaxMs: 20, batchRetriesMax: 100 })
       let isAltering = true
       const alter = async () => {
@@ -152,7 +152,7 @@ describe.skipIf(noPostgres !== null)(`a batch on a home in PostgreSQL${skipSuffi
     expect(counts).toEqual([1, 2, 3, 2])
   })
 
-  it('blames only the command whose write fails in the message of the commit', async () => {
+  it('fails only the responsible command if a write that is sent together with the COMMIT fails', async () => {
     const shop = await startItems('postgres')
     const tooLong: Step = ({ item }) => item.update(2, { tag: 'x'.repeat(21) })
     const unsendable: Step = ({ item }) => item.update(2, { tag: '\0' })
@@ -162,7 +162,7 @@ describe.skipIf(noPostgres !== null)(`a batch on a home in PostgreSQL${skipSuffi
     expect(await other.values()).toEqual([2, 0, 0])
   })
 
-  it('blames no command for a connection that has gone silent', async () => {
+  it('fails no command because of a connection that has stopped responding', async () => {
     let proxy: TcpProxy | undefined
     const { handle } = await openDatabase('postgres', items, 'shop', async (url) => {
       const target = new URL(url)
@@ -177,7 +177,7 @@ describe.skipIf(noPostgres !== null)(`a batch on a home in PostgreSQL${skipSuffi
     expect(await shop.batch(count)).toEqual([1])
   })
 
-  it('refuses a value that is too long for its index, although a later command overwrites it', async () => {
+  it('refuses a value that is too long for its index, even if a later command overwrites it', async () => {
     const shop = await startItems('postgres', 'alter table item alter column tag type text; create index on item (tag)')
     const set =
       (tag: string): Step =>
@@ -187,7 +187,7 @@ describe.skipIf(noPostgres !== null)(`a batch on a home in PostgreSQL${skipSuffi
     expect(await shop.batch(set(long), set('short'))).toEqual([expect.stringMatching(/^sql-failed: .*index row/), null])
   })
 
-  it('follows a change of type without failing a command', async () => {
+  it('adapts to a changed column type without failing a command', async () => {
     const shop = await startItems('postgres')
     const add: Step = ({ item }) => item.add(1, { n: '0.5' })
     await shop.batch(count)

@@ -20,7 +20,7 @@ function statements(): () => string[] {
 }
 
 describe('a segment', () => {
-  it('has one read and one write per table, whatever the names and keys of its commands', async () => {
+  it('needs one read and one write per table, regardless of the names and keys of its commands', async () => {
     const { handle } = await openDatabase('sqlite', `${items}; create table line (id integer primary key, item integer references item)`)
     const named = (name: string) =>
       command(name, {
@@ -43,7 +43,7 @@ describe('a segment', () => {
     expect(sent()).toEqual(['selectIn item', 'updateMany item', 'insertMany line'])
   })
 
-  it('reads together again after the first runs have stopped early', async () => {
+  it('batches its reads again after the speculative runs have stopped early', async () => {
     const shop = await startItems('sqlite')
     const sent = statements()
     const open: Step = ({ item }) => item.insert({ id: 100 })
@@ -55,7 +55,7 @@ describe('a segment', () => {
     expect(sent().filter((each) => each.startsWith('select'))).toHaveLength(3)
   })
 
-  it('sees what a command with its own SQL has written between two of its commands', async () => {
+  it('sees the writes of a command with its own SQL that runs between two table commands', async () => {
     const { handle } = await openDatabase('sqlite', items)
     const common = { input: z.null(), key: () => 'same' }
     const tables = { item: table<Item>(handle, 'item').key('id') }
@@ -100,14 +100,14 @@ describe('a segment', () => {
   })
 })
 
-describe('a run', () => {
-  it('gets its input as it was, after an outdated run has changed it', async () => {
+describe('a run of a handler', () => {
+  it('gets the original input, even if an outdated run has modified it', async () => {
     const shop = await startItems('sqlite')
     const pop: Step = async (tables, { input }) => (await count(tables, null)) && accept(input.list.pop())
     expect(await shop.batch(count, pop)).toEqual([0, 1])
   })
 
-  it('cannot change a row or an argument for others', async () => {
+  it('cannot affect other runs by modifying a row or an argument', async () => {
     const shop = await startItems('sqlite')
     const assign: Step = async ({ item }) => Object.assign(await item.get(1), { n: 5 })
     const reuse: Step = ({ item }) => {
@@ -119,7 +119,7 @@ describe('a run', () => {
     expect(await shop.values()).toEqual([1, 1, 0])
   })
 
-  it('fails alone when it hangs, and its signal aborts', async () => {
+  it('that hangs fails only its own command, and its signal aborts', async () => {
     const { handle } = await openDatabase('sqlite', items)
     const common = { input: z.int(), key: (key: number) => key, retries: 0, tables: { item: table<Item>(handle, 'item').key('id') } }
     const signals: AbortSignal[] = []
@@ -137,7 +137,7 @@ describe('a run', () => {
     expect(retries).toEqual([])
   })
 
-  it('leaves the event loop its turns while a whole batch loops, even inside try', async () => {
+  it('yields to the event loop while a whole batch of handlers loops, even inside a try block', async () => {
     const shop = await startItems('sqlite')
     let [calls, callsAtTurn] = [0, 0]
     const startedAt = performance.now()
@@ -159,7 +159,7 @@ describe('a run', () => {
     expect(callsAtTurn).toBeLessThan(10_000)
   })
 
-  it('has a heartbeat of its own each time that it computes', async () => {
+  it('writes its own heartbeat each time that it resumes', async () => {
     const shop = await startItems('sqlite')
     const alive = vi.spyOn(BatchHeartbeat.prototype, 'alive')
     afterTest(() => alive.mockRestore())
@@ -167,7 +167,7 @@ describe('a run', () => {
     expect(new Set(await shop.batch(read, read, read)).size).toBe(3)
   })
 
-  it('fails alone when it loops on a large find', async () => {
+  it('that loops on a large find() fails only its own command', async () => {
     const many =
       "with recursive n (id) as (select 10 union all select id + 1 from n where id < 5000) insert into item (id, tag) select id, 'a' from n"
     const shop = await startItems('sqlite', many)
@@ -177,18 +177,18 @@ describe('a run', () => {
     expect(await shop.batch(loop, count)).toEqual([expect.stringMatching(/^table-limit: .*found more than 100000 rows/), 0])
   })
 
-  it('gets no id that an earlier command has used', async () => {
+  it('never gets an id from nextId() that an earlier command has used', async () => {
     const shop = await startItems('sqlite')
     const next: Step = async ({ item }) => accept(await item.nextId())
     expect(await shop.batch(({ item }) => item.upsert({ id: 4 }), next)).toEqual([null, 5])
   })
 
-  it('passes its signal on in a copy of its context', async () => {
+  it('keeps its signal in a copy of its context', async () => {
     const shop = await startItems('sqlite')
     expect(await shop.batch((_, context) => accept({ ...context }.signal.aborted))).toEqual([false])
   })
 
-  it('warns of a write that comes after it has returned', async () => {
+  it('emits a warning if it writes after it has returned', async () => {
     const shop = await startItems('sqlite')
     const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => undefined)
     afterTest(() => warn.mockRestore())
@@ -200,7 +200,7 @@ describe('a run', () => {
     expect(warn).toHaveBeenCalledWith(expect.stringMatching(/^delete\(\) on the table 'item' was ignored/), { code: 'HEADRACE_LATE_WRITE' })
   })
 
-  it('cannot write to a read-only table, or read one without a key', async () => {
+  it('cannot write to a read-only table, or read a table that has no key', async () => {
     const { handle } = await openDatabase('sqlite', items)
     const shop = await startSteps({ item: table<Item>(handle, 'item', { readOnly: true }).key('id'), log: table<Item>(handle, 'item') })
     expect(await shop.batch(count, ({ log }) => log.get(1))).toEqual([
@@ -210,7 +210,7 @@ describe('a run', () => {
   })
 })
 
-describe('a declaration', () => {
+describe('a table declaration', () => {
   const shop = { kind: 'database', name: 'shop', engine: 'other', options: {} } as const
   const common = { input: z.null(), key: () => 1 }
 
@@ -225,7 +225,7 @@ describe('a declaration', () => {
       /'shop' in the tables of command 'a' is not a table/,
     ],
     [() => command('a', { ...common, tables: {}, load() {}, decide: () => accept(), save() {} }), /declares tables, so it needs run/],
-  ])('is refused at once if it is malformed (%#)', (declare, message) => {
+  ])('is refused immediately if it is malformed (%#)', (declare, message) => {
     expect(declare).toThrow(message)
   })
 })

@@ -57,7 +57,7 @@ const failuresOf = (key: number, n: number): number => (fails(key) ? 1 + ((key /
 
 for (const [name, site] of Object.entries(sites)) {
   describe.skipIf(site.missing !== null)(`failing keys in a queue on ${name}${site.missing === null ? '' : ` (${site.missing})`}`, () => {
-    it('lose, double and reorder nothing, of theirs or of others, while consumers change', async () => {
+    it('cause no lost, duplicate or reordered message on any key, even when the consumer is replaced', async () => {
       const total = Number(process.env['QUEUE_MESSAGES'] ?? site.messages)
       const random = createRandom(seed)
       const queue = await site.queue()

@@ -11,7 +11,7 @@ test.each([
       throw error
     },
   ],
-])('the warning of a queue begins no line with a text that it quotes, %s', async (_when, onError) => {
+])('a queue warning escapes line breaks and control characters in the error message, %s', async (_when, onError) => {
   const warnings = captureWarnings(/\[2J/)
   notifyError(onError, new HeadraceError('handler-failed', 'a\nb\u001b[2J'))
   await expect.poll(() => warnings, { interval: 1 }).toEqual([expect.stringContaining('a\\nb\\u001b[2J')])

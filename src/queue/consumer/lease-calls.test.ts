@@ -4,7 +4,7 @@ import type { MessagePosition, QueueLease } from '../contract.ts'
 import { LeaseCalls } from './lease-calls.ts'
 import type { ConsumerLimits } from '../options.ts'
 
-it('gives each acknowledgement of a drain its tries, and those that came meanwhile none of their own', async () => {
+it('retries an acknowledgement a limited number of times in a drain, with no extra attempts for concurrent ones', async () => {
   const done = [{} as MessagePosition]
   let attempts = 0
   const acknowledge = async (): Promise<void> => {

@@ -5,7 +5,7 @@ import { type LeaseRenewal, startLeaseRenewal } from './lease-renewal.ts'
 
 const ttlMs = 300
 
-describe('a lease that is kept', () => {
+describe('lease renewal', () => {
   let now: number
   let events: string[]
   let renewal: LeaseRenewal
@@ -39,7 +39,7 @@ describe('a lease that is kept', () => {
     vi.restoreAllMocks()
   })
 
-  it('gives out nothing in order before the engine has said again that it is held: it may have come late', async () => {
+  it('withholds ordered messages until the engine confirms a new lease, because the grant may have arrived late', async () => {
     let resolveExtend = (_: boolean): void => {}
     extend = () =>
       new Promise((resolve) => {
@@ -55,7 +55,7 @@ describe('a lease that is kept', () => {
     expect(renewal.isConfirmedHeld).toBe(true)
   })
 
-  it('asks again soon when the engine could not answer: messages wait for it', async () => {
+  it('retries soon if the engine fails to confirm the lease, because messages wait for the confirmation', async () => {
     let calls = 0
     extend = async () => {
       calls += 1
@@ -68,7 +68,7 @@ describe('a lease that is kept', () => {
     expect(renewal.isConfirmedHeld).toBe(true)
   })
 
-  it('leaves the engine time to answer after a pause of the process that ends just before a beat', async () => {
+  it('gives the engine time to respond after a process pause that ends just before a renewal', async () => {
     keep(0)
     await new Promise(setImmediate)
     extend = () => new Promise(() => {})
@@ -83,7 +83,7 @@ describe('a lease that is kept', () => {
     [true, 'held'],
     [false, 'lost'],
   ] as const) {
-    it(`is ${expected} after a pause of the process when the engine says so, and gives out nothing in order before`, async () => {
+    it(`withholds ordered messages after a process pause until the engine reports the lease as ${expected}`, async () => {
       keep(0)
       await tickAfter(100)
       expect(renewal.isConfirmedHeld).toBe(true)
@@ -103,7 +103,7 @@ describe('a lease that is kept', () => {
     })
   }
 
-  it('gives out nothing in order after the machine slept, which only the wall clock shows, until the engine has answered', async () => {
+  it('withholds ordered messages until the engine responds if the wall clock shows that the machine was suspended', async () => {
     keep(0)
     await tickAfter(100)
     vi.spyOn(Date, 'now').mockReturnValue(Date.now() + 3_600_000)
@@ -114,7 +114,7 @@ describe('a lease that is kept', () => {
     expect(renewal.isConfirmedHeld).toBe(true)
   })
 
-  it('is extended at the same moments as a lease that came later', async () => {
+  it('renews leases at the same moments, even if they were acquired at different times', async () => {
     const extendedAt: number[] = []
     extend = async () => extendedAt.push(now) > 0
     const pass = (ms: number): void => {
@@ -129,7 +129,7 @@ describe('a lease that is kept', () => {
     expect(extendedAt).toEqual([1_100, 1_100, 1_200, 1_200])
   })
 
-  it('is not extended once it is lost: others must get the partition', async () => {
+  it('stops once the lease is lost, so that another consumer can get the partition', async () => {
     keep(sharedPartition)
     extend = async () => false
     await tickAfter(100)
@@ -137,7 +137,7 @@ describe('a lease that is kept', () => {
     expect(vi.getTimerCount()).toBe(0)
   })
 
-  it('is lost after a pause of the process when the engine keeps no record for it, whatever is said without asking', async () => {
+  it('loses the lease after a process pause if a write under the lease fails, even though extend() succeeds', async () => {
     keep(0)
     await tickAfter(100)
     events = []
@@ -146,17 +146,20 @@ describe('a lease that is kept', () => {
     expect(events).toEqual(['lost'])
   })
 
-  it.each([0, 1, 50, 99])('is lost when it ends and not at the next beat, if it came %i ms after a beat', async (offsetMs) => {
-    now += offsetMs
-    const endsAt = now + ttlMs
-    keep(0)
-    await new Promise(setImmediate)
-    extend = () => new Promise(() => {})
-    for (; !events.includes('lost') && now < endsAt + ttlMs; vi.advanceTimersByTime(1)) now += 1
-    expect(now - endsAt).toBe(1)
-  })
+  it.each([0, 1, 50, 99])(
+    'loses the lease at its expiry, not at the next renewal, if it was acquired %i ms after a renewal tick',
+    async (offsetMs) => {
+      now += offsetMs
+      const endsAt = now + ttlMs
+      keep(0)
+      await new Promise(setImmediate)
+      extend = () => new Promise(() => {})
+      for (; !events.includes('lost') && now < endsAt + ttlMs; vi.advanceTimersByTime(1)) now += 1
+      expect(now - endsAt).toBe(1)
+    },
+  )
 
-  it('leaves the engine time to answer after a pause of the process that begins just before the lease ends', async () => {
+  it('gives the engine time to respond after a process pause that begins just before the lease expires', async () => {
     now += 50
     keep(0)
     await new Promise(setImmediate)
@@ -166,7 +169,7 @@ describe('a lease that is kept', () => {
     expect(events).not.toContain('lost')
   })
 
-  it('is lost when the engine has not answered for as long as it lasts; without an order only when the engine says so', async () => {
+  it('loses an ordered lease after a whole TTL without a response, but a shared lease only if the engine says so', async () => {
     for (const partition of [0, sharedPartition]) {
       keep(partition)
       extend = () => Promise.reject(new HeadraceError('engine-unavailable'))

@@ -105,7 +105,7 @@ for (const engine of engines) {
   describe.skipIf(missing[engine] !== null)(`consumers on ${engine}${missing[engine] === null ? '' : ` (${missing[engine]})`}`, () => {
     const site = sites[engine]
 
-    it('that are killed with -9 in the middle of a batch leave every message done once, in order per key', async () => {
+    it('apply every message once and in order per key when they are killed with SIGKILL during a batch', async () => {
       const queue = site.queue()
       const topic = `killed-${engine}`
       const id = (index: number): string => `${engine}-${index}`
@@ -165,11 +165,11 @@ for (const engine of engines) {
       }
     }
 
-    it('that were stopped for longer than their lease are refused by the database', async () => {
+    it('are fenced off by the database after being paused for longer than their lease', async () => {
       expect(await stopped('stopped')).toEqual({ count: 1, error: 'fenced' })
     })
 
-    it('would do the message twice without the inbox: the test above can fail', async () => {
+    it('apply a message twice without the inbox, which shows that the previous test can fail', async () => {
       const { count, error } = await stopped('unguarded', 'no-inbox')
       expect(count).toBeGreaterThan(1)
       expect(error).toBe(undefined)

@@ -64,7 +64,7 @@ async function consume(form: 'once' | 'fresh') {
   return { producer: queue.producer, consumer, seen, faults }
 }
 
-it('keeps messages while the disk has room for the row of the inbox, and none for that of the handler', async () => {
+it("does not dead-letter messages while the disk has space for the inbox row but not for the handler's row", async () => {
   const folder = temporaryFolder()
   const schema = `create table page (text text); ${inboxSchema.sqlite}; pragma max_page_count = 20`
   const data = sqliteTransactions({ file: join(folder, 'data.sqlite'), schema })
@@ -85,7 +85,7 @@ it('keeps messages while the disk has room for the row of the inbox, and none fo
 
 describe.skipIf(missing !== null).each(['once', 'fresh'] as const)(`inbox.%s${missing === null ? '' : ` (${missing})`}`, (form) => {
   it.each(['read-only', 'unreachable'] as const)(
-    'keeps messages in order, with all their tries, while its database is %s',
+    'keeps messages in order and uses up none of their attempts while the inbox database is %s',
     async (fault) => {
       const { producer, consumer, seen, faults } = await consume(form)
       await faults[fault](true)
@@ -100,7 +100,7 @@ describe.skipIf(missing !== null).each(['once', 'fresh'] as const)(`inbox.%s${mi
     },
   )
 
-  it('counts the try of a handler that ends its own session', async () => {
+  it('counts a failed attempt if the handler terminates its own database session', async () => {
     const { producer, consumer } = await consume(form)
     for (const value of ['bad', 'a']) await producer.publish('orders', value, { key: 'k' })
     await expect.poll(() => consumer.stats()).toMatchObject({ handled: 1, dead: 1 })

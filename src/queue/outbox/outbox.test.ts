@@ -45,7 +45,7 @@ function relayOf(transact: Transact, append: (topic: string, bodies: string[]) =
 
 const quickly = { interval: 5, timeout: 20_000 }
 
-it('sets aside what no engine can take: a name that no topic can have, and headers that are none', async () => {
+it('dead-letters messages with an invalid topic name or malformed headers', async () => {
   const transact = await outboxOf(['Not Valid', 't', 't', 't'])
   await transact((database) =>
     database.updateMany(
@@ -63,7 +63,7 @@ it('sets aside what no engine can take: a name that no topic can have, and heade
   await expect(relay.deadLetters({ limit: 0 })).rejects.toMatchObject({ code: 'option-invalid' })
 })
 
-it('publishes nothing again when its rows cannot be deleted at first', async () => {
+it('does not republish a message when deleting its outbox row fails at first', async () => {
   const transact = await outboxOf(['t'])
   let [appends, failures] = [0, 0]
   const failing: Transact = (run) => (appends > 0 && failures++ < 2 ? Promise.reject(new Error('away')) : transact(run))
@@ -75,7 +75,7 @@ it('publishes nothing again when its rows cannot be deleted at first', async () 
   expect(appends).toBe(1)
 })
 
-it('goes on with other topics while the rows of one cannot be deleted', async () => {
+it('continues with other topics while deleting the outbox rows of one topic is blocked', async () => {
   const transact = await outboxOf(['locked', 'free'])
   const unlocked = deferred<void>()
   let isLocked = false
@@ -96,7 +96,7 @@ it('goes on with other topics while the rows of one cannot be deleted', async ()
   await expect.poll(() => relay.published, quickly).toBe(2)
 })
 
-it('appends messages together of which each is larger than the last', async () => {
+it('appends messages of increasing size in a single call', async () => {
   const transact = await outboxOf([])
   const messages = [2_000, 3_000, 9_000].map((length) => ({ topic: 't', message: 'x'.repeat(length) }))
   await transact((database) => addToOutbox(database, messages))
@@ -108,7 +108,7 @@ it('appends messages together of which each is larger than the last', async () =
   await expect.poll(() => calls, quickly).toEqual([3])
 })
 
-it('goes on with the other partitions behind an append that found one full, and with no later message of that one', async () => {
+it('continues with other partitions when one partition is full, and sends no later message to the full one', async () => {
   const transact = await outboxOf([])
   const [full, free] = [0, 1].map((partition) => [...'abcdefgh'].find((key) => partitionOf(key, 2) === partition) ?? '')
   const messages = [...Array.from({ length: 1_001 }, () => full), free].map((key = '', message) => ({ topic: 't', key, message }))
@@ -124,7 +124,7 @@ it('goes on with the other partitions behind an append that found one full, and 
   expect(attempted.has('1000')).toBe(false)
 })
 
-it('begins no further append of a page when its lease may be over', async () => {
+it('starts no further append for the rows that it has read once its lease may have expired', async () => {
   const transact = await outboxOf(['t', 't'])
   let aheadMs = 0
   const now = performance.now.bind(performance)
@@ -142,7 +142,7 @@ it('begins no further append of a page when its lease may be over', async () => 
   expect(calls).toEqual([['0', '1']])
 })
 
-it('rests after each read past a topic that waits, also while other messages trickle in', async () => {
+it('pauses after each read that skips a blocked topic, even while messages for other topics keep arriving', async () => {
   const transact = await outboxOf(['full', 'free'])
   let [aheadMs, appendedAt] = [0, 0]
   const now = performance.now.bind(performance)
@@ -164,7 +164,7 @@ it('rests after each read past a topic that waits, also while other messages tri
   await expect.poll(() => hasRested, quickly).toBe(true)
 })
 
-it('repeats no neighbours without end beside a message that makes each append fail', async () => {
+it('does not resend other messages forever when one message makes every append fail', async () => {
   const calls: string[][] = []
   relayOf(await outboxOf(['t', 't', 't']), async (_topic, bodies) => {
     calls.push(bodies)
@@ -174,7 +174,7 @@ it('repeats no neighbours without end beside a message that makes each append fa
   await expect.poll(() => calls.slice(0, 4), quickly).toEqual([['0', '1', '2'], ['0'], ['1', '2'], ['1']])
 })
 
-it('reaches a topic behind so many full ones that the pause of one is always over', async () => {
+it('reaches a free topic behind many full topics, even if one of the full topics is always ready for a retry', async () => {
   const transact = await outboxOf([...Array.from({ length: 20 }, (_, n) => `full${n}`), 'free'])
   // Each append advances the mocked clock by more than the longest retry delay.
   let aheadMs = 0
@@ -190,7 +190,7 @@ it('reaches a topic behind so many full ones that the pause of one is always ove
   await expect.poll(() => relay.published, quickly).toBe(1)
 })
 
-it('tries a topic again whose pause ends while the relay reads', async () => {
+it('retries a topic whose retry delay ends while the relay is reading the outbox', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'headrace-test-held-'))
   const shop = sqliteTransactions({ file: join(directory, 'shop.sqlite'), schema: outboxSchema.sqlite })
   const results: Appended[] = ['full', 'kept']
@@ -208,7 +208,7 @@ it('tries a topic again whose pause ends while the relay reads', async () => {
   }
 })
 
-it('takes over from a relay that died while its clock was far ahead', async () => {
+it('takes over from a relay that crashed while its clock was far ahead', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'headrace-test-ahead-'))
   const { transact, close } = sqliteTransactions({ file: join(directory, 'shop.sqlite'), schema: outboxSchema.sqlite })
   const engine = { open: async () => ({ partitions: 1, append: async () => ['kept'] }) } as unknown as QueueEngine
@@ -226,7 +226,7 @@ it('takes over from a relay that died while its clock was far ahead', async () =
   }
 })
 
-it('goes on with other topics while one refuses every append, and tells of that once', async () => {
+it('continues with other topics while one topic refuses every append, and reports the error once', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'headrace-test-broken-'))
   const { transact, close } = sqliteTransactions({ file: join(directory, 'shop.sqlite'), schema: outboxSchema.sqlite })
   const open = async (name: string): Promise<unknown> => ({

@@ -41,7 +41,7 @@ function relay(aheadMs = 0) {
 it.each([
   ['ahead', hourMs],
   ['behind', -hourMs],
-])('leaves the lease to a relay that lives, and takes it from a silent one, with a clock that is %s', async (_, aheadMs) => {
+])('a relay whose clock is %s takes over the lease only after the holder has stopped renewing it', async (_, aheadMs) => {
   const [first, second] = [relay(), relay(aheadMs)]
   for (let round = 0; round <= 15; round++) {
     expect([await first.holds(), await second.holds()]).toEqual([true, false])
@@ -53,7 +53,7 @@ it.each([
   expect([await second.holds(), await first.holds()]).toEqual([true, false])
 })
 
-it('keeps the lease while its clock is set back again and again', async () => {
+it('a relay keeps the lease while its clock is repeatedly set back', async () => {
   const [first, second] = [relay(), relay()]
   for (let round = 0; round <= 15; round++) {
     expect([await first.holds(), await second.holds()]).toEqual([true, false])
@@ -62,14 +62,14 @@ it('keeps the lease while its clock is set back again and again', async () => {
   }
 })
 
-it('takes a lease at once that was given back', async () => {
+it('a relay acquires a released lease immediately', async () => {
   const [first, second] = [relay(), relay(-hourMs)]
   expect([await first.holds(), await second.holds()]).toEqual([true, false])
   await first.release()
   expect(await second.holds()).toBe(true)
 })
 
-it('takes a lease at its first look that ended long ago', async () => {
+it('a relay acquires a lease at the first attempt if that lease expired long ago', async () => {
   const ended = { scope: 'relay', owner: 'killed', until_ms: Date.now() - 60_000 }
   await shop.transact((database) => database.insertMany('message_outbox_owner', [ended]))
   expect(await relay().holds()).toBe(true)

@@ -7,7 +7,7 @@ import { postgresQueue } from './engine.ts'
 const missing = serverMissing('postgres')
 
 describe.skipIf(missing !== null)(`appends on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
-  it('cost as much for each message in a large call as in a small one: nothing is compared with everything', async () => {
+  it('scale linearly, because the query plan does not compare every message with every other message', async () => {
     const url = await newDatabase('postgres')
     const engine = postgresQueue({ url })
     const client = new pg.Client(url)

@@ -21,7 +21,7 @@ const patiently = <T>(call: () => Promise<T>): Promise<T> =>
 const take = (lease: QueueLease, signal = new AbortController().signal) =>
   lease.take({ messagesMax: 1, bytesMax: 1_000, waitMs: 0, signal })
 
-describe.skipIf(missing !== null)(`the connections of a queue on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`a queue on PostgreSQL with faulty connections${missing === null ? '' : ` (${missing})`}`, () => {
   let url: string
   let topics = 0
   beforeAll(async () => {
@@ -42,7 +42,7 @@ describe.skipIf(missing !== null)(`the connections of a queue on PostgreSQL${mis
     return { engine, topic, lease }
   }
 
-  it('opens another session when one falls silent at LISTEN', async () => {
+  it('opens a new session if LISTEN gets no response', async () => {
     let listens = 0
     const through = await interceptedUrl(url, (piece) => (piece.includes('listen headrace_queue') && listens++ === 0 ? never : piece))
     const { lease } = await leased({ url: through, timeoutMs: 500 })
@@ -55,7 +55,7 @@ describe.skipIf(missing !== null)(`the connections of a queue on PostgreSQL${mis
     expect(listens).toBeGreaterThan(1)
   })
 
-  it('ends a take by its signal while the session is silent', async () => {
+  it('ends a take() when its signal aborts, even while the session does not respond', async () => {
     const caller = new AbortController()
     const through = await interceptedUrl(url, (piece) => {
       if (!piece.includes('listen headrace_queue')) return piece
@@ -66,7 +66,7 @@ describe.skipIf(missing !== null)(`the connections of a queue on PostgreSQL${mis
     expect(await withTimeout(take(lease, caller.signal), maxElapsedMs)).toEqual([])
   })
 
-  it('does not call the queue closed when the server ends the session with its answer to LISTEN', async () => {
+  it('reports engine-unavailable, not queue-closed, if the server terminates the session right after LISTEN', async () => {
     const fields = Buffer.from('SFATAL\0C57P01\0Mterminating connection due to administrator command\0\0')
     const fatal = Buffer.concat([Buffer.from([0x45, 0, 0, 0, fields.length + 4]), fields])
     const through = await interceptedUrl(url, (piece) => (piece.includes('LISTEN\0') ? Buffer.concat([piece, fatal]) : piece))
@@ -74,7 +74,7 @@ describe.skipIf(missing !== null)(`the connections of a queue on PostgreSQL${mis
     await expect(take(lease)).rejects.toMatchObject({ code: 'engine-unavailable' })
   })
 
-  it('refuses who waits for a connection at close(), and closes when the statements are answered, though the server never hangs up', async () => {
+  it('rejects queued calls on close(), and waits for running statements but not for the server to disconnect', async () => {
     const reply = deferred<void>()
     let requests = 0
     const slow = (piece: Buffer): Buffer | Promise<Buffer> => {

@@ -106,20 +106,20 @@ async function open() {
 describe.skipIf(missing !== null)(`calls of a queue on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
   const analyze = 'analyze headrace_queue_message, headrace_queue_dead, headrace_queue_status'
 
-  it('read little of tables that were never analyzed', async () => {
+  it('read few rows if the tables were never analyzed', async () => {
     const { fill, use } = await open()
     await fill()
     expect(await use()).toEqual([])
   })
 
-  it('read little of tables that were analyzed when one topic had everything', async () => {
+  it('read few rows if the tables were analyzed while one topic had all the messages', async () => {
     const { run, fill, use } = await open()
     await fill()
     await run(analyze)
     expect(await use()).toEqual([])
   })
 
-  it('read little of tables that were analyzed when nearly empty after a peak', async () => {
+  it('read few rows if the tables were analyzed while nearly empty after a peak', async () => {
     const { run, fill, use } = await open()
     await use()
     await fill()
@@ -129,7 +129,7 @@ describe.skipIf(missing !== null)(`calls of a queue on PostgreSQL${missing === n
     expect(await use()).toEqual([])
   })
 
-  it('read little by plans that were made for small tables', async () => {
+  it('read few rows with cached plans that were created for small tables', async () => {
     const { run, fill, use } = await open()
     await use()
     await run(`${analyze}; set plan_cache_mode = force_generic_plan`)
@@ -138,7 +138,7 @@ describe.skipIf(missing !== null)(`calls of a queue on PostgreSQL${missing === n
     expect(await use()).toEqual([])
   })
 
-  it('do not walk over acknowledged messages that no vacuum has removed', async () => {
+  it('do not scan acknowledged messages that have not been vacuumed yet', async () => {
     const { run, fill, use } = await open()
     await fill()
     for (const partition of partitions) {
@@ -150,7 +150,7 @@ describe.skipIf(missing !== null)(`calls of a queue on PostgreSQL${missing === n
     expect(await use()).toEqual([])
   })
 
-  it('have the settings of the planner in every function, and leave those of the transaction alone', async () => {
+  it("set the planner options in every function, and leave the settings of the caller's transaction unchanged", async () => {
     const { run } = await open()
     expect(await run("select proname from pg_proc where proname like 'headrace_queue%' and proconfig is null")).toEqual([])
     await run('begin; set local synchronous_commit = on')

@@ -31,7 +31,7 @@ describe.skipIf(missing !== null)(`a crash of PostgreSQL under a queue${missing 
   it.each([
     ['with keys', 0],
     ['without a key', sharedPartition],
-  ])('takes back no acknowledgement %s, and ends no lease', async (_, partition) => {
+  ])('loses no acknowledgement of messages %s, and ends no lease', async (_, partition) => {
     await topic.append(['a', 'b', 'c'].map((id) => ({ ...plain, partition, id })))
     const lease = await leaseOn(partition)
     const taken = await lease.take(limits)
@@ -43,7 +43,7 @@ describe.skipIf(missing !== null)(`a crash of PostgreSQL under a queue${missing 
     expect((await topic.counts('g')).map(({ depth }) => depth)).toEqual([0, 0, 0, 0])
   })
 
-  it('leaves a message where its consumer has put it', async () => {
+  it('does not undo dead-lettering a message or putting it back with a delay', async () => {
     await topic.append(['bad', 'again'].map((id) => ({ ...plain, id })))
     const lease = await leaseOn(sharedPartition)
     const [bad, again] = (await lease.take(limits)) as [QueueMessage, QueueMessage]
@@ -55,7 +55,7 @@ describe.skipIf(missing !== null)(`a crash of PostgreSQL under a queue${missing 
     await expect.poll(async () => (await topic.delayed('g', 10).catch(() => [])).map(({ id }) => id)).toEqual(['again'])
   })
 
-  it('leaves a consumer all of its partitions after an outage, though a handler from before it still runs', async () => {
+  it('does not keep a consumer from regaining all partitions, even while a handler from before the outage runs', async () => {
     const address = new URL(server.url)
     const proxy = await TcpProxy.to(Number(address.port))
     address.port = String(proxy.port)

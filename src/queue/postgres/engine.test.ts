@@ -37,7 +37,7 @@ describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' :
     ...crashableClients(() => postgresQueue({ url, timeoutMs }), runOut),
   })
 
-  it('wakes a consumer in time for what is put back in the moment in which it begins to wait', async () => {
+  it('wakes a consumer promptly if a message is put back just as the consumer begins to wait', async () => {
     const engine = postgresQueue({ url, timeoutMs })
     const queue = createQueue({ engine })
     try {
@@ -71,7 +71,7 @@ describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' :
     }
   })
 
-  it('gives messages without a key again when the answer that brought them was lost, and those that arrived only once', async () => {
+  it('redelivers keyless messages if the response to a fetch was lost, but not messages that did arrive', async () => {
     const { proxy, address } = await proxied(url)
     const near = postgresQueue({ url, timeoutMs })
     const far = postgresQueue({ url: address, timeoutMs })
@@ -108,7 +108,7 @@ describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' :
     }
   })
 
-  it('leaves nothing behind on the signal of a take that cannot begin', async () => {
+  it('leaves no abort listener on the signal of a take() that fails to connect', async () => {
     const { proxy, address } = await proxied(url)
     const engine = postgresQueue({ url: address, timeoutMs })
     try {
@@ -126,7 +126,7 @@ describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' :
     }
   })
 
-  it('cancels a delayed message that takes its place in the order at that moment', async () => {
+  it('cancels a delayed message that another transaction is moving into its partition at that moment', async () => {
     const engine = postgresQueue({ url, timeoutMs })
     const pool = new pg.Pool({ connectionString: url })
     const promoting = await pool.connect()

@@ -86,7 +86,7 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL${missing === null ? '' 
       .toBe(0)
   }
 
-  it('loses and reorders nothing when the server is stopped gently and killed with -9', () =>
+  it('loses and reorders nothing when the server is restarted gracefully and then killed with SIGKILL', () =>
     survives(async (reached) => {
       await reached(60)
       await server.restart()
@@ -94,7 +94,7 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL${missing === null ? '' 
       await server.restart({ hard: true })
     }))
 
-  it('loses and reorders nothing when its connections are cut again and again', () =>
+  it('loses and reorders nothing when its connections are cut repeatedly', () =>
     survives(async (reached) => {
       const random = createRandom(testSeed)
       for (let count = 20; count < total - 40; count += random.between(20, 50)) {
@@ -103,7 +103,7 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL${missing === null ? '' 
       }
     }))
 
-  it('loses and reorders nothing when the server stands still for longer than leases and timeouts, and then goes on', () =>
+  it('loses and reorders nothing when the server is paused for longer than the leases and timeouts', () =>
     survives(async (reached) => {
       await reached(60)
       server.pause()
@@ -114,7 +114,7 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL${missing === null ? '' 
       }
     }))
 
-  it('loses and reorders nothing when the server answers nothing for longer than its timeout', () =>
+  it("loses and reorders nothing when the server's responses are withheld for longer than the timeout", () =>
     survives(async (reached) => {
       await reached(60)
       // The server executes the requests, but its responses never reach the clients.
@@ -125,10 +125,8 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL${missing === null ? '' 
     }))
 })
 
-describe.skipIf(missing !== null || noDisk !== null)(`a full disk under a queue on PostgreSQL${skipSuffix(missing ?? noDisk)}`, () => {
-  it('refuses what the server cannot keep, loses nothing of what it took, and goes on by itself once there is space', async ({
-    onTestFinished,
-  }) => {
+describe.skipIf(missing !== null || noDisk !== null)(`a queue on PostgreSQL with a full disk${skipSuffix(missing ?? noDisk)}`, () => {
+  it('refuses messages that cannot be stored, loses no confirmed message, and recovers when space is freed', async ({ onTestFinished }) => {
     const folder = smallDisk(256 * 1024 ** 2, onTestFinished)
     const usual = process.env['TMPDIR']
     process.env['TMPDIR'] = folder

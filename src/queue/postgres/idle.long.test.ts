@@ -31,7 +31,7 @@ async function open(meddle: Interceptor = (piece) => piece) {
 }
 
 describe.skipIf(missing !== null)(`idle consumers on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
-  it('ask together, also those that wait for a partition, and listen on one connection', async () => {
+  it('share their polls, including consumers that wait for a partition, and listen on one connection', async () => {
     let [statements, listens] = [0, 0]
     const { engine } = await open((piece, direction) => {
       if (direction === 'up' && piece.includes('headrace_queue_')) statements += 1
@@ -56,7 +56,7 @@ describe.skipIf(missing !== null)(`idle consumers on PostgreSQL${missing === nul
     expect(listens).toBe(1)
   }, 60_000)
 
-  it('find all that they were not notified of', async () => {
+  it('find all available messages by polling if notifications are lost', async () => {
     const { admin, declare } = await open((piece) =>
       Buffer.from(piece.toString('latin1').replace('listen headrace_queue', 'listen something_else'), 'latin1'),
     )
@@ -101,7 +101,7 @@ describe.skipIf(missing !== null)(`idle consumers on PostgreSQL${missing === nul
     await expect.poll(() => [...unfound], patiently).toEqual([])
   }, 60_000)
 
-  it('hear that their lease is over', async () => {
+  it('notice that their lease has been lost', async () => {
     const { admin, declare } = await open()
     const topic = await declare('t')
     const leases = [await leaseOf(topic, 0), await leaseOf(topic, sharedPartition)]
@@ -127,7 +127,7 @@ describe.skipIf(missing !== null)(`idle consumers on PostgreSQL${missing === nul
     expect(await living()).toBe(16)
   })
 
-  it('keep their leases when the connection breaks that extends them all', async () => {
+  it('keep their leases if the connection breaks during their combined renewal', async () => {
     let cuts = 0
     const { declare } = await open((piece) => (piece.includes('headrace_queue_') && cuts-- > 0 ? null : piece))
     const topic = await declare('t', 2)

@@ -42,7 +42,7 @@ describe.skipIf(missing !== null)(`inbox and outbox on PostgreSQL${missing === n
   })
 })
 
-describe.skipIf(missing !== null)(`a queue on PostgreSQL that is set up badly${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`a misconfigured queue on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
   let server: Server
   let admin: pg.Client
   const refused = async (engine: ReturnType<typeof postgresQueue>): Promise<{ readonly code: string; readonly text: string }> => {
@@ -67,7 +67,7 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL that is set up badly${m
     await server.stop()
   })
 
-  it('says what is wrong with its url, and never shows a password', async ({ expect }) => {
+  it('reports what is wrong with its URL, and never reveals the password', async ({ expect }) => {
     for (const url of ['', 'mysql://root:secret7@127.0.0.1/x', 'not a url secret7', 5 as never]) {
       let message = ''
       try {
@@ -95,7 +95,7 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL that is set up badly${m
     expect(missingDatabase.code).toBe('engine-refused')
   })
 
-  it('names missing tables, and tables of another version that it may not renew', async ({ expect }) => {
+  it('reports missing tables, and tables of another version that it may not migrate', async ({ expect }) => {
     expect((await refused(postgresQueue({ url: server.url, setUp: false }))).code).toBe('tables-missing')
     expect((await refused(postgresQueue({ url: server.url }))).code).toBe('none')
     expect((await refused(postgresQueue({ url: server.url, setUp: false }))).code).toBe('none')

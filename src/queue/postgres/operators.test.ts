@@ -21,8 +21,8 @@ async function staged() {
   return { queue, admin: await queue.declare('mails', { partitions: 1 }), one, other, untilHeldUp }
 }
 
-describe.skipIf(missing !== null)(`on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
-  it('a cancel locks no expired status while it may still wait: two would deadlock', async () => {
+describe.skipIf(missing !== null)(`operator actions on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
+  it('a cancel locks no expired status row while it may still block, because two cancels would deadlock', async () => {
     const { queue, admin, one, untilHeldUp } = await staged()
     for (const key of ['', 'k']) await queue.producer.publish('mails', 1, { id: `id${key}`, key, track: true })
     await one.query("insert into headrace_queue_status values (1, 'default', 'expired', '', 0)")
@@ -34,7 +34,7 @@ describe.skipIf(missing !== null)(`on PostgreSQL${missing === null ? '' : ` (${m
     expect((await one.query("select from headrace_queue_status where id = 'expired'")).rowCount).toBe(0)
   })
 
-  it('an upgrade lets an acknowledgement end that has begun', async () => {
+  it('an upgrade lets an acknowledgement that is in progress finish', async () => {
     const { one, other, untilHeldUp } = await staged()
     await one.query('update headrace_queue_meta set version = 1')
     await one.query('begin; select from headrace_queue_place for update')
@@ -45,7 +45,7 @@ describe.skipIf(missing !== null)(`on PostgreSQL${missing === null ? '' : ` (${m
     expect((await one.query('select version from headrace_queue_meta')).rows).toEqual([{ version: 3 }])
   })
 
-  it('a purge deletes what waited, though an earlier publication commits meanwhile', async () => {
+  it('a purge deletes the queued messages, even if an earlier publish commits during the purge', async () => {
     const { admin, one, other, untilHeldUp } = await staged()
     const publish = (id: string) => `select headrace_queue_publish(1, '[{"p":-1,"i":"${id}","k":"","h":"{}","b":"1","t":1}]')`
     await other.query(`begin; ${publish('later')}`)

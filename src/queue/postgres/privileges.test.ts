@@ -16,7 +16,7 @@ describe.skipIf(missing !== null)(`a consumer on PostgreSQL${missing === null ? 
     ['delete', 'headrace_queue_status'],
     ['insert', 'headrace_queue_dead'],
     ['insert', 'headrace_queue_member'],
-  ])('tells that it may not %s in %s, and goes on when it may', async ([right, table]) => {
+  ])('reports a missing %s privilege on %s, and continues once the privilege is granted', async ([right, table]) => {
     const url = new URL(await newDatabase('postgres'))
     const owner = createQueue({ engine: postgresQueue({ url: url.href }) })
     onTestFinished(() => owner.close())

@@ -68,35 +68,38 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
       }),
   }
 
-  it.for(Object.keys(clients))('of %s does it if and only if that commits, and holds up no other publisher', async (name) => {
-    const begin = clients[name] as NonNullable<(typeof clients)[string]>
-    const rolledBack = begin(`${name}-1`, async (transaction) => {
-      await queue.producer.publish('placed', 'never', { key: name, transaction })
-      throw new Error('changed my mind')
-    })
-    await expect(rolledBack).rejects.toThrow('changed my mind')
-    await begin(`${name}-2`, async (transaction) => {
-      const id = `${name}-2`
-      expect(await queue.producer.publish('placed', [name, odd], { key: name, id, transaction })).toEqual({ id, duplicate: false })
-      await queue.producer.publish('placed', [name, 'without a key'], { transaction })
-      await queue.producer.publish('placed', [name, 'meanwhile'], { key: name })
-    })
-    await queue.producer.publish('placed', [name, 'after'], { key: name })
-    await expect.poll(() => seen.filter(([value]) => (value as string[])[0] === name).length).toBe(4)
-    const ofKey = seen.filter(([, key]) => key === name).map(([value]) => (value as string[])[1])
-    expect(ofKey).toEqual(['meanwhile', odd, 'after'])
-    expect(seen.some(([value]) => value === 'never')).toBe(false)
-    expect((await pool.query('select id from orders where id like $1', [`${name}%`])).rows).toEqual([{ id: `${name}-2` }])
-    await expect
-      .poll(async () => (await queue.counts())[0]?.partitions.every(({ depth, delayed }) => depth === 0 && delayed === 0))
-      .toBe(true)
-  })
+  it.for(Object.keys(clients))(
+    'with %s delivers the message if and only if the transaction commits, and blocks no other publisher',
+    async (name) => {
+      const begin = clients[name] as NonNullable<(typeof clients)[string]>
+      const rolledBack = begin(`${name}-1`, async (transaction) => {
+        await queue.producer.publish('placed', 'never', { key: name, transaction })
+        throw new Error('changed my mind')
+      })
+      await expect(rolledBack).rejects.toThrow('changed my mind')
+      await begin(`${name}-2`, async (transaction) => {
+        const id = `${name}-2`
+        expect(await queue.producer.publish('placed', [name, odd], { key: name, id, transaction })).toEqual({ id, duplicate: false })
+        await queue.producer.publish('placed', [name, 'without a key'], { transaction })
+        await queue.producer.publish('placed', [name, 'meanwhile'], { key: name })
+      })
+      await queue.producer.publish('placed', [name, 'after'], { key: name })
+      await expect.poll(() => seen.filter(([value]) => (value as string[])[0] === name).length).toBe(4)
+      const ofKey = seen.filter(([, key]) => key === name).map(([value]) => (value as string[])[1])
+      expect(ofKey).toEqual(['meanwhile', odd, 'after'])
+      expect(seen.some(([value]) => value === 'never')).toBe(false)
+      expect((await pool.query('select id from orders where id like $1', [`${name}%`])).rows).toEqual([{ id: `${name}-2` }])
+      await expect
+        .poll(async () => (await queue.counts())[0]?.partitions.every(({ depth, delayed }) => depth === 0 && delayed === 0))
+        .toBe(true)
+    },
+  )
 
   /** Publishes one message in an otherwise empty transaction, and commits. */
   const committed = (topic: string, options: PublishOptions): Promise<unknown> =>
     other.begin((transaction) => queue.producer.publish(topic, 1, { ...options, transaction }))
 
-  it.for([100, 1_000_000])('refuses what has no transaction open, and publishes nothing (messagesMax %i)', async (messagesMax) => {
+  it.for([100, 1_000_000])('refuses a client that has no open transaction, and publishes nothing (messagesMax %i)', async (messagesMax) => {
     const name = `slips-${messagesMax}`
     const topic = await queue.declare(name, { partitions: 1, messagesMax })
     const client = await pool.connect()
@@ -111,24 +114,27 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
     expect(await topic.peek({ partition: 0 })).toEqual([])
   })
 
-  it.for(['rollback', 'rollback; begin; select txid_current()'])('publishes nothing when "%s" overtakes the call', async (ending) => {
-    const topic = await queue.declare('overtaken', { partitions: 1 })
-    const client = await pool.connect()
-    onTestFinished(() => client.release())
-    await client.query('begin')
-    let calls = 0
-    const query = async (text: string, values: unknown[]) => {
-      const result = await client.query(text, values)
-      if (calls++ === 0) await client.query(ending)
-      return result
-    }
-    const published = queue.producer.publish('overtaken', 1, { key: 'a', transaction: { query } })
-    await expect(published).rejects.toMatchObject({ code: 'option-invalid' })
-    await client.query('commit')
-    expect(await topic.peek({ partition: 0 })).toEqual([])
-  })
+  it.for(['rollback', 'rollback; begin; select txid_current()'])(
+    'publishes nothing if "%s" runs in the middle of the call',
+    async (ending) => {
+      const topic = await queue.declare('overtaken', { partitions: 1 })
+      const client = await pool.connect()
+      onTestFinished(() => client.release())
+      await client.query('begin')
+      let calls = 0
+      const query = async (text: string, values: unknown[]) => {
+        const result = await client.query(text, values)
+        if (calls++ === 0) await client.query(ending)
+        return result
+      }
+      const published = queue.producer.publish('overtaken', 1, { key: 'a', transaction: { query } })
+      await expect(published).rejects.toMatchObject({ code: 'option-invalid' })
+      await client.query('commit')
+      expect(await topic.peek({ partition: 0 })).toEqual([])
+    },
+  )
 
-  it('keeps the order of calls that are made at once, in a transaction that has written nothing, and follows savepoints', async () => {
+  it('keeps concurrent calls in order in a transaction without earlier writes, and respects savepoints', async () => {
     const topic = await queue.declare('at-once', { partitions: 1 })
     await other.begin(async (transaction) => {
       const publish = (id: string): Promise<unknown> => queue.producer.publish('at-once', 1, { id, key: 'a', transaction })
@@ -139,7 +145,7 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
     expect((await topic.peek({ partition: 0 })).map(({ id }) => id)).toEqual(['a', 'b', 'c', 'd'])
   })
 
-  it('keeps what others publish while the same id is published without the transaction', async () => {
+  it('stores the other messages of a concurrent publish that repeats an id from the transaction', async () => {
     await queue.declare('unread', { partitions: 1 })
     const client = await pool.connect()
     try {
@@ -155,7 +161,7 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
     }
   })
 
-  it('bounds, counts, shows and purges such messages while nobody consumes', async () => {
+  it('lets the messages be limited, counted, listed and purged while no consumer runs', async () => {
     const topic = await queue.declare('unheard', { partitions: 1, messagesMax: 3 })
     const publish = (id: string, delay = 0): Promise<unknown> => committed('unheard', { id, key: 'a', delay })
     await publish('later', 3_600_000)
@@ -173,7 +179,7 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
     expect((await topic.counts())[0]).toMatchObject({ depth: 0, delayed: 1, oldestPublishedAt: null })
   })
 
-  it('lets no publisher pass more committed messages than one append places', async () => {
+  it('keeps a large backlog of committed messages ahead of a later message, even if one append cannot move them all', async () => {
     const topic = await queue.declare('behind', { partitions: 1 })
     const many = Array.from({ length: 1_010 }, (_, n) => ({ p: 0, i: `m-${n}`, k: 'a', h: '{}', b: '1', t: 1 }))
     await pool.query("select headrace_queue_publish(n, $1) from headrace_queue_topic where name = 'behind'", [JSON.stringify(many)])
@@ -181,14 +187,14 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
     expect((await topic.peek({ partition: 0, limit: 2_000 })).map(({ id }) => id)).toEqual([...many.map(({ i }) => i), 'last'])
   })
 
-  it('bounds them a moment later where they are too many to count at each publish', async () => {
+  it('enforces messagesMax with a short delay if the limit is too large to count at each publish', async () => {
     await queue.declare('large', { partitions: 1, messagesMax: 10_001 })
     await pool.query("update headrace_queue_part set next = 10001 where topic = (select n from headrace_queue_topic where name = 'large')")
     const publish = (): Promise<unknown> => committed('large', { key: 'a' })
     await expect.poll(() => publish().catch((error: unknown) => error), { timeout: 20_000 }).toMatchObject({ code: 'queue-full' })
   })
 
-  it('says so when it is none, or when the queue is elsewhere', async () => {
+  it('fails if the object is not a transaction, or if the transaction is in another database', async () => {
     await expect(queue.producer.publish('placed', 1, { transaction: {} })).rejects.toMatchObject({ code: 'option-invalid' })
     const elsewhere = new pg.Client({ connectionString: await newDatabase('postgres') })
     await elsewhere.connect()
@@ -198,7 +204,7 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
   })
 })
 
-it('is refused where the queue is not in a database of the user', async () => {
+it("publishing within a transaction is refused if the queue is not in the user's database", async () => {
   const queue = createQueue({ engine: sqliteQueue({ file: `${process.env['TMPDIR'] ?? '/tmp'}/headrace-within-${process.pid}.sqlite` }) })
   await queue.declare('placed')
   await expect(queue.producer.publish('placed', 1, { transaction: {} })).rejects.toMatchObject({ code: 'queue-unsupported' })

@@ -3,7 +3,7 @@ import { queueEngines } from '../../../test/support/queue-engines.ts'
 import { createQueue } from '../queue.ts'
 
 for (const { title, isMissing, createStore } of queueEngines)
-  it.skipIf(isMissing)(`keeps 100,000 messages that are published at once and may wait, on ${title}`, async () => {
+  it.skipIf(isMissing)(`stores 100,000 concurrently published messages when publishers wait for capacity, on ${title}`, async () => {
     const queue = createQueue({ engine: (await createStore())(), onFull: 'wait' })
     onTestFinished(() => queue.close())
     const topic = await queue.declare('mails', { partitions: 1 })

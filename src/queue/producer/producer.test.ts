@@ -35,7 +35,7 @@ function slowTopic(partitions = 1): { readonly topic: QueueTopic; readonly sent:
 const message = (id: string): NewMessage => ({ partition: 0, key: '', id, headers: {}, body: '1', publishedAt: 0, availableAt: null })
 
 describe('a producer', () => {
-  it('has a lane for every partition, however many lanes there are', async () => {
+  it('publishes to every partition, whatever the value of appendLanes', async () => {
     const partitions = allPartitions(4)
     for (const appendLanes of [1, 2, 3, 4]) {
       const { topic, sent, respond } = slowTopic(4)
@@ -50,7 +50,7 @@ describe('a producer', () => {
 })
 
 describe('a message that the engine refuses', () => {
-  it('is refused alone: those that were published with it are kept', async () => {
+  it('fails alone, and the other messages of the same append are stored', async () => {
     const topic = {
       name: 'orders',
       partitions: 1,
@@ -74,8 +74,8 @@ describe('a message that the engine refuses', () => {
   })
 })
 
-describe('a producer that waits for room', () => {
-  it('lets nobody overtake a publisher that waits, not even in the moment in which room comes', async () => {
+describe('a producer with a limit on messages in flight', () => {
+  it('lets no new publisher overtake a waiting publisher, even at the moment when capacity is freed', async () => {
     const { topic, sent, respond } = slowTopic()
     const producer = new TopicProducer(topic, checkQueueLimits({ inFlightMax: 1 }), 'wait')
     const late: Promise<Published>[] = []
@@ -98,7 +98,7 @@ describe('a producer that waits for room', () => {
     expect(producer.inFlight).toBe(0)
   })
 
-  it('counts a message that its caller gave up once, and has room again', async () => {
+  it('releases the capacity of an aborted message exactly once', async () => {
     const { topic, sent, respond } = slowTopic()
     const producer = new TopicProducer(topic, checkQueueLimits({ inFlightMax: 1 }), 'refuse')
     const stop = new AbortController()
@@ -119,8 +119,8 @@ describe('a producer that waits for room', () => {
 const sized = (id: string, bytes: number, partition = 0): NewMessage => ({ ...message(id), partition, body: 'x'.repeat(bytes) })
 const codeOf = (work: Promise<unknown>): Promise<unknown> => work.catch((error: HeadraceError) => error.code)
 
-describe('the line of those who wait for room', () => {
-  it('keeps a large message in front of a later small one that would fit', async () => {
+describe('the queue of publishers that wait for capacity', () => {
+  it('keeps a large message ahead of a later small message that would fit', async () => {
     const { topic, sent, respond } = slowTopic()
     const producer = new TopicProducer(topic, checkQueueLimits({ inFlightBytesMax: 10_000, appendMessagesMax: 1 }), 'wait')
     const all = [sized('a', 4_000), sized('b', 4_000), sized('large', 7_000), sized('small', 1)].map((each) => producer.publish(each))
@@ -132,7 +132,7 @@ describe('the line of those who wait for room', () => {
     expect(sent).toEqual(['a', 'b', 'large', 'small'])
   })
 
-  it('gives room to as many as fit', async () => {
+  it('admits as many messages as fit when capacity is freed', async () => {
     const { topic, respond } = slowTopic()
     const producer = new TopicProducer(topic, checkQueueLimits({ inFlightBytesMax: 10_000 }), 'wait')
     const large = producer.publish(sized('large', 9_700))
@@ -146,7 +146,7 @@ describe('the line of those who wait for room', () => {
     await Promise.all(small)
   })
 
-  it('goes on when one signal ends a message on its way and the next in line', async () => {
+  it('continues when one signal aborts both an in-flight message and the next waiting message', async () => {
     const { topic, sent, respond } = slowTopic()
     const producer = new TopicProducer(topic, checkQueueLimits({ inFlightMax: 1 }), 'wait')
     const request = new AbortController()
@@ -167,8 +167,8 @@ describe('the line of those who wait for room', () => {
   })
 })
 
-describe('the time limit of a publisher', () => {
-  it('holds while the engine is silent: on its way, behind that, and in the line', async () => {
+describe('the publish timeout', () => {
+  it('applies to sent, unsent and waiting messages while the engine does not respond', async () => {
     const { topic, respond } = slowTopic()
     const producer = new TopicProducer(topic, checkQueueLimits({ publishTimeoutMs: 10, inFlightMax: 2, appendMessagesMax: 1 }), 'wait')
     const codes = Promise.all(['a', 'b', 'c'].map((id) => codeOf(producer.publish(message(id)))))
@@ -180,7 +180,7 @@ describe('the time limit of a publisher', () => {
   it.each([
     ['engine-unavailable', (): Promise<Appended[]> => Promise.reject(new HeadraceError('engine-unavailable'))],
     ['queue-full', async (): Promise<Appended[]> => ['full']],
-  ])('ends a longer pause, with the reason for that: %s', async (code, append) => {
+  ])('interrupts a longer retry delay, and fails with the cause of the retry: %s', async (code, append) => {
     const limits = checkQueueLimits({ publishTimeoutMs: 10, retryBaseMs: 60_000, retryMaxMs: 60_000 })
     const producer = new TopicProducer({ name: 'orders', partitions: 1, append }, limits, 'wait')
     const ends = Promise.all([codeOf(producer.publish(message('a'))), producer.close()])
@@ -188,7 +188,7 @@ describe('the time limit of a publisher', () => {
   })
 })
 
-describe('many publishers at once', () => {
+describe('many concurrent publishers', () => {
   beforeEach(() => void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'setImmediate', 'clearImmediate', 'performance'] }))
   afterEach(() => void vi.useRealTimers())
 
@@ -214,14 +214,14 @@ describe('many publishers at once', () => {
   it.each([
     ['is slow', (): Appended => 'kept'],
     ['has room for one at a time', (_: NewMessage, index: number): Appended => (index === 0 ? 'kept' : 'full')],
-  ])('wait beyond publishTimeoutMs for an engine that %s', async (_, respond) => {
+  ])('keep waiting beyond publishTimeoutMs if the engine makes progress but %s', async (_, respond) => {
     const { ends, publish } = producerOn(respond)
     publish(40)
     await vi.advanceTimersByTimeAsync(600_000)
     expect(ends).toEqual(Array(40).fill('kept'))
   })
 
-  it('are all refused publishTimeoutMs after the last progress', async () => {
+  it('all fail once the engine has made no progress for publishTimeoutMs', async () => {
     let capacity = 10
     const { ends, publish } = producerOn(() => (capacity-- > 0 ? 'kept' : 'full'))
     publish(40)
@@ -231,7 +231,7 @@ describe('many publishers at once', () => {
     expect(ends).toHaveLength(40)
   })
 
-  it('wait no longer for a full partition because other partitions go on', async () => {
+  it('time out on a full partition even while other partitions make progress', async () => {
     const { ends, publish } = producerOn(({ partition }) => (partition === 1 ? 'full' : 'kept'))
     publish(1, 1)
     publish(40)
@@ -239,7 +239,7 @@ describe('many publishers at once', () => {
     expect(ends).toContain('queue-full')
   })
 
-  it('get no new time for a full partition when they leave the line', async () => {
+  it('do not get a new timeout on a full partition when they are admitted after waiting', async () => {
     const { ends, publish } = producerOn(({ partition }) => (partition === 1 ? 'full' : 'kept'), {
       appendMessagesMax: 10,
       publishTimeoutMs: 300_000,
@@ -249,7 +249,7 @@ describe('many publishers at once', () => {
     expect(ends).toHaveLength(60)
   })
 
-  it('pause no longer each time for a full partition that takes some', async () => {
+  it('do not increase their retry delay while a full partition still accepts some messages', async () => {
     const limits = { retryMaxMs: 600_000, publishTimeoutMs: 3_600_000 }
     const { ends, publish } = producerOn((_, index) => (index === 0 ? 'kept' : 'full'), limits)
     publish(40)
@@ -257,7 +257,7 @@ describe('many publishers at once', () => {
     expect(ends).toHaveLength(40)
   })
 
-  it('give each partition its turn', async () => {
+  it('do not starve any partition', async () => {
     const sent: number[] = []
     const { publish } = producerOn(
       ({ partition }) => {
@@ -272,19 +272,22 @@ describe('many publishers at once', () => {
     expect(sent).toContain(1)
   })
 
-  it.each(['refuse', 'wait'] as const)('get no more time when they are not to wait, or the producer closes: %s', async (onFull) => {
-    const { producer, ends, publish } = producerOn(() => 'kept', {}, onFull)
-    publish(10)
-    await Promise.all([onFull === 'wait' && producer.close(), vi.advanceTimersByTimeAsync(41_000)])
-    expect(ends.at(-1)).toBe('engine-timeout')
-  })
+  it.each(['refuse', 'wait'] as const)(
+    'get no timeout extension if onFull is refuse, or if the producer is closing: %s',
+    async (onFull) => {
+      const { producer, ends, publish } = producerOn(() => 'kept', {}, onFull)
+      publish(10)
+      await Promise.all([onFull === 'wait' && producer.close(), vi.advanceTimersByTimeAsync(41_000)])
+      expect(ends.at(-1)).toBe('engine-timeout')
+    },
+  )
 
   it.each([
     ['wait', 'publishersMax', 5],
     ['wait', 'publishersBytesMax', 1_024],
     ['refuse', 'inFlightMax', 5],
     ['refuse', 'inFlightBytesMax', 1_024],
-  ] as const)('are told which bound refuses them: %s, %s', async (onFull, option, bound) => {
+  ] as const)('get an error that names the exceeded limit: %s, %s', async (onFull, option, bound) => {
     const { producer, ends, publish } = producerOn(() => 'kept', { [option]: bound, appendMessagesMax: 10 }, onFull)
     for (let round = 0; round < 2; round++) {
       publish(onFull === 'wait' ? 15 : 5)
@@ -294,7 +297,7 @@ describe('many publishers at once', () => {
     expect(new Set(ends)).toEqual(new Set(['kept']))
   })
 
-  it('share one listener of their signal', async () => {
+  it('add only one abort listener to a shared signal', async () => {
     const { producer } = producerOn(() => 'kept')
     const { signal } = new AbortController()
     const all = Promise.all(['a', 'b', 'c'].map((id) => producer.publish(message(id), signal)))

@@ -11,7 +11,7 @@ const message = (messageId: string, dueAt: number) =>
   ({ properties: { messageId, headers: { 'headrace:due': `${dueAt}.1` } } }) as unknown as ConsumeMessage
 
 for (const backMs of [3_600_000, 30 * 86_400_000])
-  it(`goes on when the clock was set back by ${backMs / 3_600_000} hours for a moment`, () => {
+  it(`releases due messages after the clock was briefly set back by ${backMs / 3_600_000} hours`, () => {
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'Date'] })
     const start = 1_800_000_000_000
     vi.setSystemTime(start)

@@ -52,7 +52,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
 
   engineConformance({ describe, it }, 'RabbitMQ', harness)
 
-  it('uses up no positions by asking for a lease, as a schedule does each time it is due', async ({ expect }) => {
+  it('does not use up message positions by acquiring a lease, which a schedule does each time it fires', async ({ expect }) => {
     const engine = rabbitmqQueue({ url })
     try {
       const topic = await engine.declare({ name: 'positions', partitions: 1, groups: ['g'], messagesMax: 1_000 })
@@ -75,7 +75,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     }
   })
 
-  it('goes by the newest holder of a lease, also when the record of an earlier one comes late', async ({ expect }) => {
+  it('uses the lease record of the newest holder, even if the record of an earlier holder arrives late', async ({ expect }) => {
     const engine = rabbitmqQueue({ url })
     try {
       const topic = await engine.declare(topicOf('late', ['g']))
@@ -104,7 +104,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     }
   })
 
-  it('finds no topic of which only some groups are declared: the others would miss what is published', async ({ expect }) => {
+  it('does not find a partly declared topic, because the undeclared groups would miss published messages', async ({ expect }) => {
     const [engine, another] = [rabbitmqQueue({ url }), rabbitmqQueue({ url })]
     try {
       const { consuming, options } = (await engine.declare(topicOf('other', ['g']))) as unknown as BrokerContext
@@ -127,7 +127,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     }
   })
 
-  it('tells of the right message that it was not kept, when one id goes to several topics at once', async ({ expect }) => {
+  it('fails only the right message when the same id is published to several topics concurrently', async ({ expect }) => {
     const engine = rabbitmqQueue({ url })
     try {
       const declare = (name: string) => engine.declare({ name, partitions: 1, groups: ['g'], messagesMax: 1_000 })
@@ -144,7 +144,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     }
   })
 
-  it('drops and redrives dead letters one after the other by one list, also those without a name of their own', async ({ expect }) => {
+  it('drops and redrives dead letters in separate calls using one listing, even if they have no unique name', async ({ expect }) => {
     const engine = rabbitmqQueue({ url })
     try {
       const topic = await engine.declare(topicOf('alike', ['g']))
@@ -170,7 +170,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     }
   })
 
-  it('moves on what other programs send and what is due, whatever one queue does not take', async ({ expect }) => {
+  it('routes external and due delayed messages from the intake queue, even if a target queue is full or missing', async ({ expect }) => {
     const [engine, another] = [rabbitmqQueue({ url }), rabbitmqQueue({ url })]
     try {
       const topic = await engine.declare({ name: 'moved', partitions: 1, groups: ['g'], messagesMax: 3 })
@@ -201,7 +201,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     }
   })
 
-  it('keeps the order of messages for one moment over a restart, and when nobody was there at that time', async ({ expect }) => {
+  it('keeps messages with the same due time in order across a restart, even if no consumer ran at that time', async ({ expect }) => {
     const engine = rabbitmqQueue({ url })
     try {
       const topic = await engine.declare({ name: 'moment', partitions: 1, groups: ['g'], messagesMax: 1_000 })
@@ -222,7 +222,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     }
   })
 
-  it('moves each message once when it is closed in the middle', async ({ expect }) => {
+  it('routes each message from the intake queue exactly once when the engine is closed halfway', async ({ expect }) => {
     const [closing, next] = [rabbitmqQueue({ url }), rabbitmqQueue({ url })]
     try {
       const declared = { name: 'closing', partitions: 1, groups: ['g'], messagesMax: 10_000 }
@@ -246,7 +246,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     }
   })
 
-  it('tells of and cancels delayed messages that nobody has moved to their next queue', async ({ expect }) => {
+  it('reports and cancels delayed messages that are waiting in the intake queue for a process to route them', async ({ expect }) => {
     const engine = rabbitmqQueue({ url })
     try {
       const topic = await engine.declare({ name: 'unmoved', partitions: 1, groups: ['g'], messagesMax: 1_000 })
@@ -260,7 +260,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     }
   })
 
-  it('gives those that died with their process twice to a consumer one at a time: they take no other with them', async ({ expect }) => {
+  it('gives each consumer only one twice-crashed message at a time, so that it cannot affect other messages', async ({ expect }) => {
     const engine = rabbitmqQueue({ url })
     try {
       const topic = await engine.declare({ name: 'deadly', partitions: 1, groups: ['g'], messagesMax: 1_000 })
@@ -281,7 +281,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     }
   })
 
-  it('gives nothing to the consumers of its process while their group is paused', async ({ expect }) => {
+  it('delivers nothing to the consumers in this process while their group is paused', async ({ expect }) => {
     const engine = rabbitmqQueue({ url })
     try {
       const topic = await engine.declare({ name: 'paused', partitions: 1, groups: ['g'], messagesMax: 1_000 })
@@ -320,7 +320,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
     return { most, windows: [...windows] }
   }
 
-  it('has no more messages unconfirmed than its window, and finds a window within its bounds', async ({ expect }) => {
+  it('never has more unconfirmed messages than the confirm window allows, and keeps the window within its limits', async ({ expect }) => {
     const confirmWindowMax = 64
     const engine = rabbitmqQueue({ url, confirmWindowMax })
     const small = rabbitmqQueue({ url, confirmWindowBytes: 10_000 })

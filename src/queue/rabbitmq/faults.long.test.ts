@@ -44,7 +44,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     return (await (await declare(engine, name)).counts(group))[keyPartition]?.depth ?? 0
   }
 
-  it('publishes again, in order, what was not confirmed when the connection was cut', async () => {
+  it('republishes unconfirmed messages in order after the connection is cut', async () => {
     const { engine, proxy } = await newClient(server)
     const name = newTopic()
     const topic = await declare(engine, name)
@@ -67,7 +67,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     expect(repeated).toEqual([...repeated].sort((a, b) => a - b))
   })
 
-  it('ends no process later that closed its queue while it connected', async () => {
+  it('throws no uncaught exception later if the queue is closed while it is connecting', async () => {
     const late: unknown[] = []
     const note = (error: unknown): void => void late.push(error)
     process.on('uncaughtException', note)
@@ -97,7 +97,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     expect(distinctNumbers(await takeMessages(await acquireLease(topic), 31))).toEqual(upTo(31))
   })
 
-  it('gives everything again when the connection is cut before an acknowledgement arrives', async () => {
+  it('redelivers all messages when the connection is cut before an acknowledgement reaches the broker', async () => {
     const { engine, proxy } = await newClient(server)
     const topic = await declare(engine, newTopic())
     await topic.append(numberedMessages(0, 10))
@@ -117,7 +117,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     expect(again[0]?.position).toBeGreaterThan(taken[9]?.position ?? 0)
   })
 
-  it('begins after an acknowledgement whose answer was cut off', async () => {
+  it('does not redeliver acknowledged messages if only the response to the acknowledgement is lost', async () => {
     const { engine, proxy } = await newClient(server)
     const name = newTopic()
     const topic = await declare(engine, name)
@@ -135,7 +135,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     expect(distinctNumbers(again)).toEqual([6, 7, 8, 9])
   })
 
-  it('gives the rest of a batch, in order, when its consumer is killed in the middle', async () => {
+  it('redelivers the rest of a batch in order when its consumer is killed halfway', async () => {
     const { engine } = await newClient(server)
     const name = newTopic()
     const topic = await declare(engine, name)
@@ -153,7 +153,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     expect(rest[0]?.position).toBeGreaterThan(position)
   })
 
-  it('holds at most the window in flight and the bound waiting, and refuses the rest at once', async () => {
+  it('limits in-flight messages to confirmWindow and queued messages to waitingMax, and refuses more immediately', async () => {
     const { engine, proxy } = await newClient(server, { confirmWindow: 8, waitingMax: 50 })
     const topic = await declare(engine, newTopic())
     await topic.append(numberedMessages(0, 1))
@@ -167,7 +167,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     expect(distinctNumbers(await takeMessages(await acquireLease(topic), 56))).toEqual(upTo(56))
   })
 
-  it('keeps its connection while the event loop is busy for less than the heartbeat, and gets over it when it is busy for longer', async () => {
+  it('stays connected if the event loop is blocked for less than the heartbeat, and reconnects after a longer block', async () => {
     const busy = (ms: number): void => {
       for (const end = performance.now() + ms; performance.now() < end; );
     }
@@ -193,7 +193,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     { what: 'disk', raise: ['set_disk_free_limit', '1000000GB'], clear: ['set_disk_free_limit', '50MB'] },
   ]
   it.for(sampled(alarms, 1))(
-    'shows a $what alarm, bounds publishing while it lasts, lets consumers go on, and then goes on by itself',
+    'reports a $what alarm, blocks publishing but not consuming while it lasts, and then recovers',
     async ({ what, raise, clear }) => {
       const { engine } = await newClient(server, { timeoutMs: 100_000 })
       const name = newTopic()
@@ -242,7 +242,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     },
   )
 
-  it('ends every call within its bound while the broker stands still, and goes on when it runs again', async () => {
+  it('fails every call within its timeout while the broker is paused, and recovers when the broker resumes', async () => {
     const { engine } = await newClient(server, { heartbeatSeconds: 3, timeoutMs: 10_000, connectTimeoutMs: 3_000 })
     const topic = await declare(engine, newTopic())
     await topic.append(numberedMessages(0, 10))
@@ -273,7 +273,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     ['killed with SIGKILL', true],
   ] as const
   for (const [how, hard] of sampled(ends, 1)) {
-    it(`keeps what was confirmed, in order, when the broker is ${how} under load`, async () => {
+    it(`keeps all confirmed messages in order when the broker is ${how} under load`, async () => {
       const { engine } = await newClient(server, { timeoutMs: 5_000 })
       const topic = await declare(engine, newTopic())
       const lease = await acquireLease(topic)

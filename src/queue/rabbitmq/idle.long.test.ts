@@ -9,7 +9,7 @@ const missing = serverMissing('rabbitmq')
 const channelOpen = Buffer.from([0, 20, 0, 10, 0, 0xce])
 
 describe.skipIf(missing !== null)(`idle consumers on RabbitMQ${missing === null ? '' : ` (${missing})`}`, () => {
-  it('count each other on one channel, and on another when that is lost', async () => {
+  it('reuse one channel to count the consumers, and open a new channel when that channel is lost', async () => {
     let [opened, cuts] = [0, 0]
     const url = await interceptedUrl(await newVirtualHost(), (piece) => {
       if (piece.includes(channelOpen)) opened += 1

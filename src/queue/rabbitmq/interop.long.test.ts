@@ -28,7 +28,7 @@ const missing = serverMissing('rabbitmq')
 const messageBytesMax = 1_000_000
 const secret = 'hunter2-%-secret'
 
-describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`RabbitMQ interoperability${missing === null ? '' : ` (${missing})`}`, () => {
   let server: RabbitmqServer
   let raw: Channel
   let rawConnection: Awaited<ReturnType<typeof amqp.connect>>
@@ -58,7 +58,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
   }
 
   describe('another client (rabbitmq-client)', () => {
-    it('publishes plain JSON through the intake, in order per key; what is malformed becomes a dead letter and stops nothing', async () => {
+    it('publishes plain JSON to the intake queue in order per key, and malformed messages become dead letters', async () => {
       const name = newTopic()
       const queue = createQueue({ engine: rabbitmqQueue({ url: server.url }) })
       const topic = await queue.declare(name, { partitions: 4 })
@@ -103,7 +103,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       await queue.close()
     })
 
-    it('publishes straight to a partition, and is told apart when it is the wrong one', async () => {
+    it('publishes directly to a partition, and a message in the wrong partition is marked as malformed', async () => {
       const { engine } = await newClient(server)
       const topic = await declare(engine, newTopic())
       const other = new Connection(server.url)
@@ -119,7 +119,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       await other.close()
     })
 
-    it('consumes a group of its own: plain JSON, with id, key and headers', async () => {
+    it('consumes its own group, and receives plain JSON with the id, key and headers', async () => {
       const { engine } = await newClient(server)
       const name = newTopic()
       const topic = await engine.declare({ name, partitions: 1, groups: [group, 'outside'], messagesMax: 1_000 })
@@ -147,8 +147,8 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
     })
   })
 
-  describe('a broker that is not as it should be', () => {
-    it('refuses a url that is none, and options that it does not know', async () => {
+  describe('with a misconfigured broker or client, the engine', () => {
+    it('refuses an invalid URL and unknown or invalid options', async () => {
       for (const bad of [
         '',
         'localhost',
@@ -167,7 +167,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       expect((await refusal((async () => rabbitmqQueue({ prefetch: 0 }))())).code).toBe('option-invalid')
     })
 
-    it('tells a wrong password, a missing virtual host and a port where nobody listens apart, and prints no password', async () => {
+    it('distinguishes wrong credentials, a missing virtual host and a closed port, and reveals no password', async () => {
       const password = encodeURIComponent(secret)
       const cases = [
         [url((at) => Object.assign(at, { password })), 'engine-refused', /refused the user 'guest' or its password/],
@@ -189,7 +189,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       }
     })
 
-    it('names the right that a user lacks', async () => {
+    it('points to set_permissions when the user lacks a permission', async () => {
       await server.ctl('add_user', 'weak', secret)
       await server.ctl('set_permissions', 'weak', '^nothing$', '.*', '.*')
       const engine = rabbitmqQueue({ url: url((at) => Object.assign(at, { username: 'weak', password: encodeURIComponent(secret) })) })
@@ -200,7 +200,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       await engine.close()
     })
 
-    it('refuses a classic queue, and a quorum queue with other arguments, says what to do, and deletes nothing', async () => {
+    it('refuses a classic queue or a quorum queue with other arguments, explains the fix, and deletes nothing', async () => {
       const { engine } = await newClient(server)
       const [classic, other] = [newTopic(), newTopic()]
       await rawly((channel) => channel.assertQueue(`headrace:${classic}:${group}:0`, { durable: true }))
@@ -217,7 +217,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       expect(await raw.checkQueue(`headrace:${classic}:${group}:0`)).toMatchObject({ messageCount: 1 })
     })
 
-    it('refuses a message that is too large for the broker, alone: those beside it are kept', async () => {
+    it('refuses a message that is too large for the broker, and stores the messages before and after it', async () => {
       const { engine } = await newClient(server)
       const topic = await declare(engine, newTopic())
       const large = numberedMessages(90, 1, { body: 'x'.repeat(messageBytesMax + 1) })
@@ -236,7 +236,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       expect(distinctNumbers(await takeMessages(await acquireLease(topic), 30))).toEqual(upTo(30))
     })
 
-    it('gets each message of an outbox, of its topic and of others, twice at most beside some that are too large', async () => {
+    it('publishes each outbox message of every topic at most twice when some outbox messages are too large', async () => {
       const { engine } = await newClient(server)
       const topics = [await declare(engine, newTopic()), await declare(engine, newTopic())]
       const { transact, close } = sqliteTransactions({ file: join(temporaryFolder(), 'shop.sqlite'), schema: outboxSchema.sqlite })
@@ -254,7 +254,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       }
     })
 
-    it('confirms a message of a new size while another queue confirms nothing', async () => {
+    it('confirms a message that is larger than all earlier messages, even while another queue sends no confirms', async () => {
       const { engine } = await newClient(server)
       const [stuck, fine] = [await declare(engine, newTopic()), await declare(engine, newTopic())]
       const process = `whereis('%2F_headrace:${stuck.name}:${group}:0')`
@@ -269,7 +269,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       }
     })
 
-    it('tells the publisher when a message has no queue, or its exchange is gone', async () => {
+    it('fails a publish if no queue is bound for the message, or if the exchange has been deleted', async () => {
       const { engine } = await newClient(server)
       const topic = await declare(engine, newTopic())
       await rawly((channel) =>
@@ -287,7 +287,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       expect(distinctNumbers(await takeMessages(await acquireLease(topic), 4))).toEqual(upTo(4))
     })
 
-    it("answers 'full' when a policy bounds the queue, and takes messages again when some are acknowledged", async () => {
+    it("returns 'full' when a policy limits the queue length, and accepts messages again after acknowledgements", async () => {
       const { engine } = await newClient(server)
       const topic = await declare(engine, newTopic())
       await topic.append(numberedMessages(0, 5))
@@ -318,7 +318,7 @@ describe.skipIf(missing !== null)(`RabbitMQ and others${missing === null ? '' : 
       }
     })
 
-    it('is told when the queue of a lease is deleted', async () => {
+    it('reports a lease as lost when the queue of its partition is deleted', async () => {
       const { engine } = await newClient(server)
       const topic = await declare(engine, newTopic())
       const lease = await acquireLease(topic)

@@ -78,7 +78,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
   const deadNumbers = async (topic: QueueTopic, limit?: number) =>
     (await listDeadLetters(topic, limit)).map(({ message }) => Number(message.body))
 
-  it('puts many messages back at once without a round trip for each', async () => {
+  it('puts many messages back concurrently, without a separate round trip for each message', async () => {
     const url = await interceptedUrl(server.url, (piece) => pause(10).then(() => piece))
     const { topic } = await opened('none', { url, timeoutMs: 5_000 })
     await topic.append(numberedMessages(0, 400, keyless))
@@ -87,14 +87,14 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
     expect(lease.lost.aborted).toBe(false)
   })
 
-  describe('max-length', () => {
-    it('refuses what is too much, and deletes nothing that it has confirmed', async () => {
+  describe('with a max-length policy, the engine', () => {
+    it('refuses messages beyond the limit, and deletes no confirmed message', async () => {
       const { topic } = await opened('short')
       const stored = await filled(topic)
       expect(distinctNumbers(await takeMessages(await acquireLease(topic), stored))).toEqual(upTo(stored))
     })
 
-    it('keeps all dead letters, says that they have no room, and goes on when they have', async () => {
+    it('loses no dead letter, reports that the dead letter queue is full, and continues when it has space again', async () => {
       const { topic, queue, errors, name } = await opened('short')
       const refuse = () => Promise.reject(new Unprocessable('no'))
       const run = await queue.consumer.run(name, refuse, { group, retryMaxMs: 200 })
@@ -107,7 +107,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       await expect.poll(() => deadNumbers(topic)).toEqual(upTo(30).slice(15))
     })
 
-    it('gives messages without a key their next try though the queues that they go back to are full', async () => {
+    it('retries keyless messages even if the queues to which they would return are full', async () => {
       const { topic, proxy } = await opened('short')
       await jam(topic)
       await topic.append(numberedMessages(0, 2, keyless))
@@ -133,7 +133,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       await expect.poll(() => raw.checkQueue(againQueueName(topic.name, group))).toMatchObject({ messageCount: 1 })
     })
 
-    it('costs no try to stop beside a full queue', async () => {
+    it('does not use up an attempt of a message when its consumer stops while the queue is full', async () => {
       const { topic, name } = await opened('short')
       await topic.append(numberedMessages(0, 1, keyless))
       const lease = await shared(topic)
@@ -143,7 +143,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       expect(await (await rawChannel()).get(againQueueName(name, group))).toMatchObject({ fields: { redelivered: false } })
     })
 
-    it('delivers a delayed message whose next wait has no room, and warns of that queue', async () => {
+    it('delivers a delayed message whose next delay queue is full, and warns about that queue', async () => {
       const warnings = warningsOf('HEADRACE_QUEUE_FULL')
       const { topic, name } = await opened('none')
       await jam(topic)
@@ -155,7 +155,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       expect(warnings).toEqual([expect.stringContaining(delayQueueName(name, 1_000))])
     })
 
-    it('leaves no letter behind that a redrive has put back before a queue refused', async () => {
+    it('removes the dead letters that a redrive has requeued, even if a full queue then fails the redrive', async () => {
       const { topic } = await opened('short')
       await topic.append([...numberedMessages(0, 1), ...numberedMessages(1, 1, keyless)])
       for (const lease of [await acquireLease(topic), await shared(topic)]) {
@@ -168,8 +168,8 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
     })
   })
 
-  describe('delivery-limit', () => {
-    it('makes dead letters of what came back too often, which say why, and are redriven in order', async () => {
+  describe('with a delivery-limit policy, the engine', () => {
+    it('dead-letters messages that were redelivered too often, records the reason, and redrives them in order', async () => {
       const { topic, proxy } = await opened('twice')
       await topic.append(numberedMessages(0, 100))
       for (let from = 0; from < 3; from++) {
@@ -186,7 +186,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       expect(distinctNumbers(await takeMessages(await acquireLease(topic), 100))).toEqual(upTo(100))
     })
 
-    it('shows the same dead letters, in their order, however often it is asked', async () => {
+    it('lists the same dead letters in the same order, however often they are listed', async () => {
       const { topic } = await opened('twice')
       await topic.append(numberedMessages(0, 60))
       const lease = await acquireLease(topic)
@@ -198,7 +198,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       }
     })
 
-    it('keeps the order of letters that the broker has made within one second', async () => {
+    it('keeps the order of messages that the broker dead-lettered within the same second', async () => {
       const { topic, name } = await opened('twice')
       await topic.append(numberedMessages(0, 4, keyless))
       const raw = await rawChannel()
@@ -209,7 +209,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       for (const _ of upTo(6)) expect(await deadNumbers(topic)).toEqual(upTo(4))
     })
 
-    it('buries no more while a look holds dead letters that are full: they could not come back', async () => {
+    it('adds no dead letter while a full dead letter queue is inspected, so that the inspected messages can return', async () => {
       const { topic, queue, errors, name } = await opened('both')
       const run = await queue.consumer.run(name, () => Promise.reject(new Unprocessable('no')), { group, retryBaseMs: 1, retryMaxMs: 2 })
       await expect.poll(() => run.stats().partitions.length).toBe(partitions + 1)
@@ -219,7 +219,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       for (const _ of upTo(9)) expect(await deadNumbers(topic)).toEqual(upTo(dead))
     })
 
-    it('lets a message expire in the intake whose sender has asked for that', async () => {
+    it('lets a message expire in the intake queue if its sender has set an expiration', async () => {
       const { topic, name } = await opened('none')
       const raw = await rawChannel()
       raw.sendToQueue(intakeName(name), Buffer.from('0'), { messageId: 'm', expiration: 1 })
@@ -228,7 +228,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       expect(await raw.checkQueue(intakeName(name))).toMatchObject({ messageCount: 0 })
     })
 
-    it('loses no message of the intake by looking at it', async () => {
+    it('loses no message when the intake queue is inspected repeatedly', async () => {
       const { topic } = await opened('twice')
       await topic.append(numberedMessages(0, 5, { availableAt: Date.now() + 300 }))
       for (const _ of upTo(7)) expect(await topic.cancel(['none'])).toBe(0)
@@ -236,8 +236,8 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
     })
   })
 
-  describe('few channels', () => {
-    it('consumes all partitions, on further connections, which end with the queue', async () => {
+  describe('with a channel limit, the engine', () => {
+    it('opens additional connections to consume all partitions, and closes them when the queue is closed', async () => {
       const { queue, errors, proxy } = await opened('none')
       await queue.declare('wide', { partitions: 12 })
       const handled = new Set<unknown>()
@@ -253,7 +253,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       await expect.poll(() => server.ctl('list_connections', 'user')).not.toContain('guest')
     })
 
-    it('names the limit of a user, which no further connection gets round', async () => {
+    it('warns about a per-user channel limit, which additional connections cannot avoid', async () => {
       const warnings = warningsOf('HEADRACE_CHANNEL_LIMIT')
       const { queue, name } = await opened('none')
       await server.ctl('set_user_limits', 'guest', '{"max-channels":3}')
@@ -263,7 +263,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
     })
   })
 
-  describe('a consumer timeout', () => {
+  describe('with a consumer timeout, the engine', () => {
     beforeAll(() =>
       server.ctl(
         'eval',
@@ -271,7 +271,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       ),
     )
 
-    it('handles each message of a key once, however long it waits or runs, while other keys go on', async () => {
+    it('handles each message of a key once, however long it waits or runs, while other keys continue', async () => {
       const { queue, name } = await opened('none', { consumerTimeoutMs })
       const shares = [0.4, 1.2, 0, 0]
       for (const number of upTo(4)) await queue.producer.publish(name, number, { key: 'slow' })
@@ -292,7 +292,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       expect(run.stats().lost).toBe(0)
     })
 
-    it('begins no message without a key whose time is mostly gone', async () => {
+    it('does not start a keyless message that has already used up much of its consumer timeout', async () => {
       const { queue, name } = await opened('none', { consumerTimeoutMs })
       for (const priority of ['high', 'high', 'normal', 'low'] as const) await queue.producer.publish(name, null, { priority })
       const attempts: number[] = []
@@ -303,7 +303,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       expect([attempts, run.stats().lost]).toEqual([[1, 1, 1, 1], 0])
     })
 
-    it('goes on with messages without a key, and their retries, through an alarm that lasts longer', async () => {
+    it('keeps handling and retrying keyless messages during a memory alarm that outlasts the timeout', async () => {
       const { queue, name } = await opened('none', { consumerTimeoutMs })
       for (const number of upTo(4)) await queue.producer.publish(name, number)
       const attempts: string[] = []
@@ -325,7 +325,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       }
     })
 
-    it('in an alarm, begins no message whose death it cannot put on record, and lets others pass it and a retry', async () => {
+    it('withholds a message whose crash cannot be recorded in an alarm, and lets others pass it and a delayed retry', async () => {
       const { topic, proxy } = await opened('twice', { consumerTimeoutMs })
       await topic.append(numberedMessages(0, 3, keyless))
       let lease = await shared(topic)
@@ -356,7 +356,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       else expect((await topic.deadLetters({ group, limit: 3 })).map(({ message }) => message.id)).toContain('m-0')
     })
 
-    it('keeps a message without a key whose inbox is away for longer', async () => {
+    it('keeps a keyless message while the inbox database is unavailable for longer than the timeout', async () => {
       const { queue, name } = await opened('none', { consumerTimeoutMs })
       await queue.producer.publish(name, null)
       const inbox = createInbox({
@@ -372,7 +372,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       expect(run.stats()).toMatchObject({ lost: 0, dead: 0 })
     })
 
-    it('keeps a partition, its messages and their tries through an alarm that lasts longer; and warns who does not know the timeout', async () => {
+    it('keeps a lease, its messages and attempt counts through a long alarm, and warns if consumerTimeoutMs is unset', async () => {
       const warnings = warningsOf('HEADRACE_CONSUMER_TIMEOUT')
       const { topic, proxy } = await opened('none', { consumerTimeoutMs })
       await topic.append(numberedMessages(0, 3))
@@ -394,14 +394,14 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       expect(warnings).toEqual([expect.stringContaining(`consumerTimeoutMs: ${consumerTimeoutMs}`)])
     })
 
-    it('loses its lease at once when what it held was evicted', async () => {
+    it("gives up a lease immediately if the broker has evicted the lease's unacknowledged messages", async () => {
       const { topic } = await opened('twice', { consumerTimeoutMs: 1_000, timeoutMs: 600_000 })
       await topic.append(numberedMessages(0, 2))
       const lease = await acquireLease(topic)
       await expect.poll(() => lease.lost.aborted).toBe(true)
     })
 
-    it('loses its lease when other messages come than it held, and acknowledges none of them', async () => {
+    it('gives up a lease if a refetch returns different messages, and acknowledges none of them', async () => {
       const { topic } = await opened('twice', { consumerTimeoutMs: 1_000, prefetch: 2 })
       await topic.append(numberedMessages(0, 4))
       const lease = await acquireLease(topic)

@@ -11,7 +11,7 @@ const sentOn = (headers: Readonly<Record<string, unknown>>): Message => {
   return { ...raw, properties: republishProperties(raw as unknown as Message, {}) } as unknown as Message
 }
 
-it('sends on what has more headers than can be written, and its consumer refuses it for them', () => {
+it('republishes a message whose headers are too large to encode, and the consumer marks it as malformed', () => {
   const long = { 'headrace:published-at': '€'.repeat(40_000) }
   const trace = { 'x-exception-stacktrace': 'at a line\n'.repeat(11_000) }
   const many = Object.fromEntries(Array.from({ length: 900 }, (_, index) => [`h${index}`, 'x'.repeat(100)]))
@@ -44,7 +44,7 @@ it('sends on what has more headers than can be written, and its consumer refuses
 const read = (properties: object, body: string | Buffer = '1') =>
   messageFrom({ content: Buffer.from(body), fields: {}, properties: { messageId: 'a', ...properties } } as unknown as Message, 0, topic, 1)
 
-it('finds the id in the property, else in a header, else in the body', () => {
+it('takes the id from the messageId property, else from a header, else from the body', () => {
   const body = '{"id":"of-body"}'
   expect(read({ headers: { id: 'of-header' } }, body).id).toBe('a')
   expect(read({ messageId: undefined, headers: { id: 'of-header' } }, body).id).toBe('of-header')
@@ -54,7 +54,7 @@ it('finds the id in the property, else in a header, else in the body', () => {
     expect(read({ messageId }).malformed).toMatch(/^The message needs a unique id/)
 })
 
-it('gives handlers the type, the priority and the headers of other programs as texts, and none of the broker', () => {
+it("passes the type, priority and custom headers to handlers as strings, and omits the broker's headers", () => {
   const death = { 'x-death': 'd', 'x-first-death-queue': 'q', 'x-delivery-count': 2 }
   const headers = { 'n': 3, 'yes': true, 'Upper': 'u', 'headrace:priority': 'high', 'headrace:first': '7', 'x-mine': 'm', ...death }
   const expected = { 'type': 'order.placed', 'n': '3', 'yes': 'true', 'headrace:priority': 'high', 'x-mine': 'm' }
@@ -62,14 +62,14 @@ it('gives handlers the type, the priority and the headers of other programs as t
   expect(read({ type: 'order.placed', headers: { type: 'of-header' } }).headers).toEqual({ type: 'of-header' })
 })
 
-it('takes the time of publishing from the header of Headrace, else from the timestamp, else from its own clock', () => {
+it('takes the publish time from the Headrace header, else from the AMQP timestamp, else from the local clock', () => {
   expect(read({ timestamp: 1_700_000_000, headers: { 'headrace:published-at': '1700000000123' } }).publishedAt).toBe(1_700_000_000_123)
   expect(read({ timestamp: 1_700_000_000 }).publishedAt).toBe(1_700_000_000_000)
   const now = Date.now()
   expect(read({}).publishedAt).toBeGreaterThanOrEqual(now)
 })
 
-it('refuses bodies that no database could keep, and says why', () => {
+it('marks a body that a database could not store as malformed, and states the reason', () => {
   expect(read({ contentEncoding: 'UTF-8' }).malformed).toBeNull()
   expect(read({ contentEncoding: 'gzip' }).malformed).toMatch(/^content_encoding must be utf-8 or absent, not "gzip"/)
   expect(read({}, Buffer.from([0xff]))).toMatchObject({
@@ -81,7 +81,7 @@ it('refuses bodies that no database could keep, and says why', () => {
   })
 })
 
-it('reads a body with a byte order mark, and the id in it', () => {
+it('parses a body with a byte order mark, and finds the id in that body', () => {
   const text = '\ufeff{"id":"o7"}'
   for (const content of [text, Buffer.from(text, 'utf16le')])
     expect(read({ messageId: undefined }, content)).toMatchObject({ id: 'o7', body: '{"id":"o7"}', malformed: null })

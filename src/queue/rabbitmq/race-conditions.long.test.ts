@@ -96,7 +96,7 @@ async function granted(topic: RabbitTopic, partition: number): Promise<QueueLeas
 const take = (lease: QueueLease, messagesMax = 10): Promise<QueueMessage[]> =>
   lease.take({ messagesMax, bytesMax: 1_000, waitMs: maxElapsedMs })
 
-describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`under race conditions, the RabbitMQ engine${missing === null ? '' : ` (${missing})`}`, () => {
   let url: string
   beforeAll(async () => {
     url = await newVirtualHost()
@@ -128,7 +128,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     return { engine, topic }
   }
 
-  it('leaves no consumer behind whose beginning was answered too late', async () => {
+  it('leaves no consumer behind if the broker confirms the consumer only after the timeout', async () => {
     const { topic: direct } = await emptied()
     const hold = holding('consumeOk')
     const { topic } = await opened({ meddle: hold.meddle, timeoutMs: 500 })
@@ -138,7 +138,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     await expect.poll(() => direct.consumers('g'), { timeout: maxElapsedMs }).toBe(0)
   })
 
-  it('leaves no consumer behind whose token was lost while it began', async () => {
+  it('leaves no consumer behind if the lease token is lost while the consumer starts', async () => {
     const { topic } = await emptied()
     await withChannel(topic.consuming, topic.options, (channel) => declareLease(channel, topic.options, leaseName('t', 'g', 0)))
     let token: LeaseToken | null = null
@@ -147,7 +147,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     await expect.poll(() => stateIn(topic, partitionQueueName('t', 'g', 0)), { timeout: maxElapsedMs }).toMatchObject({ consumers: 0 })
   })
 
-  it('keeps a partition whose acknowledgements are settled too late for fetching anew, and fetches later', async () => {
+  it('keeps a partition if flushing the acknowledgements before a refetch times out, and refetches later', async () => {
     await (await emptied()).topic.append([message('done'), message('slow-one')])
     const hold = holding('consumeOk')
     let deliveries = 0
@@ -174,7 +174,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     await lease.release()
   })
 
-  it('closes a channel that opens too late', async () => {
+  it('closes a channel that opens only after the timeout', async () => {
     const hold = holding('channelOpenOk')
     let open = 0
     const intercept: Interceptor = (piece, direction) => {
@@ -189,7 +189,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     await expect.poll(() => open, { timeout: maxElapsedMs }).toBe(0)
   })
 
-  it('gives messages back as new, though its consumers were answered too late', async () => {
+  it('returns messages as not interrupted on release, even if the broker confirmed the consumers too late', async () => {
     const { topic: direct } = await emptied()
     await direct.append([message('a', sharedPartition)])
     let isArmed = false
@@ -206,7 +206,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     expect(await take(await granted(direct, sharedPartition))).toMatchObject([{ id: 'a', interrupted: false }])
   })
 
-  it('gives messages back once when a lease is released twice at once', async () => {
+  it('requeues messages only once when a lease is released twice concurrently', async () => {
     const { topic } = await emptied()
     await topic.append([message('a', sharedPartition)])
     const lease = await granted(topic, sharedPartition)
@@ -215,7 +215,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     expect(await stateIn(topic, partitionQueueName('t', 'g', sharedPartition))).toMatchObject({ ready: 1 })
   })
 
-  it('makes the queue of a lease again that somebody has deleted', async () => {
+  it('recreates a lease queue that has been deleted', async () => {
     const { topic } = await emptied()
     await (await granted(topic, 0)).release()
     await withChannel(topic.consuming, topic.options, (channel) => channel.deleteQueue(leaseName('t', 'g', 0)))
@@ -223,13 +223,13 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     await (await granted(topic, 0)).release()
   })
 
-  it('does not take a refusal for a lease that somebody else has', async () => {
+  it('does not mistake a refusal by the broker for a lease that another consumer holds', async () => {
     const { topic } = await opened()
     vi.spyOn(topic.publisher, 'send').mockRejectedValue(new HeadraceError('engine-refused'))
     await expect(topic.lease({ group: 'g', partition: 0, ttlMs: 60_000 })).rejects.toMatchObject({ code: 'engine-refused' })
   })
 
-  it('keeps a lease whose record cannot be renewed while the broker takes no messages', async () => {
+  it('keeps a lease whose record cannot be renewed while the broker accepts no messages', async () => {
     await emptied()
     const intervals = vi.spyOn(globalThis, 'setInterval')
     onTestFinished(() => intervals.mockRestore())
@@ -247,7 +247,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
   })
 
   it.each(['connectionOpenOk', 'confirmSelectOk'] as const)(
-    'publishes again after the broker shut down in one piece with %s',
+    "publishes again if the broker's shutdown frame arrives in the same chunk as %s",
     async (method) => {
       let isArmed = false
       const intercept: Interceptor = (piece) => {
@@ -262,21 +262,21 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     },
   )
 
-  it('does not count what nobody waits for any more against waitingMax', async () => {
+  it('does not count messages whose publish has timed out against waitingMax', async () => {
     const { topic } = await opened({ meddle: (piece) => (count(piece, 'publish') > 0 ? never : piece), confirmWindow: 1, waitingMax: 2 })
     const one = { exchange: '', routingKey: 'none', content: Buffer.alloc(0), properties: { messageId: 'a' } }
     await expect(topic.publisher.send([one, one, one], 100)).rejects.toMatchObject({ code: 'engine-timeout' })
     await expect(topic.publisher.send([one], 100)).rejects.toMatchObject({ code: 'engine-timeout' })
   })
 
-  it('does not wait for the end of a channel whose connection is lost', async () => {
+  it('does not wait for a channel to close if its connection is lost', async () => {
     let isArmed = false
     const { topic } = await opened({ meddle: (piece) => (isArmed && count(piece, 'channelClose') > 0 ? null : piece) })
     isArmed = true
     expect(await withTimeout(topic.consumers('g'), maxElapsedMs)).toBeTypeOf('number')
   })
 
-  it('ends the calls on their way when it is closed beside a silent broker', async () => {
+  it('fails the calls in flight when it is closed while the broker does not respond', async () => {
     const hold = holding('channelOpen')
     const { engine, topic } = await opened({ meddle: hold.meddle })
     hold.begin()
@@ -286,7 +286,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     expect(await withTimeout(call, maxElapsedMs)).toBeInstanceOf(HeadraceError)
   })
 
-  it('leaves no socket that still connects when it is closed', async () => {
+  it('closes a socket that is still connecting when the engine is closed', async () => {
     const silent = createServer().listen(0, '127.0.0.1')
     await once(silent, 'listening')
     onTestFinished(() => void silent.close())
@@ -304,7 +304,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     expect(await withTimeout(ended, maxElapsedMs)).toBe('ended')
   })
 
-  it('gives no append the answer to the question of another for room', async () => {
+  it('does not use the capacity check of one partition for a concurrent append to another partition', async () => {
     const { topic: direct } = await emptied()
     const three = [-1, -2, -3].map((partition) => message('a', partition))
     await direct.append(three)
@@ -312,7 +312,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     expect(await Promise.all(three.map((each) => topic.append([each])))).toEqual([['full'], ['full'], ['full']])
   })
 
-  it('cancels a delayed message while another call of its process holds the delayed ones', async () => {
+  it('cancels a delayed message while another call in the same process holds the delayed messages', async () => {
     const { topic } = await emptied()
     const dueAt = Date.now() + 3_600_000
     await topic.append([message('a', 0, dueAt), message('b', 0, dueAt)])
@@ -329,7 +329,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     expect(await cancelled).toBe(1)
   })
 
-  it('does not take a connection that is lost in a look for the end of the queue', async () => {
+  it('does not mistake a connection loss during an inspection for the end of the queue', async () => {
     const { topic: direct } = await emptied()
     await direct.append([message('lost-on-its-way', 0, Date.now() + 3_600_000)])
     let cut = false
@@ -346,7 +346,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     await expect(topic.delayed('g', 1)).rejects.toMatchObject({ code: 'engine-unavailable' })
   })
 
-  it('declares the stream of statuses once, however many come first', async () => {
+  it('declares the status stream only once when several first calls run concurrently', async () => {
     let declared = 0
     const intercept: Interceptor = (piece, direction) => {
       if (direction === 'up') declared += count(piece, 'queueDeclare')
@@ -358,7 +358,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     expect(declared).toBe(1)
   })
 
-  it('knows a tracked message as soon as it is appended, though the stream comes late', async () => {
+  it('reports the status of a tracked message right after the append, even if the status stream lags', async () => {
     const intercept: Interceptor = async (piece, direction) => {
       if (direction === 'down' && piece.includes('"queued"')) await pause(300)
       return piece
@@ -370,7 +370,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     await topic.purge('g')
   })
 
-  it('reads statuses for longer than timeoutMs, as long as they come', async () => {
+  it('keeps reading the status stream beyond timeoutMs as long as data keeps arriving', async () => {
     const { topic: direct } = await opened()
     await Promise.all(Array.from({ length: 8 }, (_, n) => direct.keepStatus('g', `slow-${n}`, 'x'.repeat(64_000))))
     let isSlow = false
@@ -384,7 +384,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     expect(await topic.status('g', 'last')).toBe('done')
   })
 
-  it('counts the tries of a redriven message anew, though the consumer that buried it was killed', async () => {
+  it('resets the attempt count of a redriven message, even if the consumer that dead-lettered it was killed', async () => {
     const { engine, topic } = await emptied()
     await topic.append([{ ...message('a'), key: 'k' }])
     const lease = await granted(topic, 0)
@@ -397,7 +397,7 @@ describe.skipIf(missing !== null)(`two things at one moment on RabbitMQ${missing
     expect(await take(await granted(next, 0))).toMatchObject([{ id: 'a', redriven: 1, attempts: 0, crashes: 0 }])
   })
 
-  it('counts and purges messages that died with their process twice, and those of every consumer of its process', async () => {
+  it('counts and purges twice-crashed messages, including those that any consumer in this process holds', async () => {
     const { topic } = await emptied()
     const depth = async (): Promise<number> => (await topic.counts('g')).reduce((sum, each) => sum + each.depth, 0)
     const crashed = (messageId: string) => ({

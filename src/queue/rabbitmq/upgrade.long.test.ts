@@ -71,7 +71,7 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
     return connection.createConfirmChannel()
   }
 
-  it('warns until all messages have moved, once and in order, to queues from which a policy deletes none', async () => {
+  it('moves all messages once and in order to queues that a policy cannot truncate, and ends the warnings', async () => {
     const warnings = warningsOf('HEADRACE_OLD_QUEUES')
     const { name, topic } = await oldTopic(6_000)
     const raw = await rawChannel()
@@ -91,7 +91,7 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
     expect(warnings).toEqual([expect.stringContaining(`headrace queue upgrade ${name} --group g`)])
   })
 
-  it('changes nothing while somebody publishes or consumes', async () => {
+  it('changes nothing while another client publishes or consumes', async () => {
     const { name, engine, topic } = await oldTopic(1)
     const refused = refusal(upgraded(name))
     while ((await Promise.any([refused, pause(50)])) === undefined) await topic.append(numberedMessages(1, 1))
@@ -102,7 +102,7 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
     expect(lease.lost.aborted).toBe(false)
   })
 
-  it('says what to do when a policy leaves the messages no room, and goes on after that', async () => {
+  it('explains the fix if a policy leaves no space for the messages, and succeeds after the fix', async () => {
     const { name, topic } = await oldTopic(1_000)
     await server.ctl('set_policy', name, name, '{"max-length":100,"overflow":"reject-publish"}', '--apply-to', 'queues')
     expect((await refusal(upgraded(name))).message).toMatch(/Raise.*Purge nothing/)
@@ -111,7 +111,7 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
     expect(distinctNumbers(await takeMessages(await acquireLease(topic), 1_000))).toEqual(upTo(1_000))
   })
 
-  it('goes on wherever it was cut off, and lets nobody open the topic until then', async () => {
+  it('resumes after an interruption at any step, and keeps the topic from being opened until it has finished', async () => {
     const { name, engine } = await oldTopic(700)
     const queue = partitionQueueName(name, group, keyPartition)
     for (const call of ['ack', 'unbind', 'delete', 'deleteOk', 'ack', 'bind', 'unbind', 'delete'] as const) {
@@ -134,7 +134,7 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
     expect(distinctNumbers(await takeMessages(await acquireLease(topic), 701))).toEqual(upTo(701))
   })
 
-  it('loses no delayed message whose wait ends just before the intake is deleted, though it is killed then', async () => {
+  it('loses no delayed message that leaves its delay queue just before the intake is deleted, even if killed then', async () => {
     const { name, topic } = await oldTopic(0)
     let isDeleting = false
     const killed = upgraded(name, (piece) => {
@@ -151,7 +151,7 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
     await takeMessages(await acquireLease(topic), 1, false, 20_000)
   })
 
-  it('deletes no queue while one of its messages is on the way to be moved', async () => {
+  it('does not delete a queue while one of its messages is still being delivered to the upgrade', async () => {
     const { name, topic } = await oldTopic(0)
     const queue = partitionQueueName(name, group, keyPartition)
     const raw = await rawChannel()
@@ -187,7 +187,7 @@ describe.skipIf(missing !== null)(`an upgrade on RabbitMQ${missing === null ? ''
     await takeMessages(await acquireLease(topic), 1, false, 20_000)
   })
 
-  it('loses no message that arrives in the moment before its queue is deleted, nor one whose wait ends meanwhile', async () => {
+  it('loses no message that arrives just before its queue is deleted, or whose delay ends during the upgrade', async () => {
     const { name, topic } = await oldTopic(0)
     const raw = await rawChannel()
     let count = 0

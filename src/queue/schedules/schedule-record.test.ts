@@ -20,7 +20,7 @@ function appended(...rules: ScheduleRule[]): boolean[] {
 }
 
 describe('the record of a schedule', () => {
-  it('lets each time out exactly once, however far the clocks differ', () => {
+  it('publishes each scheduled time exactly once, however much the clocks of the processes differ', () => {
     const clocks = fc.array(fc.integer({ min: 1, max: 60 }), { minLength: 1, maxLength: 5 })
     fc.assert(
       fc.property(clocks, fc.array(fc.nat(), { minLength: 60, maxLength: 100 }), ([...hours], turns) => {
@@ -32,18 +32,18 @@ describe('the record of a schedule', () => {
     )
   })
 
-  it('goes on after a first start, or a release, whose clock was ahead', () => {
+  it('keeps publishing after the first process, or a node of an earlier release, had a clock that was ahead', () => {
     for (const ahead of [startRule(hourly, hour(900)), afterLatest(hour(900))])
       expect(appended(ahead, startRule(hourly, hour(0.1)), dueRule(hourly, hour(1)))).toEqual([false, false, true])
   })
 
-  it('lets two definitions run side by side, with their common times once', () => {
+  it('lets two definitions run concurrently, and publishes their common times only once', () => {
     const starts = [hourly, halfHourly, hourly, halfHourly].map((times) => startRule(times, hour(0.6)))
     const due = [dueRule(hourly, hour(1)), dueRule(halfHourly, hour(1)), dueRule(halfHourly, hour(1.5)), dueRule(hourly, hour(2))]
     expect(appended(...starts, ...due)).toEqual([false, false, false, false, true, false, true, true])
   })
 
-  it('takes no time away from a running process when another definition starts just then', () => {
+  it('lets a running process publish its scheduled time when another definition starts at that moment', () => {
     for (const due of [dueRule(hourly, hour(2)), afterLatest(hour(2))])
       expect(appended(startRule(hourly, hour(0)), dueRule(hourly, hour(1)), startRule(halfHourly, hour(2) + 1), due).slice(2)).toEqual([
         false,
@@ -51,23 +51,23 @@ describe('the record of a schedule', () => {
       ])
   })
 
-  it('makes good one time after each outage, also when the next start has a slower clock', () => {
+  it('publishes one missed time after each outage, even if the next process to start has a clock that is behind', () => {
     const outages = Array.from({ length: 40 }, (_, index) => hour(5 * index + 5))
     const starts = outages.flatMap((at) => [startRule(hourly, at), startRule(hourly, at - 1)])
     expect(appended(startRule(hourly, hour(0)), ...starts).slice(1)).toEqual(outages.flatMap(() => [true, false]))
   })
 
-  it('sees that a release had another definition', () => {
+  it('publishes no missed time if an earlier release used another definition', () => {
     expect(appended(afterLatest(hour(0.5)), startRule(hourly, hour(3)), startRule(hourly, hour(3.1)))).toEqual([false, false, false])
   })
 
-  it('publishes nothing before the first time, however often it starts', async () => {
+  it('publishes nothing before the first scheduled time, however often a process starts', async () => {
     const once = await scheduleTimes('s', '0 0 5 1 1 * 2027')
     expect(appended(...[1, 2, 6, 7].map((at) => startRule(once, hour(at))))).toEqual([false, false, true, false])
   })
 })
 
-describe('the times around a change of the clocks, in minutes from it', () => {
+describe('the scheduled times around a daylight saving change, in minutes from the change', () => {
   it.each([
     ['Europe/Berlin', '2027-10-31T01:00Z', '15,45 2 * * *', [-45, -15]],
     ['Europe/Berlin', '2027-10-31T01:00Z', '30 1-3 * * *', [-30]],
@@ -79,7 +79,7 @@ describe('the times around a change of the clocks, in minutes from it', () => {
     ['Australia/Lord_Howe', '2027-04-03T15:00Z', '*/30 * * * *', [-30, 0, 30]],
     ['Australia/Lord_Howe', '2027-10-02T15:30Z', '15,45 2 * * *', [0, 15]],
     ['America/Santiago', '2021-09-05T04:00Z', '@daily', [0]],
-  ])('are the same from wherever a process starts: %s, %s, %s', async (zone, change, cron, minutes) => {
+  ])('do not depend on when a process starts: %s, %s, %s', async (zone, change, cron, minutes) => {
     const times = await scheduleTimes('s', cron, zone)
     const at = (minute: number): number => Date.parse(change) + minute * 60_000
     for (let minute = -60; minute < 60; minute += 5) {

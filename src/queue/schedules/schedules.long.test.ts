@@ -45,7 +45,7 @@ for (const { title, isMissing, createStore } of queueEngines)
       }
     }
 
-    it('begins with its next time when it is changed, or changed back', async () => {
+    it('starts at its next scheduled time when its definition is changed or reverted', async () => {
       const { visit, published } = await staged()
       await visit('2021-05-01T12:00', '0 3 * * *')
       await Promise.all([1, 2, 3].map(() => visit('2021-05-02T12:00', '0 3 * * *')))
@@ -57,7 +57,7 @@ for (const { title, isMissing, createStore } of queueEngines)
       expect(await published()).toEqual(['2021-05-02T03:00', '2021-05-03T08:00'])
     })
 
-    it('goes on in a process whose clock was ahead', async () => {
+    it('keeps publishing after the clock of its process was ahead and has been corrected', async () => {
       const { start, clock, reaches, published } = await staged()
       await start('2021-05-01T02:59:59.950', '0 3 * * *')
       clock('2022-04-30T12:00')
@@ -72,7 +72,7 @@ for (const { title, isMissing, createStore } of queueEngines)
       expect(await published()).toEqual(['2022-04-30T03:00', '2021-05-01T03:00'])
     })
 
-    it('goes on from the record of a release, and beside its nodes', async () => {
+    it('continues from the record of an earlier release, and works together with nodes of that release', async () => {
       const { visit, older, published } = await staged()
       await older('2021-05-01T03:00')
       await visit('2021-05-02T12:00', '0 3 * * *')
@@ -84,7 +84,7 @@ for (const { title, isMissing, createStore } of queueEngines)
       expect(await published()).toEqual(['2021-05-02T03:00', '2021-05-03T03:00', '2022-01-01T03:00', '2021-05-04T03:00'])
     })
 
-    it('runs fixed times once in the hour that is repeated, over restarts', async () => {
+    it('publishes fixed times only once in the hour that repeats when daylight saving ends, across restarts', async () => {
       const { visit, published } = await staged()
       for (const time of ['00:00', '00:16', '00:46', '01:16', '01:46']) await visit(`2021-10-31T${time}`, '15,45 2 * * *', 'Europe/Berlin')
       expect(await published()).toEqual(['2021-10-31T00:15', '2021-10-31T00:45'])

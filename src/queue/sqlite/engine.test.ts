@@ -29,7 +29,7 @@ queueConformance({ describe, it: it.concurrent, itAlone: it }, 'sqlite', {
   ...crashableClients(() => sqliteQueue({ file, timeoutMs: 60_000 }), runOut),
 })
 
-it('gives a delayed message in time, whenever it becomes due while a consumer looks and lies down', async () => {
+it("delivers a delayed message promptly if it becomes due between the consumer's poll and its sleep", async () => {
   const engine = sqliteQueue({ file: join(directory, 'due.sqlite') })
   const clock = vi.spyOn(Date, 'now')
   try {
@@ -62,7 +62,7 @@ it('gives a delayed message in time, whenever it becomes due while a consumer lo
   }
 })
 
-it('fails no other call of a group for one whose arguments SQLite cannot take', async () => {
+it('does not fail the other calls of a group commit when SQLite rejects the arguments of one call', async () => {
   const engine = sqliteQueue({ file: join(directory, 'alone.sqlite') })
   const topic = await engine.declare({ name: 'jobs', partitions: 1, groups: ['g'], messagesMax: 100 })
   const append = (id: string): Promise<unknown> =>
@@ -73,7 +73,7 @@ it('fails no other call of a group for one whose arguments SQLite cannot take', 
   await engine.close()
 })
 
-it('gives nothing to a take that comes right behind a pause', async () => {
+it('returns no message from a take() that is called right after the group is paused', async () => {
   const engine = sqliteQueue({ file: join(directory, 'paused.sqlite') })
   const topic = await engine.declare({ name: 'jobs', partitions: 1, groups: ['g'], messagesMax: 100 })
   await topic.append([{ partition: 0, key: 'k', id: 'a', headers: {}, body: '1', publishedAt: 1, availableAt: null }])

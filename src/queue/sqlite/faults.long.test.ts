@@ -103,7 +103,7 @@ async function left(file: string): Promise<number[]> {
 afterEach(() => SqliteWorker.endAll())
 afterAll(() => rmSync(directory, { recursive: true }))
 
-describe.skipIf(noStrace !== null)(`a process with a queue in a SQLite file, killed at a write${skipSuffix(noStrace)}`, { timeout }, () => {
+describe.skipIf(noStrace !== null)(`a SQLite queue whose process is killed during a write${skipSuffix(noStrace)}`, { timeout }, () => {
   /**
    * Counts the file writes of a complete worker run, and returns the numbers of the writes at which to kill a worker.
    * The first writes belong to opening the file.
@@ -120,7 +120,7 @@ describe.skipIf(noStrace !== null)(`a process with a queue in a SQLite file, kil
     return [...middle, ...sampled(all, 2)]
   }
 
-  it('has all that an append acknowledged, in order, and of the one under way all or nothing', async () => {
+  it('stores all acknowledged appends in order, and stores the append in flight completely or not at all', async () => {
     let halfway = 0
     for (const at of await writes('append')) {
       const options = await newFile(0)
@@ -133,7 +133,7 @@ describe.skipIf(noStrace !== null)(`a process with a queue in a SQLite file, kil
     expect(halfway).toBeGreaterThan(2)
   })
 
-  it('begins after the last acknowledgement, or after the one under way, and misses nothing', async () => {
+  it('resumes after the last completed acknowledgement, or after the one in flight, and skips no message', async () => {
     let halfway = 0
     for (const at of await writes('acknowledge')) {
       const options = { ...(await newFile(calls * size)), mode: 'acknowledge' } as const
@@ -148,8 +148,8 @@ describe.skipIf(noStrace !== null)(`a process with a queue in a SQLite file, kil
   })
 })
 
-describe.skipIf(noStrace !== null)(`an fsync that fails under a queue in a SQLite file${skipSuffix(noStrace)}`, () => {
-  it('ends its engine: nothing is acknowledged after it, and no other fsync is tried', async () => {
+describe.skipIf(noStrace !== null)(`a SQLite queue with a failed fsync${skipSuffix(noStrace)}`, () => {
+  it('stops the engine, acknowledges no further append, and attempts no further fsync', async () => {
     const options = await newFile(0)
     const worker = SqliteWorker.failing(options, 6)
     const done = await worker.resolved()
@@ -163,10 +163,8 @@ describe.skipIf(noStrace !== null)(`an fsync that fails under a queue in a SQLit
   })
 })
 
-describe.skipIf(noDisk !== null)(`a full disk under a queue in a SQLite file${skipSuffix(noDisk)}`, () => {
-  it('refuses what it cannot keep, loses nothing of what it took, and goes on by itself once there is space', async ({
-    onTestFinished,
-  }) => {
+describe.skipIf(noDisk !== null)(`a SQLite queue on a full disk${skipSuffix(noDisk)}`, () => {
+  it('refuses messages that it cannot store, loses no accepted message, and recovers when space is freed', async ({ onTestFinished }) => {
     const folder = smallDisk(8 * 1024 ** 2, onTestFinished)
     const queue = createQueue({ engine: sqliteQueue({ file: join(folder, 'queue.sqlite') }), publishTimeoutMs: 3_000, onError: () => {} })
     onTestFinished(() => queue.close())
@@ -204,7 +202,7 @@ describe.skipIf(noDisk !== null)(`a full disk under a queue in a SQLite file${sk
   })
 })
 
-describe('a file that is no queue of this version', () => {
+describe('a file that is not a valid queue file for this version', () => {
   const codeOf = async (file: string): Promise<string> => {
     try {
       const engine = sqliteQueue({ file })
@@ -216,7 +214,7 @@ describe('a file that is no queue of this version', () => {
     }
   }
 
-  it('is refused by a code that says what it is, and left as it was', async () => {
+  it('is refused with an error code that names the problem, and is not modified', async () => {
     expect(await codeOf(join(directory, 'no', 'such', 'folder.sqlite'))).toBe('data-unreadable')
     expect(await codeOf(directory)).toBe('data-unreadable')
     const text = join(directory, 'text.sqlite')

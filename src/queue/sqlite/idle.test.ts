@@ -6,7 +6,7 @@ import { sharedPartition } from '../contract.ts'
 import { sqliteQueue } from './engine.ts'
 import { QueueStore } from './store.ts'
 
-it('wakes an idle consumer for the messages of one that died, and not for leases that are extended or asked for', async () => {
+it('wakes an idle consumer for the messages of a dead consumer, but not when a lease is extended or requested', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'headrace-idle-'))
   const engine = sqliteQueue({ file: join(folder, 'queue.sqlite'), pollMs: 60_000 })
   const hasNextSpy = vi.spyOn(QueueStore.prototype, 'hasNext')

@@ -30,8 +30,8 @@ inboxConformance({ describe, it }, 'sqlite', {
   queue: async () => sqliteQueue({ file: join(directory, 'queue.sqlite') }),
 })
 
-describe('the relay of an outbox', () => {
-  it('asks for the next messages, whatever their topic, when those before are published', async () => {
+describe('the outbox relay', () => {
+  it('queries the next messages of all topics after the previous batch is published, without excluding any topic', async () => {
     const { transact } = open()
     const engine = sqliteQueue({ file: join(directory, 'relayed.sqlite') })
     const topics = ['one', 'two']
@@ -63,8 +63,8 @@ describe('the relay of an outbox', () => {
   })
 })
 
-describe('an outbox whose errors are told to a function that throws', () => {
-  it('goes on', async () => {
+describe('an outbox relay whose `onError` callback throws', () => {
+  it('emits a warning and continues to publish', async () => {
     const { transact } = open()
     const engine = sqliteQueue({ file: join(directory, 'told.sqlite') })
     await transact((database) => addToOutbox(database, [{ topic: 'later', message: 1, key: 'k' }]))
@@ -85,7 +85,7 @@ describe('an outbox whose errors are told to a function that throws', () => {
 })
 
 describe('transactions on a SQLite file', () => {
-  it('roll back when a statement failed whose error was caught, and take no calls afterwards', async () => {
+  it('roll back after a failed statement even if its error was caught, and reject later calls', async () => {
     const { transact } = open()
     let leakedDatabase: Parameters<Parameters<typeof transact>[0]>[0] | null = null
     await expect(

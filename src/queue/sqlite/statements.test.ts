@@ -11,7 +11,7 @@ const ofRange: Readonly<Record<string, RegExp>> = { lowest: /PRIMARY KEY/, count
 /** Matches a query plan step that searches by more columns than topic, partition and group. */
 const narrow = /^SEARCH .*\b(position|id|due|until|n|rowid)[<=>]/
 
-it.each([0, 1, 5_000])('no statement walks over a backlog or sorts it, after an ANALYZE of %i messages', (count) => {
+it.each([0, 1, 5_000])('no statement scans or sorts a backlog, after an ANALYZE of %i messages', (count) => {
   const database = new DatabaseSync(':memory:')
   onTestFinished(() => database.close())
   for (const { sql } of queueTables.steps) database.exec(sql)

@@ -191,7 +191,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
     can ? itAlone(title, run) : itIf(false, title, run)
 
   describe(`the queue engine ${name}`, () => {
-    it('gives messages of a partition in the order of their append, with growing positions', async ({ topic, lease }) => {
+    it('delivers the messages of a partition in append order, with increasing positions', async ({ topic, lease }) => {
       const sent = numberedMessages(80)
       assert.deepEqual(new Set(await topic.append(sent.slice(0, 10))), new Set(['kept']))
       for (const one of sent.slice(10, 20)) await topic.append([one])
@@ -211,7 +211,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       )
     })
 
-    it('gives back key, id, headers, body and times as they were', async ({ topic, lease }) => {
+    it('delivers the key, id, headers, body and timestamps of a message unchanged', async ({ topic, lease }) => {
       const odd = 'käse "\'\\ \n\t\r 😀 \u2028 {}$1 %s'
       const sent = [
         message({
@@ -244,14 +244,14 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       }
     })
 
-    it('keeps partitions apart', async ({ topic, lease }) => {
+    it('delivers each message only through its own partition', async ({ topic, lease }) => {
       const sent = [message({ key: 'k' }), message({ key: otherKey }), message({ key: 'k' })]
       await topic.append(sent)
       assert.deepEqual(idsOf(await takeMessages(await lease(), 2)), [sent[0]?.id, sent[2]?.id])
       assert.deepEqual(idsOf(await takeMessages(await lease({ partition: otherPartition }), 1)), [sent[1]?.id])
     })
 
-    it('bounds a batch by messages and by bytes, and gives at least one', async ({ topic, lease }) => {
+    it('limits a batch by message count and by bytes, but delivers at least one message', async ({ topic, lease }) => {
       await topic.append(numberedMessages(10, { body: 'x'.repeat(1_000) }))
       const own = await lease()
       // An engine whose server pushes messages to the client may return fewer messages than are available.
@@ -264,7 +264,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.equal(rest.length, 10 - few - some.length - 1)
     })
 
-    it('goes on after the last one taken, before anything is acknowledged', async ({ topic, lease }) => {
+    it('continues after the last message taken, even if nothing has been acknowledged', async ({ topic, lease }) => {
       const sent = numberedMessages(6)
       await topic.append(sent)
       const own = await lease()
@@ -274,7 +274,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.deepEqual(await own.take(takeNow), [])
     })
 
-    it('lets a take wait for the next message, from this client or another, for its time, or for its signal', async ({
+    it('blocks `take` until any client appends a message, the wait times out, or the signal is aborted', async ({
       topic,
       lease,
       openEngine,
@@ -303,7 +303,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
     })
 
     runner.it(
-      'gives every message to each group, and to a new group from the next one on',
+      'delivers every message to each group, and only later messages to a new group',
       withFixture(['g', 'h'], async ({ engine, topic, lease }) => {
         const sent = numberedMessages(5)
         await topic.append(sent)
@@ -325,7 +325,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       }),
     )
 
-    it('begins after the last acknowledged position, and gives the rest again in order', async ({ topic, lease }) => {
+    it('starts a new lease after the last acknowledged position, and redelivers the rest in order', async ({ topic, lease }) => {
       const sent = numberedMessages(10)
       await topic.append(sent)
       const first = await lease()
@@ -343,7 +343,12 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.deepEqual(await (await lease()).take(takeNow), [])
     })
 
-    it('gives again only what was not acknowledged, in order, after a crash too', async ({ topic, lease, openEngine, topicOn }) => {
+    it('redelivers only unacknowledged messages, in order, after a crash as well as after a release', async ({
+      topic,
+      lease,
+      openEngine,
+      topicOn,
+    }) => {
       await topic.append(numberedMessages(12))
       const crashing = await openEngine()
       const first = await lease({ topic: await topicOn(crashing) })
@@ -368,7 +373,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.equal((await topic.counts('g'))[keyPartition]?.depth, 0)
     })
 
-    it('tells which messages a consumer had that died, and keeps the tries that were recorded', async ({
+    it('marks the messages of a crashed consumer as interrupted, and persists their recorded attempts', async ({
       topic,
       lease,
       openEngine,
@@ -407,7 +412,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.deepEqual(summarize(await takeMessages(third, 1)), [['{}', 0, 0, false]])
     })
 
-    it('gives messages without a key to all who ask, each to one of them, and counts who asks', async ({
+    it('delivers each message without a key to one of the consumers, and counts the consumers', async ({
       topic,
       lease,
       openEngine,
@@ -447,7 +452,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       }
     })
 
-    it('takes nobody for dead who gives back what was not begun, and still knows who died', async ({
+    it('does not mark released messages as interrupted, but preserves that mark on the messages of a crashed consumer', async ({
       topic,
       lease,
       openEngine,
@@ -486,7 +491,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
     })
 
     runner.it(
-      'puts a message without a key back, with its tries, for a time that can be changed, and for its group alone',
+      'requeues a message without a key for its own group only, with its attempts and a delay that can be changed',
       withFixture(['g', 'h'], async ({ topic, lease }) => {
         const shared = { key: '', partition: sharedPartition }
         await topic.append([message({ ...shared, body: 'fails' })])
@@ -508,7 +513,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       }),
     )
 
-    it('gives urgent messages first, and in a flood of them still one of the others now and then', async ({ topic, lease }) => {
+    it('delivers high-priority messages first, but does not starve the lower priorities', async ({ topic, lease }) => {
       const of = (priority: Priority, count: number): NewMessage[] => {
         const headers = { [priorityHeader]: priority }
         return numberedMessages(count, { key: '', body: priority, headers, partition: partitionOfMessage('', { partitions }, headers) })
@@ -533,7 +538,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.ok((await topic.counts('g')).every(({ depth }) => depth === 0))
     })
 
-    it('keeps the priority of a message that is delayed, fails, or is redriven', async ({ topic, lease }) => {
+    it('preserves the priority of a message that is delayed, fails, or is redriven', async ({ topic, lease }) => {
       const headers = { [priorityHeader]: 'high' }
       const partition = partitionOfMessage('', { partitions }, headers)
       const urgent = message({ key: '', headers, partition, availableAt: Date.now() + 300 })
@@ -549,7 +554,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       await own.acknowledge([again])
     })
 
-    it('counts the tries of a message anew whenever it is redriven', async ({ topic, lease }) => {
+    it('resets the attempt count of a message on every redrive', async ({ topic, lease }) => {
       await topic.append([message({ key: '', partition: sharedPartition })])
       const own = await lease({ partition: sharedPartition })
       const next = async (): Promise<QueueMessage> => (await takeMessages(own, 1))[0] as QueueMessage
@@ -596,7 +601,12 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.equal((await takeMessages(own, 1)).length, 1)
     })
 
-    it('gives everything again, and a higher epoch, when a consumer dies without a word', async ({ topic, openEngine, topicOn, lease }) => {
+    it('redelivers all unacknowledged messages under a higher epoch after a consumer crashes', async ({
+      topic,
+      openEngine,
+      topicOn,
+      lease,
+    }) => {
       const sent = numberedMessages(5)
       await topic.append(sent)
       const crashingEngine = await openEngine()
@@ -609,7 +619,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.deepEqual(idsOf(await takeMessages(next, 3)), idsOf(sent.slice(2)))
     })
 
-    it('keeps messages, groups and positions over the end of every client', async ({ engine, topic, lease }) => {
+    it('persists messages, groups and positions after all clients have closed', async ({ engine, topic, lease }) => {
       const sent = numberedMessages(6)
       await topic.append(sent)
       const first = await lease()
@@ -634,7 +644,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       }
     })
 
-    it('keeps the order of each of several clients that append at once, and loses and doubles nothing', async ({
+    it('preserves the order of each client under concurrent appends, and neither loses nor duplicates messages', async ({
       topic,
       openEngine,
       topicOn,
@@ -660,7 +670,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       }
     })
 
-    it('keeps dead letters with their reason, once, and gives them in pages', async ({ topic, lease }) => {
+    it('stores each dead letter once with its reason, and lists dead letters in pages', async ({ topic, lease }) => {
       const sent = numberedMessages(4, { headers: { type: 'x' } })
       await topic.append(sent)
       const own = await lease()
@@ -682,7 +692,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
     })
 
     runner.it(
-      'gives dead letters back in order of their first append, to their group alone, and drops them',
+      'redrives dead letters in their original append order and only to their own group, and drops them on request',
       withFixture(['g', 'h'], async ({ topic, lease }) => {
         const sent = numberedMessages(6)
         await topic.append(sent)
@@ -723,7 +733,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       }),
     )
 
-    it('puts each dead letter back once, and tells how many, also when several ask at once', async ({
+    it('redrives each dead letter once and returns an exact count, even for concurrent calls', async ({
       topic,
       lease,
       openEngine,
@@ -745,7 +755,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.equal((await topic.counts('g'))[keyPartition]?.depth, here + elsewhere)
     })
 
-    it('holds a delayed message until it is due, and then gives it its place', async ({ topic, lease }) => {
+    it('withholds a delayed message until its delivery time, and then delivers it in order of that time', async ({ topic, lease }) => {
       const dueAt = Date.now() + 3_000
       const late = [message({ body: 'late 1', availableAt: dueAt }), message({ body: 'late 2', availableAt: dueAt })]
       const sooner = message({ body: 'sooner', availableAt: dueAt - 200 })
@@ -769,7 +779,10 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.equal(await delayed(), 0)
     })
 
-    it('keeps the order of messages that are due at one moment, however far away each was sent', async ({ topic, lease }) => {
+    it('preserves the order of messages with the same delivery time, however far in advance each was appended', async ({
+      topic,
+      lease,
+    }) => {
       const dueAt = Date.now() + 1_100
       const sent: string[] = []
       while (Date.now() < dueAt - 900) {
@@ -785,7 +798,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       )
     })
 
-    it('shows what is delayed, and lets it be moved and cancelled', async ({ topic, lease }) => {
+    it('lists, reschedules and cancels delayed messages', async ({ topic, lease }) => {
       const dueAt = Date.now() + 60_000
       const [a, b, c] = [3, 1, 2].map((minutes) => message({ body: String(minutes), availableAt: dueAt + minutes * 60_000 }))
       const shared = message({ key: '', partition: sharedPartition, availableAt: dueAt })
@@ -818,7 +831,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.equal((await topic.counts('g'))[keyPartition]?.depth, 1)
     })
 
-    it('keeps the order of append whatever the clocks of publishers say', async ({ topic, lease }) => {
+    it("preserves append order regardless of the publishers' clocks", async ({ topic, lease }) => {
       const years = 10 * 365 * 86_400_000
       const wrong = [Date.now() + years, 0, Date.now() - years, Date.now()]
       const sent = wrong.map((publishedAt, index) => message({ publishedAt, availableAt: index === 1 ? 1 : null }))
@@ -846,7 +859,10 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.deepEqual(await topic.append([held, held, { ...held, availableAt: null }]), ['kept', 'duplicate', 'duplicate'])
     })
 
-    it('refuses what goes past the bound of a partition, and takes messages again when some are acknowledged', async ({ topic, lease }) => {
+    it('refuses messages beyond the capacity of a partition, and accepts messages again after acknowledgements', async ({
+      topic,
+      lease,
+    }) => {
       const sent = numberedMessages(14)
       const results = await topic.append(sent)
       const stored = results.filter((result) => result === 'kept').length
@@ -870,7 +886,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.deepEqual(idsOf(await takeMessages(own, next.length)), idsOf(next))
     }, 10)
 
-    it('appends the message of a schedule once, be it that its partition is full at first', async ({ topic, lease }) => {
+    it('appends a scheduled message exactly once, even if its partition is full at first', async ({ topic, lease }) => {
       const schedule = `${topic.name}.nightly`
       await topic.appendDue(schedule, 1, message())
       assert.equal((await topic.counts('g'))[keyPartition]?.depth, 0)
@@ -890,7 +906,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.deepEqual(idsOf(await takeMessages(own, 1)), [last.id])
     }, 10)
 
-    it('counts depth, dead letters and the age of the oldest message', async ({ topic, lease, engine }) => {
+    it('reports the depth, the number of dead letters and the age of the oldest message', async ({ topic, lease, engine }) => {
       const empty = await topic.counts('g')
       assert.deepEqual(
         empty.map(({ partition }) => partition),
@@ -912,7 +928,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       if (capabilities.remembersTopics) assert.ok((await engine.topics()).includes(topic.name))
     })
 
-    it('counts the dead letters of each partition as they come and go, whoever buries them', async ({
+    it('updates the dead letter count of each partition when any client adds, drops or redrives a dead letter', async ({
       topic,
       lease,
       topicOn,
@@ -953,7 +969,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       },
     )
 
-    it('keeps the newest status of a message, for every client, and calls back when there is another', async ({
+    it('shows the latest status of a message to every client, and notifies watchers of each change', async ({
       topic,
       openEngine,
       topicOn,
@@ -980,7 +996,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.deepEqual([await late.status('g', 'a'), await late.status('g', 'b')], [null, 'again'])
     })
 
-    it('shows what comes next without taking it', async ({ topic, lease }) => {
+    it('peeks at the next messages without consuming them', async ({ topic, lease }) => {
       const sent = numberedMessages(3)
       await topic.append(sent)
       await checkPeek(topic, keyPartition, 2, sent)
@@ -988,7 +1004,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.deepEqual(idsOf(await takeMessages(await lease(), 3)), idsOf(sent))
     })
 
-    it('takes nobody for dead who has only looked at messages without a key', async ({ topic, lease }) => {
+    it('does not mark messages without a key as interrupted after a peek', async ({ topic, lease }) => {
       const sent = numberedMessages(40, { key: '', partition: sharedPartition })
       await topic.append(sent)
       for (const limit of [1, 3]) await checkPeek(topic, sharedPartition, limit, sent)
@@ -997,14 +1013,14 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.deepEqual(idsOf(got.filter(({ interrupted }) => !interrupted)), idsOf(sent))
     })
 
-    it('leaves the order as it was, however often and however far somebody looks', async ({ topic, lease }) => {
+    it('preserves message order after repeated peeks with different limits', async ({ topic, lease }) => {
       const sent = numberedMessages(100)
       await topic.append(sent)
       for (const limit of [100, 2, 50, 1, 100]) await checkPeek(topic, keyPartition, limit, sent)
       assert.deepEqual(idsOf(await takeMessages(await lease(), sent.length)), idsOf(sent))
     })
 
-    it('gives each dead letter once, in order, to whoever turns the pages', async ({ topic, lease }) => {
+    it('returns each dead letter once and in order when the list is read in pages', async ({ topic, lease }) => {
       const sent = numberedMessages(100)
       await topic.append(sent)
       const own = await lease()
@@ -1025,7 +1041,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
     })
 
     runner.it(
-      'is full for its slowest group, and purges what waits for that one, and nothing of another',
+      'is full when the slowest group is at capacity, and purges the messages of that group only',
       withFixture(
         ['g', 'h'],
         async ({ topic, lease }) => {
@@ -1061,7 +1077,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       },
     )
 
-    it('refuses another number of partitions, and topics and groups that nobody declared', async ({ engine, topic }) => {
+    it('refuses a changed number of partitions, and undeclared topics and groups', async ({ engine, topic }) => {
       await assert.rejects(
         engine.declare({ name: topic.name, partitions: partitions + 1, groups: ['g'], messagesMax: 10 }),
         codeIs('topic-differs'),
@@ -1079,7 +1095,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
         )
     })
 
-    it('ends a waiting take, and refuses calls, when the client is closed', async ({ engine, topic, lease }) => {
+    it('stops a blocked `take` and rejects further calls when the client is closed', async ({ engine, topic, lease }) => {
       const own = await lease()
       const waiting = own.take(takeAll).then(
         (batch) => batch.length,
@@ -1092,43 +1108,43 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       await assert.rejects(engine.declare({ name: newTopicName(), partitions, groups: ['g'], messagesMax: 10 }), codeIs('queue-closed'))
     })
 
-    itAlone(
-      'wakes a consumer that waits when a message comes, and does not let it look now and then',
-      async ({ lease, openEngine, topicOn }) => {
-        const own = await lease()
-        const remote = await topicOn(await openEngine())
-        const times: number[] = []
-        for (let round = 0; round < 20; round++) {
-          const next = own.take(takeAll)
-          // Let the `take` call start waiting before the message is appended.
-          await pause(5)
-          await remote.append([message()])
-          const start = performance.now()
-          assert.equal((await next).length, 1)
-          times.push(performance.now() - start)
-        }
-        // A consumer that polls once per second would receive every message about a second late. Check the median, because a busy
-        // machine causes occasional delays.
-        const [median] = times.sort((a, b) => a - b).slice(10)
-        assert.ok((median ?? 0) < 700, `${times.map(Math.round).join(', ')} ms`)
-      },
-    )
-
-    itAlone('gives a partition to one at a time, and the next one a higher epoch', async ({ lease, openEngine, topicOn }) => {
-      const first = await lease()
+    itAlone('wakes a waiting consumer as soon as a message arrives, without relying on polling', async ({ lease, openEngine, topicOn }) => {
+      const own = await lease()
       const remote = await topicOn(await openEngine())
-      if (capabilities.expires) assert.equal(await remote.lease({ group: 'g', partition: keyPartition, ttlMs: longTtlMs }), null)
-      // A lease on one partition does not block other partitions or other consumer groups.
-      await lease({ topic: remote, partition: otherPartition })
-      await first.release()
-      await assert.rejects(first.take(takeNow), codeIs('lease-lost'))
-      const hourAgo = Date.now() - 3_600_000
-      const second = await atTime(hourAgo, () => lease({ topic: remote }))
-      assert.ok(second.epoch > first.epoch, `${second.epoch} after ${first.epoch}`)
+      const times: number[] = []
+      for (let round = 0; round < 20; round++) {
+        const next = own.take(takeAll)
+        // Let the `take` call start waiting before the message is appended.
+        await pause(5)
+        await remote.append([message()])
+        const start = performance.now()
+        assert.equal((await next).length, 1)
+        times.push(performance.now() - start)
+      }
+      // A consumer that polls once per second would receive every message about a second late. Check the median, because a busy
+      // machine causes occasional delays.
+      const [median] = times.sort((a, b) => a - b).slice(10)
+      assert.ok((median ?? 0) < 700, `${times.map(Math.round).join(', ')} ms`)
     })
 
     itAlone(
-      'names the dead letters of consumers that began in one moment apart, and drops the one that is named',
+      'leases a partition to one consumer at a time, and grants the next lease with a higher epoch',
+      async ({ lease, openEngine, topicOn }) => {
+        const first = await lease()
+        const remote = await topicOn(await openEngine())
+        if (capabilities.expires) assert.equal(await remote.lease({ group: 'g', partition: keyPartition, ttlMs: longTtlMs }), null)
+        // A lease on one partition does not block other partitions or other consumer groups.
+        await lease({ topic: remote, partition: otherPartition })
+        await first.release()
+        await assert.rejects(first.take(takeNow), codeIs('lease-lost'))
+        const hourAgo = Date.now() - 3_600_000
+        const second = await atTime(hourAgo, () => lease({ topic: remote }))
+        assert.ok(second.epoch > first.epoch, `${second.epoch} after ${first.epoch}`)
+      },
+    )
+
+    itAlone(
+      'names dead letters uniquely even if two consumers started at the same time, and drops only the named one',
       async ({ topic, lease }) => {
         const free = { partition: sharedPartition }
         const leases = await atTime(Date.now(), async () => [await lease(free), await lease(free)])

@@ -17,7 +17,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
   describe(`consumers on ${name}`, () => {
     // The two slowest tests come first, so that a concurrent test runner can run the other tests while these two wait.
     it(
-      'keep the lease of a message for as long as its handler works',
+      'keep the lease of a message for as long as its handler runs',
       withFixture(async ({ member, publish, depth }) => {
         const [one, two] = [await member(), await member()]
         const begun: number[] = []
@@ -35,7 +35,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
     )
 
     it(
-      'get the message of a schedule once for each time, from however many processes, and after it was changed back',
+      'receive one message per scheduled time from any number of processes, also after the schedule is changed back',
       withFixture(async ({ topic, member }) => {
         const members = [await member(), await member(), await member()]
         const seen: string[] = []
@@ -55,7 +55,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
     )
 
     it(
-      'give one that comes later its share of the partitions, and take over what one leaves, or has when it dies',
+      'share the partitions with a new consumer, and take over the partitions of a consumer that leaves or crashes',
       withFixture(async ({ member }) => {
         const members = [await member(), await member(), await member()] as const
         const first = await members[0].run(() => {})
@@ -80,7 +80,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
     )
 
     it(
-      'handle messages without a key side by side, in whichever process is free',
+      'handle messages without a key concurrently, in any process that has free handlers',
       withFixture(async ({ member, publish }) => {
         const [one, two] = [await member(), await member()]
         const gate = deferred<void>()
@@ -99,7 +99,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
     )
 
     it(
-      'leave messages without a key that they cannot begin with to one that comes later',
+      'leave messages without a key that they cannot start yet to a consumer that joins later',
       withFixture(async ({ member, publish }) => {
         const [one, two] = [await member(), await member()]
         const gate = deferred<void>()
@@ -118,7 +118,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
     )
 
     it(
-      'get what was published without a key, whatever its priority',
+      'receive messages without a key at every priority',
       withFixture(async ({ topic, queue, member }) => {
         const priorities = ['high', 'normal', 'low'] as const
         await Promise.all(priorities.map((priority, index) => queue.producer.publish(topic, index, { priority })))
@@ -129,7 +129,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
     )
 
     it(
-      'use every handler that is free for messages without a key, however long the others take',
+      'use every free handler for messages without a key, even while other handlers are slow',
       withFixture(async ({ member, publish }) => {
         const { run } = await member()
         const gate = deferred<void>()
@@ -150,7 +150,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
     )
 
     it(
-      'do not let a message without a key that fails hold up any other',
+      'do not let a failing message without a key block other messages',
       withFixture(async ({ member, publish }) => {
         const { run } = await member()
         const done = new Set<number>()
@@ -170,7 +170,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
       ['without keys', () => undefined],
     ] as const) {
       it(
-        `make a dead letter of a message that kills its process, after its tries, and of no other (${kind})`,
+        `dead-letter a message that crashes its process on every attempt, and no other message (${kind})`,
         withFixture(async ({ member, publish, dead, depth }) => {
           await publish(12, keyOf)
           const done = new Set<number>()
@@ -201,7 +201,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
       )
 
       it(
-        `repeat a handful after a crash, not all that was done before it (${kind})`,
+        `repeat only a few messages after a crash, not all messages handled before it (${kind})`,
         withFixture(async ({ member, publish, depth }) => {
           await publish(200, keyOf)
           const times = new Map<number, number>()
@@ -233,7 +233,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
     }
 
     it(
-      'run a query that a handler returns, once for each try, before its message is done',
+      'await a lazy query that a handler returns, once per attempt, before acknowledging the message',
       withFixture(async ({ member, publish, depth }) => {
         const runs = new Map<number, number>()
         // Like the result of a query builder, this thenable does nothing until it is awaited.
@@ -256,7 +256,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
     )
 
     it(
-      'get a delayed message although somebody wanted to move it to a date that is none',
+      'still receive a delayed message after an attempt to reschedule it to an invalid date',
       withFixture(async ({ topic, queue, member, depth }) => {
         await queue.producer.publish(topic, 1, { id: 'later', delay: 300 })
         const admin = await queue.topic(topic)
@@ -272,7 +272,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
     )
 
     it(
-      'call their handlers no more often than allowed, all of them together',
+      'together call their handlers no more often than `callsPerSecondMax` allows',
       withFixture(async ({ member, publish }) => {
         const members = [await member(), await member()]
         const times: number[] = []
@@ -290,7 +290,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
     )
 
     it(
-      'make a dead letter of a message whatever its handler throws or has reported',
+      'dead-letter a message regardless of what its handler throws or reports as progress',
       withFixture(async ({ topic, queue, member, dead }) => {
         const fails = (): never => {
           throw new Error('cannot be read')
@@ -317,7 +317,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
     )
 
     itAlone(
-      'keep what they have when their process stood still and nobody else wanted it',
+      'keep their leases after a process pause if no other consumer has claimed them',
       withFixture(async ({ member, publish, depth }) => {
         const gate = deferred<void>()
         const calls = { begun: 0, done: 0 }

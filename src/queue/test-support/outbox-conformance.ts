@@ -100,7 +100,7 @@ export function outboxConformance({ describe, it }: QueueRunner, name: string, h
       )
 
     it(
-      'publishes a message whose topic is declared later, also one that an older version has set aside, and no other waits for it',
+      'publishes a message once its topic is declared, even if an older release set it aside, and blocks no other topic',
       withFixture(async ({ name: topicName, transact, process: startProcess }) => {
         const [late, known] = [topicName('late'), topicName('known')]
         await transact(async (database) => {
@@ -122,7 +122,7 @@ export function outboxConformance({ describe, it }: QueueRunner, name: string, h
     )
 
     it(
-      'publishes a message from whichever process knows its topic',
+      'publishes a message from any process that knows its topic',
       withFixture(async ({ name: topicName, transact, process: startProcess }) => {
         const [one, two] = [await startProcess(), await startProcess()]
         const topic = topicName('theirs')
@@ -139,7 +139,7 @@ export function outboxConformance({ describe, it }: QueueRunner, name: string, h
     )
 
     it(
-      'publishes at once after a commit, also while a message waits whose topic nobody knows',
+      'publishes immediately after a commit, even while a message for an unknown topic is pending',
       withFixture(async ({ name: topicName, transact, process: startProcess }) => {
         const { engine, errorCodes, relay } = await startProcess()
         const topic = topicName('known')
@@ -160,7 +160,7 @@ export function outboxConformance({ describe, it }: QueueRunner, name: string, h
     )
 
     it(
-      'does the work of a dead letter once that is published again, handled, and then redriven',
+      'applies a dead letter only once if it is published again, handled, and then redriven',
       withFixture(async ({ name: topicName, transact, process: startProcess }) => {
         const queue = createQueue({ engine: (await startProcess()).engine })
         const name = topicName('again')
@@ -184,7 +184,7 @@ export function outboxConformance({ describe, it }: QueueRunner, name: string, h
     )
 
     it(
-      'lets no topic wait for one that is full, however much waits for that',
+      'does not let a full topic block other topics, however many messages are pending for the full topic',
       withFixture(async ({ name: topicName, transact, process: startProcess }) => {
         const { engine, relay } = await startProcess()
         const [full, open] = [topicName('full'), topicName('open')]

@@ -18,9 +18,9 @@ const hourMs = 3_600_000
 export function statusConformance({ describe, it }: QueueRunner, name: string, harness: ConsumerHarness): void {
   const withFixture: ReturnType<typeof fixtureFor> = (run) => fixtureFor(harness)(run, 1)
 
-  describe(`a status on ${name}`, () => {
+  describe(`the status of a message on ${name}`, () => {
     it(
-      'tells whoever follows a message how far it is, what came of it, or why it died, in any process',
+      'reports the progress, the result or the failure reason to a watcher in any process',
       withFixture(async ({ topic, member }) => {
         const [one, two, three] = [await member(), await member(), await member()]
         const gate = deferred<void>()
@@ -75,7 +75,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
     )
 
     it(
-      'is cancelled for every group, and open when the message is published again',
+      'is cancelled for every group after a cancel, and is open when the message is published again',
       withFixture(async ({ topic, queue, member }) => {
         const options = { partitions: 1, groups: ['default', 'mail'] }
         const [here, there] = [await queue.declare(topic, options), await (await member()).queue.declare(topic, options)]
@@ -92,7 +92,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
     )
 
     it(
-      'stays done when a repetition of the message is cancelled',
+      'stays done when a duplicate of the message is cancelled',
       withFixture(async ({ topic, queue, member, depth }) => {
         const admin = await queue.topic(topic)
         await (await member()).run(() => 'sent')
@@ -107,7 +107,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
     )
 
     it(
-      'ends with a purge, but not for delayed messages or other groups',
+      'is no longer open after a purge, except for delayed messages and other groups',
       withFixture(async ({ topic, queue }) => {
         const admin = await queue.declare(topic, { partitions: 1, groups: ['default', 'mail'] })
         await queue.producer.publish(topic, 1, { id: 'now', track: true })
@@ -123,7 +123,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
     )
 
     it(
-      'is open after a redrive, and dead after the next death',
+      'is open after a redrive, and is dead again after the next failure',
       withFixture(async ({ topic, queue, member, dead }) => {
         const other = await member()
         const [here, there] = [await queue.topic(topic), await other.queue.topic(topic)]
@@ -140,11 +140,11 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
     )
   })
 
-  describe(`an id that is used again on ${name}`, () => {
+  describe(`a reused message id on ${name}`, () => {
     const reusing = { partitions: 1, reusesIds: true }
 
     it(
-      'is free as soon as its status has ended, and has the status of its new job, in any process',
+      'is available as soon as its status is final, and reports the status of its new job in any process',
       withFixture(async ({ topic, queue, member }) => {
         const admin = await queue.declare(topic, reusing)
         // The second client declares the topic without the `reusesIds` option.
@@ -159,7 +159,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
     )
 
     it(
-      'never has the result of an earlier job after a cancel or a purge',
+      'never reports the result of an earlier job after a cancel or a purge',
       withFixture(async ({ topic, queue, member }) => {
         const admin = await queue.declare(topic, reusing)
         const consumption = await (await member()).run(() => 'old')
@@ -178,7 +178,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
     )
 
     it(
-      'gives a follower the end of its job, although the next one waits by then',
+      'returns the result of the watched job to a watcher, even if the next job is already queued',
       withFixture(async ({ topic, queue, member }) => {
         const admin = await queue.declare(topic, reusing)
         const isSeen = deferred<void>()
@@ -199,7 +199,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
     )
 
     it(
-      'is free for a group whose job has ended, while another group lags',
+      'is available to a group that has finished its job, while another group lags behind',
       withFixture(async ({ topic, queue, member, depth }) => {
         const admin = await queue.declare(topic, { ...reusing, groups: ['default', 'audit'] })
         await (await member()).run(({ value }) => value)
@@ -216,7 +216,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
     )
 
     it(
-      'keeps the status of its new job when a purged one ends later',
+      'keeps the status of its new job when a purged job finishes later',
       withFixture(async ({ topic, queue, member }) => {
         const admin = await queue.declare(topic, reusing)
         const gate = deferred<void>()
@@ -242,7 +242,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
     )
 
     it(
-      'keeps the result of a job that is purged before its acknowledgement',
+      'keeps the result of a job that is purged before it is acknowledged',
       withFixture(async ({ topic, queue }) => {
         const admin = await queue.declare(topic, reusing)
         await queue.producer.publish(topic, 1, { id: 'ann' })
@@ -257,7 +257,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
     )
 
     it(
-      'has the messages of schedules tracked, too',
+      'enables status tracking for scheduled messages too',
       withFixture(async ({ topic, queue, member }) => {
         const admin = await queue.declare(topic, reusing)
         const first = deferred<string>()
@@ -288,7 +288,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
     )
 
     it(
-      'stays for good again when a declaration says so',
+      'is no longer reusable after the topic is redeclared with `reusesIds: false`',
       withFixture(async ({ topic, queue, member }) => {
         await queue.declare(topic, reusing)
         await queue.declare(topic, { ...reusing, reusesIds: false })

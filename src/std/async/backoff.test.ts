@@ -2,8 +2,8 @@ import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { backoffMs, pause } from './backoff.ts'
 
-describe('a pause before a retry', () => {
-  it('is never longer than its limit, nor shorter than half of what it doubles to', () => {
+describe('the backoff delay before a retry', () => {
+  it('is between half and all of the exponential delay, and never exceeds maxMs', () => {
     fc.assert(
       fc.property(
         fc.nat(1_000),
@@ -21,12 +21,12 @@ describe('a pause before a retry', () => {
     )
   })
 
-  it('doubles with each attempt until it meets its limit', () => {
+  it('doubles with each attempt until it reaches maxMs', () => {
     const longest = [0, 1, 2, 3, 4, 5].map((attempt) => backoffMs(attempt, 50, 1_000, () => 1))
     expect(longest).toEqual([50, 100, 200, 400, 800, 1_000])
   })
 
-  it('is spread by chance, so that many who failed at once do not come back at once', () => {
+  it('has random jitter, so that callers that failed together do not retry together', () => {
     const pauses = new Set(Array.from({ length: 100 }, () => backoffMs(3, 50, 10_000)))
     expect(pauses.size).toBeGreaterThan(90)
   })
@@ -36,7 +36,7 @@ describe('pause', () => {
   beforeEach(() => void vi.useFakeTimers())
   afterEach(() => void vi.useRealTimers())
 
-  it('ends when its time is over, and not before', async () => {
+  it('resolves after the delay, and not earlier', async () => {
     let ended = false
     const pausing = pause(100).then(() => {
       ended = true
@@ -48,7 +48,7 @@ describe('pause', () => {
     expect(ended).toBe(true)
   })
 
-  it('ends at once when its signal aborts, and leaves no timer behind', async () => {
+  it('resolves immediately when its signal aborts, and clears its timer', async () => {
     const control = new AbortController()
     const pausing = pause(60_000, control.signal)
     expect(vi.getTimerCount()).toBe(1)
@@ -57,7 +57,7 @@ describe('pause', () => {
     expect(vi.getTimerCount()).toBe(0)
   })
 
-  it('does not begin when its signal has aborted already', async () => {
+  it('sets no timer if its signal is already aborted', async () => {
     await pause(60_000, AbortSignal.abort())
     expect(vi.getTimerCount()).toBe(0)
   })

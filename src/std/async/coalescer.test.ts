@@ -13,7 +13,7 @@ function byHand(gather?: () => Promise<unknown>) {
   return { rounds, begun }
 }
 
-it('serves all who ask while a round is under way with the next one, also when that one fails', async () => {
+it('serves all calls that arrive during a round with one next round, even if the running round fails', async () => {
   const { rounds, begun } = byHand()
   const first = rounds.run()
   await endOfTurn()
@@ -28,7 +28,7 @@ it('serves all who ask while a round is under way with the next one, also when t
   expect(begun).toHaveLength(2)
 })
 
-it('takes in who asks while it gathers', async () => {
+it('includes a call in the upcoming round if the call arrives during the gather phase', async () => {
   const gathered = deferred<void>()
   const { rounds, begun } = byHand(() => gathered.promise)
   const first = rounds.run()
@@ -40,7 +40,7 @@ it('takes in who asks while it gathers', async () => {
   expect(begun).toHaveLength(1)
 })
 
-it('is settled only after the rounds that a round has asked for', async () => {
+it('resolves settled() only after the rounds that were triggered by other rounds have finished', async () => {
   const waiting = [1, 2, 3]
   const rounds: Coalescer = new Coalescer(async () => {
     await endOfTurn()

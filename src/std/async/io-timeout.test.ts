@@ -2,7 +2,7 @@ import { expect, it, vi } from 'vitest'
 import { bufferedResponse, blockEventLoop } from '../../../test/support/process-pause.ts'
 import { ioTimeout } from './io-timeout.ts'
 
-it('ends what is not answered, unless it was ended itself', async () => {
+it('calls onTimeout after the timeout, unless it was cancelled', async () => {
   await new Promise((resolve) => ioTimeout(1, resolve))
   const onTimeout = vi.fn()
   ioTimeout(1, onTimeout)()
@@ -10,7 +10,7 @@ it('ends what is not answered, unless it was ended itself', async () => {
   expect(onTimeout).not.toHaveBeenCalled()
 })
 
-it('finds in time what came while the process stood still, also once more', async () => {
+it('does not time out if the response arrived while the process was paused, even in a second pause', async () => {
   const response = await bufferedResponse()
   for (const pauses of [1, 2]) {
     const onTimeout = vi.fn()
@@ -29,7 +29,7 @@ it('finds in time what came while the process stood still, also once more', asyn
   response.close()
 })
 
-it('leaves whoever is asked the time for which all stood still', async () => {
+it('extends the timeout by the time that the process was paused', async () => {
   const onTimeout = vi.fn()
   const end = ioTimeout(300, onTimeout)
   blockEventLoop(600)

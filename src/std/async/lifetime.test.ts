@@ -12,7 +12,7 @@ afterEach(() => {
 })
 
 describe('close', () => {
-  test('runs its ending once, and gives everybody the same promise, also the ending and who listens', async () => {
+  test('runs its cleanup once, and returns the same promise to all callers, including the cleanup and abort listeners', async () => {
     const lifetime = open()
     const closes: Promise<void>[] = []
     const ending = vi.fn(async () => void closes.push(lifetime.close(ending)))
@@ -24,7 +24,7 @@ describe('close', () => {
     expect(ending).toHaveBeenCalledTimes(1)
   })
 
-  test('has aborted its signal before anybody else hears of it', () => {
+  test('aborts the signal before it calls the onClose callbacks', () => {
     const lifetime = open()
     const seen: boolean[] = []
     lifetime.onClose(() => void seen.push(signal.aborted))
@@ -33,14 +33,14 @@ describe('close', () => {
     expect(seen).toEqual([true])
   })
 
-  test('rejects with what its ending throws', async () => {
+  test('rejects with the error that its cleanup throws', async () => {
     const ending = () => {
       throw new Error('no')
     }
     await expect(open().close(ending)).rejects.toThrow('no')
   })
 
-  test('refuses calls, and waits for those that run, also for one that closes', async () => {
+  test('refuses new calls and waits for running calls, including a call that closes the lifetime itself', async () => {
     const lifetime = open()
     const work = deferred<number>()
     let isClosed = false
@@ -56,7 +56,7 @@ describe('close', () => {
     await lifetime.close()
   })
 
-  test('waits for what kept work begins meanwhile, and not for its success', async () => {
+  test('also waits for work that tracked work starts during the close, and ignores failures of tracked work', async () => {
     const lifetime = open()
     const later = deferred<void>()
     const fail = () => {
@@ -73,13 +73,13 @@ describe('close', () => {
     await closed
   })
 
-  test('gives a signal that is first read afterwards as aborted', () => {
+  test('leaves the signal aborted, even if the signal is first read after the close', () => {
     const lifetime = open()
     lifetime.end()
     expect(lifetime.signal.reason).toEqual(new Error('closed'))
   })
 
-  test('ends all the others when one end throws', () => {
+  test('still aborts the signal and emits a warning if an onClose callback throws', () => {
     const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
     const lifetime = open()
     lifetime.onClose(() => JSON.parse('{'))
@@ -91,7 +91,7 @@ describe('close', () => {
 })
 
 describe('untilClosed', () => {
-  test('refuses at close, and gives back what comes later', async () => {
+  test('rejects when the lifetime closes, and releases a result that arrives later', async () => {
     const lifetime = open()
     const opening = deferred<string>()
     const back = vi.fn()
@@ -103,7 +103,7 @@ describe('untilClosed', () => {
     expect(back.mock.calls).toEqual([['connection']])
   })
 
-  test('refuses when it is over, though the answer is there', async () => {
+  test('rejects and releases the result if the lifetime is already closed, even if the result is available', async () => {
     const lifetime = open()
     lifetime.end()
     const back = vi.fn()
@@ -111,7 +111,7 @@ describe('untilClosed', () => {
     expect(back.mock.calls).toEqual([[1]])
   })
 
-  test('gives nothing back that was taken', async () => {
+  test('does not release a result that it has returned to the caller', async () => {
     const lifetime = open()
     const back = vi.fn()
     expect(await lifetime.untilClosed(Promise.resolve(1), back)).toBe(1)
@@ -122,7 +122,7 @@ describe('untilClosed', () => {
 })
 
 describe('timers', () => {
-  test('end with it, and none is set afterwards', async () => {
+  test('are cleared when the lifetime closes, and cannot be set afterwards', async () => {
     vi.useFakeTimers()
     const lifetime = open()
     const action = vi.fn()
@@ -134,7 +134,7 @@ describe('timers', () => {
     expect(vi.getTimerCount()).toBe(0)
   })
 
-  test('every leaves turns out while the last one runs, and goes on after a failure', async () => {
+  test('every() skips ticks while the previous action is still running, and continues after a failure', async () => {
     vi.useFakeTimers()
     const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
     const lifetime = open()
@@ -151,7 +151,7 @@ describe('timers', () => {
     expect(vi.getTimerCount()).toBe(0)
   })
 
-  test('close waits for an action that runs', async () => {
+  test('close() waits for a timer action that is running', async () => {
     const lifetime = open()
     const began = deferred<void>()
     let isDone = false

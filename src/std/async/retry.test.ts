@@ -5,20 +5,20 @@ import { retry, isRetryable } from './retry.ts'
 const unavailable = new HeadraceError('engine-unavailable')
 const options = { shouldRetry: isRetryable, signal: undefined, baseMs: 10, maxMs: 30, random: () => 1 }
 
-test('repeats what passes, with pauses that grow to their bound', async () => {
+test('retries after transient errors, with delays that grow up to maxMs', async () => {
   const pauses: number[] = []
   const call = async () => (pauses.length < 4 ? Promise.reject(unavailable) : 'done')
   expect(await retry(call, { ...options, pause: async (ms) => void pauses.push(ms) })).toBe('done')
   expect(pauses).toEqual([10, 20, 30, 30])
 })
 
-test.each([new HeadraceError('option-invalid'), new TypeError('a defect'), 'text'])('does not repeat after %s', async (error) => {
+test.each([new HeadraceError('option-invalid'), new TypeError('a defect'), 'text'])('does not retry after %s', async (error) => {
   const call = vi.fn().mockRejectedValue(error)
   await expect(retry(call, options)).rejects.toBe(error)
   expect(call).toHaveBeenCalledTimes(1)
 })
 
-test('throws the last error when its patience is over, which the tries use up as well', async () => {
+test('throws the last error after maxElapsedMs, which includes the time spent in attempts', async () => {
   let now = 5_000
   const clock = vi.spyOn(performance, 'now').mockImplementation(() => now)
   onTestFinished(() => clock.mockRestore())
@@ -33,7 +33,7 @@ test('throws the last error when its patience is over, which the tries use up as
   expect(call).toHaveBeenCalledTimes(3)
 })
 
-test('throws the last error when the signal aborts in a pause, and tries no more', async () => {
+test('throws the last error and stops retrying if the signal aborts during a delay', async () => {
   const stop = new AbortController()
   const call = vi.fn().mockRejectedValue(unavailable)
   const trying = retry(call, { ...options, signal: stop.signal, baseMs: 600_000, maxMs: 600_000 })

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { Semaphore } from './semaphore.ts'
 
 describe('a semaphore with one permit', () => {
-  it('lets one in at a time, in the order they came, however long each stays', async () => {
+  it('admits one caller at a time in order of arrival, however long each caller holds the permit', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(fc.nat(5), { maxLength: 30 }), async (stays) => {
         const mutex = new Semaphore(1)
@@ -25,7 +25,7 @@ describe('a semaphore with one permit', () => {
     )
   })
 
-  it('is free again when nobody waits any more', async () => {
+  it('is available again after a release with no waiters', async () => {
     const mutex = new Semaphore(1)
     await mutex.acquire()
     mutex.release()
@@ -41,7 +41,7 @@ describe('a semaphore with one permit', () => {
     expect(entered).toBe(true)
   })
 
-  it('goes straight to the one who waits: a newcomer does not slip in between', async () => {
+  it('passes a released permit directly to the waiter, so that a new caller cannot take it first', async () => {
     const mutex = new Semaphore(1)
     await mutex.acquire()
     const order: string[] = []

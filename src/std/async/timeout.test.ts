@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { deferred } from './deferred.ts'
 import { aborted, timedOut, withAbort, withTimeout } from './timeout.ts'
 
-it('gives what comes in time, and after it what the caller says', async () => {
+it("withTimeout returns a result that arrives in time, and otherwise timedOut or the caller's fallback", async () => {
   const never = new Promise<number>(() => {})
   expect(await withTimeout(Promise.resolve(1), 1_000)).toBe(1)
   await expect(withTimeout(Promise.reject(new Error('early')), 1_000)).rejects.toThrow('early')
@@ -15,7 +15,7 @@ it('gives what comes in time, and after it what the caller says', async () => {
   await expect(withTimeout(never, 1, tooLate)).rejects.toThrow('too late')
 })
 
-it('gives back what comes too late, and nothing else', async () => {
+it('withTimeout releases a result only if it arrives after the timeout', async () => {
   const back = deferred<string>()
   const slow = deferred<string>()
   expect(await withTimeout(Promise.resolve('in time'), 10_000, undefined, back.resolve)).toBe('in time')
@@ -24,7 +24,7 @@ it('gives back what comes too late, and nothing else', async () => {
   expect(await back.promise).toBe('too late')
 })
 
-it('waits until a signal aborts, and leaves no listener on it', async () => {
+it('withAbort waits until the promise settles or the signal aborts, and removes its listener from the signal', async () => {
   const stop = new AbortController()
   expect(await withAbort(Promise.resolve(1), stop.signal)).toBe(1)
   expect(getEventListeners(stop.signal, 'abort')).toEqual([])

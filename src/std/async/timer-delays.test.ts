@@ -11,7 +11,7 @@ it.each<[string, (ms: number) => Promise<unknown>]>([
   ['pause', (ms) => pause(ms)],
   ['within', (ms) => withTimeout(new Promise(() => {}), ms)],
   ['Lifetime.after', (ms) => new Promise<void>((resolve) => new Lifetime().after(ms, 'busy', resolve))],
-])('%s ends at once for a deadline that has passed, and sets no timer with a negative delay', async (_, wait) => {
+])('%s finishes immediately for a deadline in the past, and sets no timer with a negative delay', async (_, wait) => {
   const timer = vi.spyOn(globalThis, 'setTimeout')
   onTestFinished(() => timer.mockRestore())
   await wait(-5)

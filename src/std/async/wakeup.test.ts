@@ -14,7 +14,7 @@ const endsAtOnce = (wait: Promise<unknown>): Promise<boolean> =>
     setImmediate(resolve, false)
   })
 
-test('remembers one wake-up that comes while nobody waits', async () => {
+test('remembers a single wake-up when wake() is called while no caller is waiting', async () => {
   const wakeup = new Wakeup()
   wakeup.wake()
   wakeup.wake()
@@ -22,7 +22,7 @@ test('remembers one wake-up that comes while nobody waits', async () => {
   expect(await endsAtOnce(wakeup.wait())).toBe(false)
 })
 
-test('remembers a wake-up that comes between the end of a wait and the next one', async () => {
+test('remembers a wake-up that arrives between the end of one wait and the start of the next', async () => {
   const wakeup = new Wakeup()
   const first = wakeup.wait()
   wakeup.wake()
@@ -31,7 +31,7 @@ test('remembers a wake-up that comes between the end of a wait and the next one'
   expect(await endsAtOnce(wakeup.wait())).toBe(true)
 })
 
-test.each(['wake', 'signal', 'time'])('leaves no timer and no listener when the %s ends a wait', async (by) => {
+test.each(['wake', 'signal', 'time'])('removes its timer and its abort listener when a wait ends by %s', async (by) => {
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   const wakeup = new Wakeup()
   const stop = new AbortController()

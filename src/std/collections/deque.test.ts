@@ -10,7 +10,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 )
 
 describe('a deque', () => {
-  it('does what an array does, whatever is put in and taken out at its ends', () => {
+  it('behaves like an array for any sequence of push, unshift, shift and peek', () => {
     fc.assert(
       fc.property(fc.array(step, { maxLength: 600, size: 'max' }), (steps) => {
         const deque = new Deque<number>()
@@ -29,7 +29,7 @@ describe('a deque', () => {
     )
   })
 
-  it('keeps its order when it grows while its front is in the middle of the ring', () => {
+  it('keeps its order when it grows while its first item is in the middle of the ring buffer', () => {
     const deque = new Deque<number>()
     for (let item = 0; item < 50; item++) deque.push(item)
     for (let item = 0; item < 40; item++) expect(deque.shift()).toBe(item)
@@ -38,7 +38,7 @@ describe('a deque', () => {
     expect([...deque]).toEqual(Array.from({ length: 461 }, (_, index) => index + 39))
   })
 
-  it('is empty after the last item is taken, and stays so', () => {
+  it('is empty after the last item is removed, and stays empty after another shift', () => {
     const deque = new Deque<string>()
     deque.push('only')
     expect(deque.shift()).toBe('only')

@@ -5,7 +5,7 @@ test.each([
   [3, ['b', 'a', 'c']],
   [2, ['a', 'c']],
   [0, []],
-])('leaves the newest %i keys of a Map and of a Set', (sizeMax, left) => {
+])('dropOldest keeps only the newest %i keys of a Map or a Set', (sizeMax, left) => {
   const keys = ['b', 'a', 'c']
   for (const known of [new Set(keys), new Map(keys.map((key) => [key, 1]))]) {
     dropOldest(known, sizeMax)

@@ -2,8 +2,8 @@ import { describe, expect, it } from 'vitest'
 import { SequenceMap } from './sequence-map.ts'
 import { createRandom } from '../random.ts'
 
-describe('numbered things', () => {
-  it('are found, taken and listed as in a map, whatever the numbers', () => {
+describe('SequenceMap', () => {
+  it('gets, removes and lists values like a Map, even when the sequence numbers wrap around', () => {
     const random = createRandom(1)
     const numbered = new SequenceMap<{ readonly n: number }>()
     const model = new Map<number, { readonly n: number }>()

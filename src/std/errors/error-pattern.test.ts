@@ -7,6 +7,6 @@ it.each([
   ['connect ECONNREFUSED 10.0.0.5:5432 at 2026-01-02T03:04:05.678Z.', 'connect ECONNREFUSED # at #.'],
   [`a wallet of "a" is locked by 'xKqPz', not xKqPzz: xKqPz`, `a wallet of "#" is locked by '#', not xKqPzz: #`],
   ['column "price" does not exist', 'column "price" does not exist'],
-])('the pattern of %j has no ids and numbers, and keeps all other words', (message, pattern) => {
+])('errorPattern masks the ids and numbers in %j, and keeps all other words', (message, pattern) => {
   expect(errorPattern({ message, key: 'a', id: 'xKqPz' })).toBe(pattern)
 })

@@ -7,8 +7,8 @@ import { HeadraceError } from './errors.ts'
 
 const entries = Object.entries(errorTable) as [ErrorCode, ErrorEntry][]
 
-describe('the table of errors', () => {
-  it('says for each code what happened and what to do', () => {
+describe('the error table', () => {
+  it('has a well-formed code, HTTP status, title and remedy in every entry', () => {
     for (const [code, { status, title, remedy }] of entries) {
       expect(code).toMatch(/^[a-z]+(?:-[a-z]+)*$/)
       expect(status).toBeGreaterThanOrEqual(400)
@@ -18,14 +18,14 @@ describe('the table of errors', () => {
     }
   })
 
-  it('tells a caller to come back only with a status that means so', () => {
+  it('marks errors with status 429, 503 or 504 as retryable, and invalid requests as not retryable', () => {
     for (const [code, { status, retryable }] of entries) {
       if ([429, 503, 504].includes(status)) expect([code, retryable]).toEqual([code, true])
       if ([404, 405, 413, 415, 422, 431].includes(status)) expect([code, retryable]).toEqual([code, false])
     }
   })
 
-  it('has no code that nothing uses', () => {
+  it('has no unused error code', () => {
     const source = fileURLToPath(new URL('../..', import.meta.url))
     const texts = readdirSync(source, { recursive: true, encoding: 'utf8' })
       .filter((file) => file.endsWith('.ts') && !/\.test(-d)?\.ts$/.test(file) && !file.endsWith('std/errors/error-table.ts'))
@@ -36,8 +36,8 @@ describe('the table of errors', () => {
   })
 })
 
-describe('an error', () => {
-  it('says by itself what its code means when nothing better is known', () => {
+describe('a HeadraceError', () => {
+  it('takes its default message, HTTP status and retryable flag from the error table', () => {
     const error = new HeadraceError('queue-full')
     expect(error.message).toBe('The queue is full. Send the command again after Retry-After seconds.')
     expect(error.status).toBe(503)
@@ -45,13 +45,13 @@ describe('an error', () => {
     expect(error).not.toHaveProperty('cause')
   })
 
-  it('keeps its details, its pause and its cause', () => {
+  it('exposes the details, retry delay and cause that it was created with', () => {
     const cause = new Error('below')
     const error = new HeadraceError('input-invalid', 'No.', { details: { field: 'a' }, retryAfterMs: 5, cause })
     expect([error.message, error.details, error.retryAfterMs, error.cause]).toEqual(['No.', { field: 'a' }, 5, cause])
   })
 
-  it('is known by its shape, so that two copies of the package understand each other', () => {
+  it('is recognised by its name and code, so that errors from another copy of the package are recognised too', () => {
     const foreign = Object.assign(new Error('from another copy'), { name: 'HeadraceError', code: 'queue-full' })
     expect(HeadraceError.is(foreign)).toBe(true)
     expect(HeadraceError.is(Object.assign(new Error('x'), { name: 'HeadraceError', code: 'no-such-code' }))).toBe(false)

@@ -12,29 +12,29 @@ const fails = (): never => {
 }
 const silent = (fields: object): Error => Object.assign(new Error('x'), { message: '' }, fields)
 
-describe('the reason', () => {
-  it.each(oddThrows)('of $name is $reason', ({ make, reason }) => {
+describe('errorMessage', () => {
+  it.each(oddThrows)('describes $name as $reason', ({ make, reason }) => {
     expect(errorMessage(make())).toBe(reason)
   })
 
-  it('is the message alone, where there is one', () => {
+  it('returns only the message if the thrown value has a message', () => {
     expect(errorMessage(new TypeError('no stock', { cause: new Error('below') }))).toBe('no stock')
     expect(errorMessage({ message: 'no stock', token: 'secret' })).toBe('no stock')
     expect(errorMessage(new AggregateError([new Error('one')], 'all failed'))).toBe('all failed')
   })
 
-  it('of an error without a message is its inner errors, or else its code and its cause', () => {
+  it('falls back to the inner errors, or else to the code and the cause, if an error has no message', () => {
     expect(errorMessage(silent({ code: 'EPIPE', errors: ['a', 'a', 'b', 'c', 'd', 'e', 'f'] }))).toBe('a; b; c; d; and 2 more')
     expect(errorMessage(silent({ code: 'EPIPE' }))).toBe('EPIPE')
     expect(errorMessage(silent({ message: ' \n', cause: new Error('below') }))).toBe('below')
     expect(errorMessage(silent({ code: 14, cause: silent({ cause: 'below' }) }))).toBe('14: below')
   })
 
-  it('of what is no object is its text', () => {
+  it('converts primitive values and functions to text', () => {
     expect([undefined, null, 0, false, fails].map((each) => errorMessage(each)).join()).toBe('undefined,null,0,false,function fails')
   })
 
-  it('of an object names its fields, and shows only the values that tell of a failure', () => {
+  it('lists the field names of an object, and shows only the values that describe a failure', () => {
     const response = { status: 401, error: { message: 'expired' }, url: 'postgres://a:secret@b', headers: { cookie: 'secret' } }
     expect(errorMessage(response)).toBe('{ status: 401, error: expired, url, headers }')
     expect(errorMessage({ a: 1, b: 2, c: 3, d: 4, e: 5, f: 6 })).toBe('{ a, b, c, d, e, … }')
@@ -45,12 +45,12 @@ describe('the reason', () => {
     expect(errorMessage({})).toBe('{}')
   })
 
-  it('is cut at its limit, and leaves no half of a character', () => {
+  it('truncates the message at the length limit without leaving half of a surrogate pair', () => {
     expect(errorMessage('x'.repeat(1e6))).toHaveLength(2_000)
     expect(errorMessage('a😀😀', 4)).toBe('a😀\uFFFD')
   })
 
-  it('takes few looks at what has no end', () => {
+  it('reads only a bounded number of properties of an infinitely nested object or a huge array', () => {
     let reads = 0
     const endless = (): object => new Proxy({}, { get: () => (++reads > 1e5 ? fails() : endless()) })
     expect(errorMessage(endless())).not.toBe('')
@@ -58,7 +58,7 @@ describe('the reason', () => {
     expect(errorMessage(silent({ errors: Object.assign(['a'], { length: 2 ** 32 - 1 }) }))).toBe('a; and 4294967290 more')
   })
 
-  it('is a short text that can be stored, whatever is thrown', () => {
+  it('returns a short, non-empty string that a database can store, for any thrown value', () => {
     const unit = fc.oneof(fc.constantFrom(0, 0x20, 0x61), fc.integer({ min: 0xd7f0, max: 0xe010 }))
     const text = fc.array(unit, { maxLength: 12 }).map((units) => String.fromCharCode(...units))
     const name = fc.constantFrom('message', 'errors', 'cause', 'code', 'name', 'status', 'toString', 'constructor', 'other')
@@ -103,17 +103,17 @@ describe('the reason', () => {
   })
 })
 
-describe('a look at what was thrown', () => {
+describe('inspecting a thrown value', () => {
   it.each(oddThrows)('does not throw for $name', ({ make }) => {
     expect(HeadraceError.is(make())).toBe(false)
     expect(fieldOf(make(), 'unknown')).toBeUndefined()
   })
 
-  it('knows an error of another realm', () => {
+  it('recognises an Error from another JavaScript realm', () => {
     expect([runInNewContext('new Error("x")'), new Error('x'), { message: 'x' }, null].map(isError)).toEqual([true, true, false, false])
   })
 
-  it('hands a logger an error as it is, and all else as its reason', () => {
+  it('passes an Error to the logger unchanged, and any other value as a description', () => {
     const [error, logged] = [new Error('x'), [] as unknown[]]
     for (const thrown of [error, { token: 'secret' }]) logThrown(thrown, (err) => logged.push(err))
     expect(logged).toEqual([error, '{ token }'])

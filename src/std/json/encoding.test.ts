@@ -5,7 +5,7 @@ import { repeatCount } from '../../../test/support/sample.ts'
 import { Utf8Stream, utf8Fault } from './encoding.ts'
 import { isStorable } from '../text/storable-text.ts'
 
-test('the first byte that is not UTF-8 is found, in exactly the bytes that Node.js refuses', () => {
+test('utf8Fault locates the first invalid byte, and reports exactly the inputs that Node.js rejects as UTF-8', () => {
   const byte = fc.constantFrom(0x41, 0x80, 0x8f, 0x90, 0x9f, 0xa0, 0xbf, 0xc1, 0xc2, 0xdf, 0xe0, 0xed, 0xef, 0xf0, 0xf4, 0xf5)
   fc.assert(
     fc.property(fc.array(byte, { maxLength: 5 }), (numbers) => {
@@ -17,7 +17,7 @@ test('the first byte that is not UTF-8 is found, in exactly the bytes that Node.
   )
 })
 
-test('UTF-16 gives the same bytes wherever it is cut, and half a character never becomes valid', () => {
+test('UTF-16 converts to the same UTF-8 bytes for any chunk size, and an incomplete character stays invalid', () => {
   const text = fc.string({ unit: fc.constantFrom('a', '€', '\u0a0d', '😀', '\ud83d', '\ude00'), maxLength: 6 })
   const converted = (bytes: Buffer, size: number): Buffer => {
     const stream = new Utf8Stream()

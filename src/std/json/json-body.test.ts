@@ -15,7 +15,7 @@ function codeOf(body: string | Buffer, depthMax = 32): string {
   return 'none'
 }
 
-test('any JSON value without forbidden keys comes through unchanged', () => {
+test('parseBody returns the same value as JSON.parse for any JSON without forbidden keys', () => {
   fc.assert(
     fc.property(fc.json({ depthSize: 'small' }), (text) => {
       fc.pre(!/__proto__|constructor/.test(text))
@@ -24,7 +24,7 @@ test('any JSON value without forbidden keys comes through unchanged', () => {
   )
 })
 
-describe('the text of a body', () => {
+describe('bodyText', () => {
   const endOf = (text: () => string): unknown => {
     try {
       return { text: text() }
@@ -33,7 +33,7 @@ describe('the text of a body', () => {
     }
   }
 
-  test('is the same, and so is a refusal, whether the body was parsed or only recognised as flat', () => {
+  test('returns the same text or error from the fast path for flat JSON as from a full parse', () => {
     const name = fc.constantFrom('a', 'b_1', '7', '', '__proto__', 'constructor', 'prototype')
     const numbers = ['0', '-0', '-12', '01', '1.50', '1e999', '9007199254740993', '9'.repeat(400)]
     const value = fc.constantFrom(...numbers, 'true', 'null', '""', '"a ,]}"', '"\\""', '"\\"', '"é"', '"\t"', '[]', '{"prototype":1}')
@@ -61,7 +61,7 @@ describe('the text of a body', () => {
     )
   })
 
-  test('is made without a parser when the body is flat', () => {
+  test('does not call JSON.parse for a flat JSON object', () => {
     const parse = vi.spyOn(JSON, 'parse')
     onTestFinished(() => parse.mockRestore())
     const order = '{"sku":"hot","quantity":12,"gift":false,"note":null}'
@@ -69,8 +69,8 @@ describe('the text of a body', () => {
   })
 })
 
-describe('depth', () => {
-  test('is counted as the value nests, and brackets in strings do not count', () => {
+describe('the depth check', () => {
+  test('counts the nesting levels of the value, and ignores brackets inside strings', () => {
     fc.assert(
       fc.property(fc.json({ depthSize: 'medium' }), fc.integer({ min: 0, max: 6 }), (text, max) => {
         const bytes = Buffer.from(text)
@@ -79,14 +79,14 @@ describe('depth', () => {
     )
   })
 
-  test('of exactly the limit is taken, one more is not', () => {
+  test('accepts a body at exactly the depth limit, and refuses one more level', () => {
     const nested = (levels: number): string => '['.repeat(levels) + ']'.repeat(levels)
     expect(codeOf(nested(32))).toBe('none')
     expect(codeOf(nested(33))).toBe('body-too-deep')
     expect(codeOf(`{"a":"${'['.repeat(100)}\\"${'['.repeat(100)}"}`)).toBe('none')
   })
 
-  test('of a megabyte of brackets is refused without exhausting the stack', () => {
+  test('refuses a megabyte of brackets without overflowing the stack', () => {
     expect(codeOf('['.repeat(1024 * 1024))).toBe('body-too-deep')
     expect(codeOf('{"a":'.repeat(200_000))).toBe('body-too-deep')
     expect(codeOf('['.repeat(500_000) + ']'.repeat(500_000))).toBe('body-too-deep')
@@ -113,7 +113,7 @@ describe('forbidden keys', () => {
     '{"a":"__proto__"}',
     '{"a":"\\"__proto__\\":"}',
     '{"constructor":null}',
-  ])('%s is harmless', (text) => {
+  ])('%s is accepted', (text) => {
     expect(codeOf(text)).toBe('none')
   })
 })
@@ -124,16 +124,16 @@ test.each([
   ['{"a":1}x', 'something behind the value'],
   ["{'a':1}", 'the wrong quotes'],
   ['{"a":NaN}', 'a word that JSON does not have'],
-])('%s is not JSON: %s', (text) => {
+])('parseBody refuses %s as invalid JSON: %s', (text) => {
   expect(codeOf(text)).toBe('body-not-json')
 })
 
-test('bytes that are not UTF-8 are refused, not replaced', () => {
+test('parseBody refuses invalid UTF-8 instead of inserting replacement characters', () => {
   expect(codeOf(Buffer.from([0x22, 0xff, 0x22]))).toBe('body-not-json')
   expect(codeOf(Buffer.from('"\u{1F600}"').subarray(0, 4))).toBe('body-not-json')
 })
 
-test('the message never repeats the text', () => {
+test('the error message of parseBody never quotes the request body', () => {
   try {
     parseBody(Buffer.from('{"password":"hunter2" "x"}'), 32)
     expect.unreachable()

@@ -19,36 +19,36 @@ describe('the depth of a JSON value', () => {
     expect(jsonDepth({ a: [{}] }, 10)).toBe(3)
   })
 
-  it('agrees with its definition for any JSON value', () => {
+  it('matches the recursive reference implementation for any JSON value', () => {
     fc.assert(fc.property(fc.jsonValue({ maxDepth: 8 }), (value) => void expect(jsonDepth(value, 100)).toBe(depthOf(value))))
   })
 
-  it('is counted one past the limit and no further', () => {
+  it('is counted only up to one level beyond the limit', () => {
     expect(jsonDepth(nested(32), 32)).toBe(32)
     expect(jsonDepth(nested(33), 32)).toBe(33)
     expect(jsonDepth(nested(5_000), 32)).toBe(33)
   })
 
-  it('is found in a megabyte of nested arrays without exhausting the stack, whatever the limit', () => {
+  it('is computed for a megabyte of nested arrays without overflowing the stack, with a low or a high limit', () => {
     const value = nested(524_288)
     expect(jsonDepth(value, 32)).toBe(33)
     expect(jsonDepth(value, 1_000_000)).toBe(524_288)
   })
 
-  it('ends for a value that holds itself', () => {
+  it('is reported as over the limit for a value that contains itself', () => {
     const self: unknown[] = []
     self.push(self)
     expect(jsonDepth(self, 32)).toBe(33)
   })
 })
 
-describe('the text of what a stranger sent', () => {
-  it('is that of JSON.stringify', () => {
+describe('serializing untrusted input with jsonText', () => {
+  it('returns the same text as JSON.stringify', () => {
     fc.assert(fc.property(fc.jsonValue(), (value) => void expect(jsonText(value)).toBe(JSON.stringify(value))))
     expect(jsonText(['null', { null: null }])).toBe('["null",{"null":null}]')
   })
 
-  it('is refused for a number that would become null', () => {
+  it('throws for a number that is out of range and would be serialized as null', () => {
     for (const text of ['1e400', '[-1e400]', `{"a":{"b":${'9'.repeat(400)}}}`])
       expect(() => jsonText(JSON.parse(text))).toThrow(expect.objectContaining({ code: 'body-not-json' }))
   })

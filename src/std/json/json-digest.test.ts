@@ -20,11 +20,11 @@ function canonical(value: unknown): string {
 }
 
 describe('the digest of a JSON value', () => {
-  it('is the same in whatever order members stand', () => {
+  it('does not depend on the order of object properties', () => {
     fc.assert(fc.property(fc.jsonValue({ maxDepth: 5 }), (value) => void expect(digestOfJson(shuffled(value))).toBe(digestOfJson(value))))
   })
 
-  it('is another one for another value', () => {
+  it('differs for different values', () => {
     const small = fc.jsonValue({ maxDepth: 3, stringUnit: fc.constantFrom('a', 'b', '1') })
     fc.assert(
       fc.property(small, small, (one, other) => {
@@ -35,7 +35,7 @@ describe('the digest of a JSON value', () => {
     )
   })
 
-  it('tells apart what is written with the same characters', () => {
+  it('differs for values whose JSON texts look alike', () => {
     const alike = [
       '{"from":"a","to":"b"}',
       '{"from":"b","to":"a"}',
@@ -62,14 +62,14 @@ describe('the digest of a JSON value', () => {
     expect(new Set(alike.map((text) => digestOfJson(JSON.parse(text)))).size).toBe(alike.length)
   })
 
-  it('does not repeat among many similar orders', () => {
+  it('has no collisions among many similar orders', () => {
     const orders = repeatCount({ some: 200_000, all: 1_000_000 })
     const seen = new Set<string>()
     for (let n = 0; n < orders; n++) seen.add(digestOfJson({ sku: `sku-${n % 1_000}`, buyer: `b-${Math.floor(n / 1_000)}`, quantity: 1 }))
     expect(seen.size).toBe(orders)
   })
 
-  it('keeps to these texts for ever: another one would make a retry of existing data another command', () => {
+  it('never changes for known inputs, because a retry must match the digest that is already stored', () => {
     expect([{ sku: 'a', quantity: 1 }, [1.5, '日本', null, true], 'x'].map(digestOfJson)).toEqual([
       '702044428.811568028',
       '-1015546204.-1383489133',

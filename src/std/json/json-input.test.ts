@@ -29,8 +29,8 @@ function isJson(text: string): boolean {
   }
 }
 
-describe('a refusal', () => {
-  test('names the fault, its place and the remedy', () => {
+describe('the error for invalid JSON', () => {
+  test('states the problem, its location and how to fix it', () => {
     expect(refusalOf('{"a":1,}')).toBe('It is not JSON at line 1, column 7: a trailing comma comes before }. Remove the comma.')
   })
 
@@ -68,12 +68,12 @@ describe('a refusal', () => {
     [Buffer.from('{"a":1}', 'utf16le'), 1, 1, 'UTF-16 without a byte order mark'],
     [Buffer.from([0xff, 0xfe, 0, 0, 0x31, 0, 0, 0]), 1, 1, 'UTF-32'],
     [gzipSync('{}'), 1, 1, 'gzip'],
-  ])('of case %# is at its line and column', (input, line, column, words) => {
+  ])('has the right line, column and explanation in case %#', (input, line, column, words) => {
     expect(refusalOf(input)).toContain(`at line ${line}, column ${column}: `)
     expect(refusalOf(input)).toContain(words)
   })
 
-  test('quotes nothing of a text, however long and deep it is', () => {
+  test('never quotes the input, however long or deeply nested the input is', () => {
     for (const part of ['[', '{"hunter2":', 'hunter2', '"hunter2', '1', '\\', ' ']) {
       const message = refusalOf(`[${part.repeat(200_000)}`)
       expect(message).toMatch(/^It is not JSON at .{20,200}$/)
@@ -82,7 +82,7 @@ describe('a refusal', () => {
   })
 })
 
-test('a text with a byte order mark, in UTF-8 or UTF-16, has the value of the clean one', () => {
+test('UTF-8 or UTF-16 JSON with a byte order mark parses to the same value as JSON without the mark', () => {
   fc.assert(
     fc.property(fc.json({ stringUnit: 'grapheme' }), (text) => {
       const wide = Buffer.from(`\ufeff${text}`, 'utf16le')
@@ -92,7 +92,7 @@ test('a text with a byte order mark, in UTF-8 or UTF-16, has the value of the cl
   )
 })
 
-describe('the scanner', () => {
+describe('findJsonSyntaxError', () => {
   const token = fc.constantFrom(...'{}[]",:\\ \n\t\0-+.eE019u/\'é\ufeff'.split(''), 'true', 'null', 'fals', '"a"', '\\u00e9', '"a":')
   const tokens = fc.array(token, { maxLength: 8 }).map((parts) => parts.join(''))
   const json = fc.tuple(fc.jsonValue({ maxDepth: 3 }), fc.nat(2)).map(([value, indent]) => JSON.stringify(value, null, indent))
@@ -101,7 +101,7 @@ describe('the scanner', () => {
     return text.slice(0, at) + (added ?? '') + text.slice(at + dropped)
   })
 
-  test('finds a fault in exactly the texts that JSON.parse refuses', () => {
+  test('finds an error in exactly the texts that JSON.parse rejects', () => {
     fc.assert(
       fc.property(fc.oneof(tokens, edited), (text) => {
         const fault = findJsonSyntaxError(text)
@@ -111,7 +111,7 @@ describe('the scanner', () => {
     )
   })
 
-  test('calls JSON that was cut off unfinished', () => {
+  test('reports truncated JSON as unfinished', () => {
     fc.assert(
       fc.property(json, fc.nat(), (text, place) => {
         expect(findJsonSyntaxError(`[${text}]`.slice(0, place % (text.length + 2)))?.kind).toBe('unfinished')

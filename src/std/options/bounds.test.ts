@@ -12,8 +12,8 @@ function codeOf(action: () => void): string | null {
   }
 }
 
-describe('a bound that a caller sets', () => {
-  it('is a whole number within its limits', () => {
+describe('checkInteger', () => {
+  it('accepts an integer only if it is between the minimum and the maximum', () => {
     fc.assert(
       fc.property(fc.integer(), fc.integer(), fc.nat(1_000_000), (value, min, width) => {
         const inside = value >= min && value <= min + width
@@ -22,13 +22,13 @@ describe('a bound that a caller sets', () => {
     )
   })
 
-  it('is refused when it is no whole number at all', () => {
+  it('rejects a value that is not a safe integer', () => {
     for (const value of [1.5, Number.NaN, Number.POSITIVE_INFINITY, 2 ** 53, '5', null, undefined, 5n, {}]) {
       expect(codeOf(() => checkInteger('thingsMax', value, 0, 10))).toBe('option-invalid')
     }
   })
 
-  it('is named in the refusal, with its limits', () => {
+  it('names the option and its allowed range in the error message', () => {
     expect(() => checkInteger('thingsMax', 11, 0, 10)).toThrow(/thingsMax must be a whole number from 0 to 10, not 11/)
     expect(() => checkInteger('thingsMax', 'x', 0, 10)).toThrow(/not string/)
   })

@@ -23,8 +23,8 @@ const unit = fc.oneof(
 const anyText = fc.array(unit, { maxLength: 30 }).map((units) => String.fromCharCode(...units))
 const seeded = { seed: 24, numRuns: 500 }
 
-describe('text of others', () => {
-  it('is shown without anything that begins a line or gives orders, and a second time changes nothing', () => {
+describe('escaping untrusted text', () => {
+  it('escapes all line breaks and control characters, and is idempotent', () => {
     fc.assert(
       fc.property(anyText, (text) => {
         expect(unseenIn(escapeForDisplay(text))).toEqual([])
@@ -34,7 +34,7 @@ describe('text of others', () => {
     )
   })
 
-  it('keeps every other character, in any script and in emoji', () => {
+  it('leaves every other character unchanged, in any script and in emoji', () => {
     const changed: number[] = []
     for (let code = 0; code <= 0x1ffff; code += 1) {
       const character = String.fromCodePoint(code)
@@ -45,7 +45,7 @@ describe('text of others', () => {
     expect(escapeForDisplay(ordinary)).toBe(ordinary)
   })
 
-  it('parses to the same value where it is JSON', () => {
+  it('preserves the parsed value of a JSON text', () => {
     fc.assert(
       fc.property(anyText, anyText, (name, text) => {
         expect(JSON.parse(escapeForDisplay(JSON.stringify({ [name]: [text] })))).toEqual({ [name]: [text] })
@@ -54,7 +54,7 @@ describe('text of others', () => {
     )
   })
 
-  it('stands behind a bar in each further line, where lines are kept', () => {
+  it('prefixes each continuation line with a vertical bar when line breaks are kept', () => {
     expect(escapeLines('Error: a\r\nb\rc\n    at d')).toEqual(['Error: a', '  | b\\rc', '  |     at d'])
   })
 })

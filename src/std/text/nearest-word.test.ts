@@ -4,29 +4,29 @@ import { nearestWord } from './nearest-word.ts'
 
 const known = ['batchCommandsMax', 'batchBytesMax', 'lanes', 'partitions', 'retryBaseMs', 'retryMaxMs']
 
-describe('the nearest word', () => {
-  it('is found over a slip, a swap and another case', () => {
+describe('nearestWord', () => {
+  it('finds the intended word despite a missing letter or different capitalization', () => {
     expect(nearestWord('batchComandsMax', known)).toBe('batchCommandsMax')
     expect(nearestWord('lane', known)).toBe('lanes')
     expect(nearestWord('RETRYMAXMS', known)).toBe('retryMaxMs')
     expect(nearestWord('partitons', known)).toBe('partitions')
   })
 
-  it('is the closer one of two that are near', () => {
+  it('returns the closer of two similar words', () => {
     expect(nearestWord('retryBaxeMs', known)).toBe('retryBaseMs')
     expect(nearestWord('retryMaxM', known)).toBe('retryMaxMs')
   })
 
-  it('is none when nothing is near', () => {
+  it('returns null if no known word is similar', () => {
     expect(nearestWord('colour', known)).toBeNull()
     expect(nearestWord('x', [])).toBeNull()
   })
 
-  it('is the word itself when it is known', () => {
+  it('returns a known word unchanged', () => {
     fc.assert(fc.property(fc.constantFrom(...known), (word) => void expect(nearestWord(word, known)).toBe(word)))
   })
 
-  it('is found over any one change of a character', () => {
+  it('finds the intended word after any one character is deleted or replaced', () => {
     fc.assert(
       fc.property(fc.constantFrom(...known), fc.nat(), fc.constantFrom('', 'q', 'qq'), (word, at, put) => {
         const place = at % word.length

@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { shellOperand, shellWord } from './shell-quoting.ts'
 
-test('a shell reads any text as one word, and as it was', () => {
+test('shellWord quotes any text so that a shell reads it unchanged as a single word', () => {
   const texts = fc.sample(fc.string({ unit: fc.constantFrom(...'a1 \'"\\$`;&|<>(){}[]*?~#!=%,-é'), maxLength: 6 }), {
     seed: 24,
     numRuns: 500,
@@ -12,6 +12,6 @@ test('a shell reads any text as one word, and as it was', () => {
   expect(printed.split('\n').slice(0, -1)).toEqual(texts)
 })
 
-test('a plain word has no quotes, and an operand is no flag', () => {
+test('shellOperand leaves a plain word unquoted, and puts -- before an operand that looks like a flag', () => {
   expect(['trip-1', 'redis://db:6379/1', '--all', 'a b'].map(shellOperand)).toEqual(['trip-1', 'redis://db:6379/1', '-- --all', "'a b'"])
 })

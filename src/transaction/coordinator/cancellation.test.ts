@@ -38,8 +38,8 @@ class ManualClock implements TransactionClock {
   }
 }
 
-describe('a cutoff', () => {
-  it('is heard once, with the first reason', () => {
+describe('a cancellation', () => {
+  it('notifies its listeners once, with the first reason', () => {
     const cancellation = new Cancellation()
     const fired: unknown[] = []
     cancellation.on(() => fired.push(cancellation.reason))
@@ -52,7 +52,7 @@ describe('a cutoff', () => {
     expect([cancellation.isCancelled, fired]).toEqual([true, ['first']])
   })
 
-  it('is the same as its signal, whether that was asked for before or after', () => {
+  it('aborts its signal with the same reason, whether the signal was read before or after the cancellation', () => {
     const [before, after] = [new Cancellation(), new Cancellation()]
     const { signal } = before
     for (const cancellation of [before, after]) cancellation.cancel('why')
@@ -62,7 +62,7 @@ describe('a cutoff', () => {
 })
 
 describe('deadlines', () => {
-  it('are each heard at their time, whatever the order in which they were set', async () => {
+  it('each fire at their time, regardless of the order in which they were added', async () => {
     const clock = new ManualClock()
     const deadlines = new Deadlines(clock)
     const fired: number[] = []
@@ -78,7 +78,7 @@ describe('deadlines', () => {
     expect(fired.sort()).toEqual([100, 200, 300])
   })
 
-  it('that are met are not heard, and nothing waits any more when there are none', async () => {
+  it('do not fire once they are met, and leave no timer running when none is pending', async () => {
     const clock = new ManualClock()
     const deadlines = new Deadlines(clock)
     const fired: string[] = []

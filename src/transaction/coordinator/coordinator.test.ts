@@ -79,7 +79,7 @@ describe('a transaction', () => {
     expect(values(here)).toEqual([9, 9, 9])
   })
 
-  it('gives the callback its databases under the names of the record, with types', async () => {
+  it('passes typed databases to its callback, under the names that the databases option assigns', async () => {
     const here = await world()
     const stock = memory('stock', { tables: {} })
     const result = await here.coordinator.transaction({ databases: { shelf: stock, purse: 'wallet' } }, async ({ databases, database }) => {
@@ -94,7 +94,7 @@ describe('a transaction', () => {
     expect(values(here)).toEqual([9, 10, 9])
   })
 
-  it('undoes everything when its callback throws, and throws that on, unchanged', async () => {
+  it('rolls back everything when its callback throws, and rethrows the error unchanged', async () => {
     const here = await world()
     const mine = new Error('sold out')
     const running = here.coordinator.transaction({}, async (tx) => {
@@ -109,7 +109,7 @@ describe('a transaction', () => {
     expect(values(here)).toEqual([9, 9, 9])
   })
 
-  it('takes a statement that failed as a vote to abort, caught or not awaited', async () => {
+  it('aborts when a statement fails, even if the error is caught or the statement is not awaited', async () => {
     const here = await world()
     const caught = here.coordinator.transaction({}, async (tx) => {
       await all(tx)
@@ -127,7 +127,7 @@ describe('a transaction', () => {
     expect(values(here)).toEqual([10, 10, 10])
   })
 
-  it('repeats the whole after a failure that passes, and not after others', async () => {
+  it('is retried from the start after a transient failure, but not after other failures', async () => {
     const here = await world({ retriesMax: 3, retryBaseMs: 1 })
     here.plan('orders', 'statement', 'refused', null, 'lost-before')
     here.plan('stock', 'prepare', 'refused')
@@ -151,7 +151,7 @@ describe('a transaction', () => {
     expect(calls).toBe(1)
   })
 
-  it('ends at its deadline, even when its callback never does', async () => {
+  it('times out at its deadline, even if its callback never returns', async () => {
     const here = await world()
     const hanging = here.coordinator.transaction({ timeoutMs: 30 }, async (tx) => {
       await all(tx)
@@ -162,7 +162,7 @@ describe('a transaction', () => {
     expect(values(here)).toEqual([9, 9, 9])
   })
 
-  it('ends when its caller gives up, with the reason of the signal', async () => {
+  it('rejects with the reason of the signal when its caller aborts', async () => {
     const here = await world()
     const stop = new AbortController()
     const begun = deferred<void>()
@@ -178,7 +178,7 @@ describe('a transaction', () => {
     await expect(here.coordinator.transaction({ signal: stop.signal }, all)).rejects.toThrow('the user left')
   })
 
-  it('refuses a call after its end, and a transaction inside a transaction', async () => {
+  it('refuses a database call after it has finished, and a nested transaction of the same coordinator', async () => {
     const here = await world()
     let leakedHandle: Database | undefined
     await here.coordinator.transaction({}, async (tx) => {
@@ -197,7 +197,7 @@ describe('a transaction', () => {
     expect(values(other)).toEqual([9, 9, 9])
   })
 
-  it('undoes a savepoint alone, also in a database that was not used before it', async () => {
+  it('rolls back only a failed savepoint, including in a database that was first used inside the savepoint', async () => {
     const here = await world()
     await here.coordinator.transaction({}, async (tx) => {
       await take(tx.database('stock'))
@@ -212,7 +212,7 @@ describe('a transaction', () => {
     expect(values(here)).toEqual([9, 10, 8])
   })
 
-  it('waits for a savepoint that its callback has left open, and begins no other', async () => {
+  it('waits for a savepoint that is still open when its callback returns, and refuses new savepoints', async () => {
     const here = await world()
     let later: Promise<unknown> | undefined
     await here.coordinator.transaction({}, async (tx) => {
@@ -230,7 +230,7 @@ describe('a transaction', () => {
     expect(await later).toEqual(code('transaction-closed'))
   })
 
-  it('is tried again with another home when a database turns out unable to prepare', async () => {
+  it('is retried with another home when a database turns out to be unable to prepare', async () => {
     const here = await world({ retriesMax: 1 })
     await here.coordinator.transaction({}, async (tx) => {
       await all(tx)
@@ -239,7 +239,7 @@ describe('a transaction', () => {
     expect(values(here)).toEqual([9, 9, 9])
   })
 
-  it('refuses options and databases that it does not know, before it begins', async () => {
+  it('refuses invalid options and unknown databases before it begins', async () => {
     const here = await world()
     await expect(here.coordinator.transaction({ retrysMax: 1 } as never, all)).rejects.toThrow("did you mean 'retriesMax'")
     await expect(here.coordinator.transaction({ databases: ['stok'] }, all)).rejects.toThrow("no database 'stok'")
@@ -251,7 +251,7 @@ describe('a transaction', () => {
     await expect(createCoordinator({ deployment: 'test', databases: twice })).rejects.toThrow("Two databases are named 'stock'")
   })
 
-  it('lets a bounded number run and wait, and refuses the next at once', async () => {
+  it('is refused immediately when the limits for running and waiting transactions are reached', async () => {
     const here = await world({ transactionsMax: 1, waitersMax: 1 })
     const go = deferred<void>()
     const first = here.coordinator.transaction({}, () => go.promise)
@@ -270,8 +270,8 @@ describe('a transaction', () => {
   })
 })
 
-describe('the protocol', () => {
-  it('is none, one phase or last resource, as the writes need it, and is told', async () => {
+describe('the commit protocol', () => {
+  it('is none, one-phase or last-resource depending on the writes, and is reported in an event', async () => {
     const here = await world()
     const events: string[] = []
     const stop = listen('headrace:transaction', ({ gid, protocol, end, databases }) => {
@@ -293,7 +293,7 @@ describe('the protocol', () => {
     expect(events).toEqual(['none committed stock', 'one-phase committed stock+wallet', 'last-resource committed stock+orders+wallet'])
   })
 
-  it('keeps the decision in a database that was not written to, when that one is home', async () => {
+  it('stores the decision in home, even if the transaction did not write to home', async () => {
     const here = await world({ home: 'orders' })
     await here.coordinator.transaction({ databases: ['stock', 'wallet'] }, async (tx) => {
       await all(tx, ['stock', 'wallet'])
@@ -302,7 +302,7 @@ describe('the protocol', () => {
     expect(values(here)).toEqual([9, 10, 9])
   })
 
-  it('commits one database that cannot prepare, and refuses two', async () => {
+  it('commits if one database cannot prepare, and refuses the transaction if two cannot', async () => {
     const here = await world({}, { wallet: { canPrepare: false } })
     await here.coordinator.transaction({}, async (tx) => {
       await all(tx)
@@ -314,7 +314,7 @@ describe('the protocol', () => {
     expect(values(two)).toEqual([10, 10, 10])
   })
 
-  it('drops decisions and markers when every branch has confirmed', async () => {
+  it('deletes decisions and markers after every branch has confirmed', async () => {
     const here = await world({ forgetEveryMs: 1 })
     for (let number = 0; number < 20; number += 1) await here.coordinator.transaction({}, all)
     await here.coordinator.close()
@@ -338,7 +338,7 @@ describe('the protocol', () => {
     expect(reported).toEqual([1, 1, 0])
   })
 
-  it('answers when it is decided, though a database is away, finishes behind the answer, and bounds how many do so', async () => {
+  it('returns once decided even if a database is down, finishes in the background, and enforces unfinishedMax', async () => {
     const here = await world({ phase2WaitMs: 10, unfinishedMax: 1 })
     here.plan('wallet', 'commitPrepared', ...Array.from({ length: 5 }, () => 'lost-before' as const))
     await here.coordinator.transaction({}, all)
@@ -350,7 +350,7 @@ describe('the protocol', () => {
 })
 
 describe('many transactions that wait for one database', () => {
-  it('go on behind the answer without a warning of the process', async () => {
+  it('continue in the background without causing a process warning', async () => {
     const warnings: Error[] = []
     const onWarning = (warning: Error): void => void warnings.push(warning)
     process.on('warning', onWarning)
@@ -372,7 +372,7 @@ describe('many transactions that wait for one database', () => {
 })
 
 describe('a commit whose connection is lost', () => {
-  it('is found out, whether it happened or not', async () => {
+  it('is resolved correctly, whether or not the database committed', async () => {
     const here = await world()
     for (const which of [['stock'], [...names]]) {
       const before = valueIn(here.stores['stock']) as number
@@ -389,7 +389,7 @@ describe('a commit whose connection is lost', () => {
     expect(here.stores['orders']?.prepared.size).toBe(0)
   })
 
-  it('is told as unknown when home stays away, and later as it was', async () => {
+  it('is reported as unknown while home is unavailable, and with its real result later', async () => {
     const here = await world({ settleWaitMs: 5 })
     for (const [fault, end] of [
       ['lost-after', 'committed'],
@@ -407,7 +407,7 @@ describe('a commit whose connection is lost', () => {
     }
   })
 
-  it('is never told as undone once another process may have dropped the decision', async () => {
+  it('is never reported as aborted once another process may have deleted the decision', async () => {
     const here = await world({ settleWaitMs: 5 })
     const other = await world({ graceMs: 0 }, {}, here.stores)
     const outage = Array.from({ length: 30 }, () => 'lost-before' as const)
@@ -424,7 +424,7 @@ describe('a commit whose connection is lost', () => {
   })
 })
 
-describe('a decision outside of the databases', () => {
+describe('a decision that is stored outside the databases', () => {
   class Journal implements DecisionLog {
     readonly name = 'journal'
     readonly rows = new Map<string, Decision>()
@@ -448,7 +448,7 @@ describe('a decision outside of the databases', () => {
     }
   }
 
-  it('is asked for when all are prepared, and its answer is handed on', async () => {
+  it('is requested after all branches are prepared, and commit() returns the result of decide()', async () => {
     const journal = new Journal()
     const here = await world({ logs: [journal], home: 'journal' })
     const tx = await here.coordinator.begin()
@@ -467,7 +467,7 @@ describe('a decision outside of the databases', () => {
     expect(journal.rows.size).toBe(0)
   })
 
-  it('undoes everything when it fails', async () => {
+  it('rolls back all branches when decide() fails', async () => {
     const here = await world({ logs: [new Journal()], home: 'journal' })
     const tx = await here.coordinator.begin()
     await all(tx)
@@ -477,7 +477,7 @@ describe('a decision outside of the databases', () => {
     expect(here.stores['stock']?.prepared.size).toBe(0)
   })
 
-  it('is looked up when it is unknown, and then followed', async () => {
+  it('is read from the log and applied when the result of decide() is unknown', async () => {
     const journal = new Journal()
     const here = await world({ logs: [journal], home: 'journal', settleWaitMs: 0 })
     for (const written of [true, false]) {
@@ -494,7 +494,7 @@ describe('a decision outside of the databases', () => {
     }
   })
 
-  it('needs a decide function, and a home outside; else nothing is done', async () => {
+  it('requires both a decide function and an external home, and otherwise commits nothing', async () => {
     const here = await world({ logs: [new Journal()] })
     const outside = await here.coordinator.begin({ home: 'journal' })
     await all(outside)
@@ -506,8 +506,8 @@ describe('a decision outside of the databases', () => {
   })
 })
 
-describe('a transaction by hand', () => {
-  it('has savepoints in all databases, and is undone when it is left', async () => {
+describe('a manual transaction from begin()', () => {
+  it('supports savepoints across all databases, and rolls back when it is disposed without a commit', async () => {
     const here = await world()
     {
       await using tx = await here.coordinator.begin()
@@ -525,7 +525,7 @@ describe('a transaction by hand', () => {
     await expect(tx.commit()).rejects.toEqual(code('transaction-closed'))
   })
 
-  it('gives its place and its locks back at the deadline, whoever forgot it', async () => {
+  it('releases its slot and its locks at the deadline, even if the caller has abandoned it', async () => {
     const here = await world({ transactionsMax: 1 })
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance', 'Date'] })
     onTestFinished(() => void vi.useRealTimers())
@@ -538,7 +538,7 @@ describe('a transaction by hand', () => {
     expect(values(here)).toEqual([9, 9, 9])
   })
 
-  it('holds epochs, and is refused under a lower epoch', async () => {
+  it('commits under the current epoch, and is refused under an outdated epoch', async () => {
     const here = await world()
     const owned = (epoch: number) => ({ deployment: 'test', partition: 3, epoch })
     const tx = await here.coordinator.begin({ epochs: [owned(5)] })
@@ -552,8 +552,8 @@ describe('a transaction by hand', () => {
   })
 })
 
-describe('closing', () => {
-  it('waits for what runs, then undoes it, and refuses the next', async () => {
+describe('closing the coordinator', () => {
+  it('waits for running transactions, then rolls them back, and refuses new transactions', async () => {
     const here = await world({ closeTimeoutMs: 30 })
     const hanging = here.coordinator.transaction({}, async (tx) => {
       await all(tx)
@@ -568,7 +568,7 @@ describe('closing', () => {
 })
 
 describe('the statistics', () => {
-  it('put the model beside what was measured', async () => {
+  it('report predicted success rates that match the measured rates', async () => {
     const here = await world({ retriesMax: 2, retryBaseMs: 1, retryMaxMs: 1 })
     for (let number = 0; number < 200; number += 1) {
       // The `orders` database refuses one attempt in five, and the `wallet` database refuses one attempt in ten.

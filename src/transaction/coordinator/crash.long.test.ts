@@ -90,7 +90,7 @@ describe.skipIf(missing !== null)(`a coordinator that is killed${missing === nul
   const all = Object.entries(sets)
   const selected = sampled(all, 1)
   for (const [title, { names, home, visits = [1, 2] }] of selected) {
-    test(`changes ${title} all or none, wherever it is killed, and its recoverer with it`, async () => {
+    test(`commits atomically in ${title}, at every crash point of the transaction and of its recovery`, async () => {
       const databases = names.map((name) => places[name] as DatabaseLocation)
       for (const [index, point] of own.entries()) {
         if (names.length === 1 && ofSeveral.includes(point)) continue
@@ -120,7 +120,7 @@ describe.skipIf(missing !== null)(`a coordinator that is killed${missing === nul
   }
 
   const sampleOnly = selected.length < all.length ? 'skipped: a sample of the cases ran' : null
-  test.skipIf(sampleOnly !== null)(`visits every point${skipSuffix(sampleOnly)}`, () => {
+  test.skipIf(sampleOnly !== null)(`reaches every crash point${skipSuffix(sampleOnly)}`, () => {
     expect([...visited].sort()).toEqual([...transactionCrashPointNames].sort())
   })
 

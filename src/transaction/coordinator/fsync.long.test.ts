@@ -73,7 +73,7 @@ describe.skipIf(skipReason !== null)(`an fsync that fails in the commit of home$
 
   let from = 0
   for (const names of sampled([['s'], ['p', 's']], 1)) {
-    test(`tells nobody how it ended, retries nothing, and is found out by the next process: ${names.join(' and ')}`, async () => {
+    test(`is reported as unknown, is not retried, and is resolved by the next process: ${names.join(' and ')}`, async () => {
       const databases = names.map((name) => places()[name])
       const met = new Set<string>()
       for (let failing = 1; failing <= failingMax; failing += 1) {

@@ -3,7 +3,7 @@ import { gidPattern } from '../../databases/participant-contract.ts'
 import { checkDeployment, checkNode, gidPrefix, GidSource, noHomeTag, homeTag, parseGid, retirementGid } from './gid.ts'
 
 describe('a gid', () => {
-  it('fits every engine, with the longest of everything in it', () => {
+  it('is valid on every engine, even if all of its parts have their maximum length', () => {
     const source = new GidSource({ deployment: 'a'.repeat(12), node: '9'.repeat(10), epoch: Number.MAX_SAFE_INTEGER })
     const gid = source.next(homeTag('stock'))
     expect(gid).toMatch(gidPattern)
@@ -12,7 +12,7 @@ describe('a gid', () => {
     expect(parseGid(longest)).toMatchObject({ number: 36 ** 8 - 1 })
   })
 
-  it('says who made it, and where its decision is', () => {
+  it('identifies the coordinator that created it, and the home that stores its decision', () => {
     const source = new GidSource({ deployment: 'shop', node: 'n1', epoch: 77 })
     source.next(noHomeTag)
     const parts = parseGid(source.next(homeTag('stock')))
@@ -27,7 +27,7 @@ describe('a gid', () => {
     expect(parseGid(new GidSource({ deployment: 'shop', node: 'n1' }).next(noHomeTag))).toMatchObject({ epoch: null, home: noHomeTag })
   })
 
-  it('is never made twice, nor taken for one of another coordinator', () => {
+  it('is unique, and is never mistaken for a gid of another coordinator', () => {
     const one = new GidSource({ deployment: 'shop', node: 'n1', epoch: 1 })
     const two = new GidSource({ deployment: 'shop', node: 'n1', epoch: 1 })
     const gids = [one, two].flatMap((source) => Array.from({ length: 1_000 }, () => source.next(noHomeTag)))
@@ -40,20 +40,20 @@ describe('a gid', () => {
     expect(parseGid(one.next(noHomeTag))?.incarnation).not.toBe(parts?.incarnation)
   })
 
-  it('of one deployment does not start like one of another', () => {
+  it('does not match the prefix of another deployment with a similar name', () => {
     const gid = new GidSource({ deployment: 'shop2', node: 'n' }).next(noHomeTag)
     expect(gid.startsWith(gidPrefix('shop'))).toBe(false)
     expect(gid.startsWith(gidPrefix('shop2'))).toBe(true)
   })
 
-  it('keeps number 0 for the end of an incarnation', () => {
+  it('reserves number 0 for the record that retires a coordinator incarnation', () => {
     const gid = new GidSource({ deployment: 'shop', node: 'n' }).next(noHomeTag)
     const parts = parseGid(gid)
     expect(parts?.number).toBe(1)
     if (parts !== null) expect(parseGid(retirementGid(parts))).toEqual({ ...parts, number: 0 })
   })
 
-  it('is not read from what is none', () => {
+  it('is not parsed from malformed text', () => {
     for (const text of [
       '',
       'shop_1',
@@ -66,7 +66,7 @@ describe('a gid', () => {
     }
   })
 
-  it('has parts that are checked at the door', () => {
+  it('cannot have an invalid deployment name or node name', () => {
     for (const name of ['', 'Shop', '1shop', 'a_b', 'a'.repeat(13), 7, null]) {
       expect(() => checkDeployment(name), String(name)).toThrow(expect.objectContaining({ code: 'option-invalid' }))
     }

@@ -27,11 +27,11 @@ describe('the planner, over every set of up to three branches and every home', (
   const inputs = everyInput()
   const writersOf = (branches: readonly PlanBranch[]): PlanBranch[] => branches.filter((each) => each.wrote)
 
-  it('looks at all of them', () => {
+  it('is tested with every combination', () => {
     expect(inputs.length).toBe(3 + 8 * 4 + 64 * 5 + 512 * 6)
   })
 
-  it('has every branch that wrote commit by the decision, and once', () => {
+  it('either prepares or directly commits every branch that wrote, exactly once', () => {
     for (const input of inputs) {
       const plan = planCommit(input)
       if (plan.protocol === 'unavailable') continue
@@ -40,13 +40,13 @@ describe('the planner, over every set of up to three branches and every home', (
     }
   })
 
-  it('prepares only what can be prepared', () => {
+  it('prepares only branches that are able to prepare', () => {
     for (const input of inputs) {
       for (const name of planCommit(input).prepare) expect(input.branches.find((each) => each.name === name)?.canPrepare).toBe(true)
     }
   })
 
-  it('never prepares without a home that keeps the decision', () => {
+  it('never prepares a branch unless there is a home to store the decision', () => {
     for (const input of inputs) {
       const plan = planCommit(input)
       if (plan.prepare.length === 0) continue
@@ -55,7 +55,7 @@ describe('the planner, over every set of up to three branches and every home', (
     }
   })
 
-  it('lets a branch of several commit unprepared only when it is home, and can decide', () => {
+  it('commits one of several branches without a prepare only if that branch is home and can store a decision', () => {
     for (const input of inputs) {
       const plan = planCommit(input)
       if (plan.commit === null || plan.prepare.length === 0) continue
@@ -64,13 +64,13 @@ describe('the planner, over every set of up to three branches and every home', (
     }
   })
 
-  it('names every branch that only read, and asks nothing of it', () => {
+  it('lists every branch that did not write as read-only', () => {
     for (const input of inputs) {
       expect(planCommit(input).readOnly).toEqual(input.branches.filter((each) => !each.wrote).map((each) => each.name))
     }
   })
 
-  it('refuses only what has no protocol, and says why', () => {
+  it('refuses a transaction only if no protocol can commit it, and always states a reason', () => {
     for (const input of inputs) {
       const plan = planCommit(input)
       expect(plan.reasons.length).toBeGreaterThan(0)
@@ -87,7 +87,7 @@ describe('the planner, over every set of up to three branches and every home', (
     }
   })
 
-  it('takes the cheapest: waits for the disk grow with what is needed', () => {
+  it('chooses the cheapest protocol, and reports how often that protocol waits for the disk', () => {
     for (const input of inputs) {
       const plan = planCommit(input)
       const expected = { 'none': input.externalHome ? 1 : 0, 'one-phase': 1, 'last-resource': 2, 'two-phase': 3, 'unavailable': 0 }
@@ -100,15 +100,15 @@ describe('the planner, over every set of up to three branches and every home', (
 describe('the choice of home', () => {
   const database = (name: string, canPrepare = true, canDecide = true): HomeCandidate => ({ name, canPrepare, canDecide })
 
-  it('follows the one that is asked for', () => {
+  it('is the requested database, if the caller requests one', () => {
     expect(chooseHome([database('a')], [database('b')], 'b')).toBe('b')
   })
 
-  it('takes the database that cannot prepare, since it must commit last', () => {
+  it('is the database that cannot prepare, because that database must commit last', () => {
     expect(chooseHome([database('a'), database('b', false)], [], null)).toBe('b')
   })
 
-  it('takes the first that can decide, of the transaction before others', () => {
+  it('is the first database that can store a decision, preferring the databases of the transaction', () => {
     expect(chooseHome([database('a', true, false), database('b'), database('c')], [database('d')], null)).toBe('b')
     expect(chooseHome([database('a', true, false)], [database('d', true, false), database('e')], null)).toBe('e')
     expect(chooseHome([database('a', true, false)], [], null)).toBeNull()

@@ -225,7 +225,7 @@ describe('recovery', () => {
   })
 })
 
-describe('a statement beside a savepoint', () => {
+describe('a statement that runs concurrently with a savepoint', () => {
   async function runConcurrentStatement(world: World, end: () => void): Promise<unknown> {
     const coordinator = await world.open()
     return resultOrError(
@@ -268,13 +268,13 @@ describe('a statement beside a savepoint', () => {
     return world.orders.store.rows('item')
   }
 
-  it('is not lost in silence when the savepoint is undone', async () => {
+  it('causes a warning when the savepoint is rolled back', async () => {
     const [world, warned] = [new World(), warnings()]
     await world.clock.run(runConcurrentStatement(world, refuse))
     expect(warned).toEqual([[expect.stringContaining("'wallet'"), { code: 'transaction-nested' }]])
   })
 
-  it('is not the lazy query that run returns', async () => {
+  it('is not reported if it is the lazy query that the savepoint callback returns', async () => {
     const warned = warnings()
     const lazy = (insert: () => Promise<unknown>) =>
       new Proxy(Promise.resolve(), {
@@ -284,20 +284,20 @@ describe('a statement beside a savepoint', () => {
     expect(warned).toEqual([])
   })
 
-  it('fails no transaction, since it may be of a callback of run that has lost its async context', async () => {
+  it('does not fail the transaction, because it may belong to a savepoint callback that lost its async context', async () => {
     warnings()
     const outside = new AsyncResource('outside')
     expect(await undone((insert) => () => outside.runInAsyncScope(insert))).toEqual([{ id: 2 }])
   })
 
-  it('commits when the savepoint is kept', async () => {
+  it('commits when the savepoint succeeds', async () => {
     const world = new World()
     expect(await world.clock.run(runConcurrentStatement(world, () => undefined))).toBeUndefined()
     expect(world.wallet.store.rows('item')).toEqual([{ id: 2 }])
   })
 })
 
-it('recovery does not take home for away when the database of a branch falls silent', async () => {
+it('recovery does not report home as unavailable when the database of a branch stops responding', async () => {
   const world = new World()
   const gid = gidOf(1, 1)
   const prepared = world.wallet.prepared.bind(world.wallet)
@@ -310,7 +310,7 @@ it('recovery does not take home for away when the database of a branch falls sil
   expect([Object.keys(away), waiting]).toEqual([['wallet'], [gid]])
 })
 
-it('the end of a lost decide() without prepared branches is unknown to the coordinator', async () => {
+it('the coordinator reports an unknown result if the response of decide() is lost and no branch is prepared', async () => {
   const world = new World()
   const scenario = async () => {
     const coordinator = await world.open({ logs: [world.ledger] })

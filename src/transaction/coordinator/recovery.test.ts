@@ -84,7 +84,7 @@ async function take(tx: { database(name: string): Database }): Promise<void> {
 }
 
 describe('recovery', () => {
-  it('ends what a process left that died after any of its calls, all or none', async () => {
+  it('commits or rolls back all branches of a process that died at any of its calls', async () => {
     for (const call of ['prepare', 'commit', 'commitPrepared'] as const) {
       for (const visit of [1, 2]) {
         const deployment = new Deployment()
@@ -98,7 +98,7 @@ describe('recovery', () => {
     }
   })
 
-  it('goes on where a recoverer died', async () => {
+  it('continues the work of another recovery process that died', async () => {
     for (const call of ['prepared', 'decision', 'decideAbort', 'rollbackPrepared'] as const) {
       for (const visit of [1, 2]) {
         const deployment = new Deployment()
@@ -119,7 +119,7 @@ describe('recovery', () => {
     }
   })
 
-  it('undoes a live transaction of another whole, when it is first to decide, and the other tries again', async () => {
+  it('aborts a live transaction of another coordinator if it decides first, and that coordinator retries', async () => {
     const deployment = new Deployment()
     const other = await deployment.node()
     let meddle = true
@@ -145,7 +145,7 @@ describe('recovery', () => {
     expect(deployment.values).toEqual([9, 9, 9])
   })
 
-  it('leaves the transactions of its own coordinator alone, and those of other deployments', async () => {
+  it('does not touch running transactions of its own coordinator or of other deployments', async () => {
     const deployment = new Deployment()
     const { coordinator } = await deployment.node()
     const otherDeployment = await deployment.node({ deployment: 'test2' })
@@ -165,7 +165,7 @@ describe('recovery', () => {
     expect(deployment.values).toEqual([8, 8, 8])
   })
 
-  it('gives branches of others a grace, and none to its own', async () => {
+  it('waits for graceMs before it resolves the branches of another coordinator', async () => {
     const deployment = new Deployment()
     await deployment.die('prepare', 2)
     let now = 0
@@ -180,7 +180,7 @@ describe('recovery', () => {
     expect(deployment.prepared).toEqual([])
   })
 
-  it('waits for a home that is away, and is told when it is back', async () => {
+  it('waits while home is unavailable, and resolves the transaction when home is available again', async () => {
     const deployment = new Deployment()
     await deployment.die('commit', 1)
     const home = deployment.stores[0] as MemoryStore
@@ -196,7 +196,7 @@ describe('recovery', () => {
     expect(deployment.values).toEqual([10, 10, 10])
   })
 
-  it('runs by itself, and ends what is left within a moment of the databases being back', async () => {
+  it('runs automatically, and resolves the remaining branches soon after their databases are available again', async () => {
     const deployment = new Deployment()
     await deployment.die('commit', 1)
     deployment.stores[1]?.crash()
@@ -207,7 +207,7 @@ describe('recovery', () => {
     expect(deployment.values).toEqual([10, 10, 10])
   })
 
-  it('drops the decisions of the dead once all have confirmed, but keeps an abort, whose commit may be late', async () => {
+  it('deletes confirmed decisions of dead coordinators, but retains an abort because a commit may arrive late', async () => {
     const deployment = new Deployment()
     const home = deployment.stores[0] as MemoryStore
     const { coordinator } = await deployment.node()
@@ -225,7 +225,7 @@ describe('recovery', () => {
     await expect.poll(() => [...home.decisions.keys()].filter((gid) => !gid.endsWith('_0'))).toEqual([])
   })
 
-  it('does not touch a branch whose home is not connected here, and says so', async () => {
+  it('reports a branch whose home is not connected to this coordinator, and does not resolve it', async () => {
     const deployment = new Deployment()
     await deployment.die('commitPrepared', 1)
     const before = deployment.prepared
@@ -255,7 +255,7 @@ describe('the loss of home', () => {
     return { deployment, left: deployment.clients().slice(1), gid }
   }
 
-  it('hides nothing that is committed, and lets nobody undo the rest', async () => {
+  it('still shows a committed branch, and an operator cannot roll back the other branches', async () => {
     const { deployment, left, gid } = await half()
     const opened = await openDeployment({ deployment: 'test', databases: left })
     expect(await showDoubt(opened, gid)).toMatchObject({
@@ -270,7 +270,7 @@ describe('the loss of home', () => {
     expect(deployment.values).toEqual([9, 9, 9])
   })
 
-  it('is made good by recovery, as the markers of the others prove', async () => {
+  it('does not stop recovery, which uses the markers of the other databases as proof of the commit', async () => {
     const { deployment, left, gid } = await half()
     const some = await createCoordinator({ deployment: 'test', databases: left, recovery: false, graceMs: 0 })
     open.push(some)
@@ -278,7 +278,7 @@ describe('the loss of home', () => {
     expect(deployment.values).toEqual([9, 9, 9])
   })
 
-  it('undoes nothing that is committed elsewhere when home came back without its decisions', async () => {
+  it('does not cause a rollback of a partly committed transaction when home returns without its decisions', async () => {
     const { deployment, gid } = await half()
     ;(deployment.stores[0] as MemoryStore).decisions.clear()
     const { coordinator } = await deployment.node()
@@ -287,7 +287,7 @@ describe('the loss of home', () => {
     expect(deployment.values).toEqual([9, 9, 9])
   })
 
-  it('lets a person undo the rest only when every database has said that it did not commit', async () => {
+  it('lets an operator roll back only after every database has confirmed that it did not commit', async () => {
     const { deployment, left, gid } = await half()
     ;(deployment.stores[1] as MemoryStore).crash()
     const opened = await openDeployment({ deployment: 'test', databases: left })
@@ -295,8 +295,8 @@ describe('the loss of home', () => {
   })
 })
 
-describe('a branch that a person ended', () => {
-  it('against a decision to commit is found, reported, kept, and forgotten only by a person', async () => {
+describe('resolving a branch manually', () => {
+  it('against a commit decision is detected, and is reported until an operator clears the entry', async () => {
     const deployment = new Deployment()
     await deployment.die('commitPrepared', 1)
     const [gid] = [...(deployment.stores[1] as MemoryStore).prepared.keys()]
@@ -324,7 +324,7 @@ describe('a branch that a person ended', () => {
     expect((await coordinator.recover()).heuristics).toEqual([])
   })
 
-  it('is not forgotten while another branch is prepared, which would then be undone', async () => {
+  it('leaves an entry that cannot be cleared while another branch is prepared, which would then be rolled back', async () => {
     const deployment = new Deployment()
     await deployment.die('commitPrepared', 1)
     const [ended, left] = deployment.stores.slice(1) as [MemoryStore, MemoryStore]
@@ -340,7 +340,7 @@ describe('a branch that a person ended', () => {
     expect(await showDoubt(opened, gid)).toBeNull()
   })
 
-  it('against an abort is found too', async () => {
+  it('against an abort decision is also detected', async () => {
     const deployment = new Deployment()
     await deployment.die('prepare', 2)
     const store = deployment.stores.find((each) => each.prepared.size > 0) as MemoryStore
@@ -352,7 +352,7 @@ describe('a branch that a person ended', () => {
     expect(await coordinator.doubts()).toEqual([expect.objectContaining({ gid, state: 'heuristic' })])
   })
 
-  it('is not one that home may still commit: a home that answers is not overruled', async () => {
+  it('is refused if home responds with an error, because home may still commit', async () => {
     const deployment = new Deployment()
     await deployment.die('commit', 1)
     const { coordinator } = await deployment.node({}, (_, call) => (call === 'decideAbort' ? 'refused' : null))
@@ -361,7 +361,7 @@ describe('a branch that a person ended', () => {
     expect(deployment.prepared).toEqual(['b', 'c'])
   })
 
-  it('is what it takes when home is lost for good: then a person decides, and nobody else', async () => {
+  it('is required when home is permanently lost, because recovery does not decide by itself', async () => {
     const deployment = new Deployment()
     await deployment.die('commitPrepared', 1)
     const home = deployment.stores[0] as MemoryStore

@@ -221,8 +221,8 @@ class History {
 const seen = new Map<Result, number>()
 const histories = Number(process.env['HEADRACE_HISTORIES'] ?? 300)
 
-describe('hundreds of histories', () => {
-  it(`commit all or none, tell the truth, and end without a doubt (HEADRACE_SEED=${seed} HEADRACE_HISTORIES=${histories} npx vitest run src/transaction/simulation)`, {
+describe('hundreds of simulated histories', () => {
+  it(`commit atomically, report correct results, and leave nothing in doubt (HEADRACE_SEED=${seed} HEADRACE_HISTORIES=${histories} npx vitest run src/transaction/coordinator/simulation)`, {
     timeout: 280_000,
   }, async () => {
     for (let number = 0; number < histories; number += 1) {

@@ -52,7 +52,7 @@ async function start(options: Partial<CoordinatorOptions> = {}, fault?: (call: M
 }
 
 describe('a transaction that writes to a SQLite file', () => {
-  it('commits it alone in one phase', async () => {
+  it('commits in one phase if the file is its only database', async () => {
     const coordinator = await start()
     const plan = await coordinator.transaction({ databases: ['shop'] }, async (tx) => {
       await take(tx.database('shop'))
@@ -62,7 +62,7 @@ describe('a transaction that writes to a SQLite file', () => {
     expect(await inFile(coordinator)).toBe(9)
   })
 
-  it('makes it home, whatever the order of the databases, and commits it last', async () => {
+  it('uses the file as home and commits the file last, regardless of the order of the databases', async () => {
     const coordinator = await start()
     for (const databases of [
       ['server', 'shop'],
@@ -79,7 +79,7 @@ describe('a transaction that writes to a SQLite file', () => {
     expect([store.markers.size, store.prepared.size]).toEqual([0, 0])
   })
 
-  it('keeps the decision in it also when only others are written to', async () => {
+  it('stores the decision in the file, even if it writes only to other databases', async () => {
     const coordinator = await start()
     const other = new MemoryStore('second', { t: { key: 'id', rows: [{ id: 'x', n: 10 }] } })
     const second = await createCoordinator({
@@ -100,7 +100,7 @@ describe('a transaction that writes to a SQLite file', () => {
     expect([inServer(), other.rows('t')[0]?.['n'], await inFile(coordinator)]).toEqual([9, 9, 10])
   })
 
-  it('changes nothing anywhere when two such files are written to, and says why', async () => {
+  it('fails with protocol-unavailable and changes nothing if it writes to two SQLite files', async () => {
     const coordinator = await start()
     await expect(
       coordinator.transaction({}, async (tx) => {
@@ -111,7 +111,7 @@ describe('a transaction that writes to a SQLite file', () => {
     expect([inServer(), await inFile(coordinator), await inFile(coordinator, 'side')]).toEqual([10, 10, 10])
   })
 
-  it('may read as many such files as it likes', async () => {
+  it('may also read any number of other SQLite files', async () => {
     const coordinator = await start()
     const plan = await coordinator.transaction({}, async (tx) => {
       const [row] = await tx.database('side').selectIn('t', 'id', ['x'])
@@ -122,7 +122,7 @@ describe('a transaction that writes to a SQLite file', () => {
     expect([await inFile(coordinator), await inFile(coordinator, 'side')]).toEqual([0, 10])
   })
 
-  it('refuses another home, which could not decide for it', async () => {
+  it('is refused if another database is home, because the file cannot prepare', async () => {
     const coordinator = await start({ home: 'server' })
     await expect(
       coordinator.transaction({ databases: ['server', 'shop'] }, async (tx) => {
@@ -132,7 +132,7 @@ describe('a transaction that writes to a SQLite file', () => {
     expect([inServer(), await inFile(coordinator)]).toEqual([10, 10])
   })
 
-  it('undoes all when the other does not prepare, and lets go of the file', async () => {
+  it('rolls back everything and unlocks the file when the other database fails to prepare', async () => {
     let refuse = false
     const coordinator = await start({}, (call) => (refuse && call === 'prepare' ? 'refused' : null))
     refuse = true
@@ -149,7 +149,7 @@ describe('a transaction that writes to a SQLite file', () => {
     expect([inServer(), await inFile(coordinator)]).toEqual([8, 8])
   })
 
-  it('takes its turn: of many at once, in two processes, every one is applied once', async () => {
+  it('is applied exactly once when two coordinators run many transactions concurrently', async () => {
     const [one, two] = [await start(), await start()]
     await Promise.all(
       Array.from({ length: 60 }, (_, number) =>
@@ -176,7 +176,7 @@ describe('a transaction that writes to a SQLite file', () => {
     expect([inServer(), await inFile(other)]).toEqual([9, 9])
   })
 
-  it('is undone by another coordinator when the file has no decision, and the late commit is refused', async () => {
+  it('is aborted by another coordinator if the file has no decision, and its late commit is refused', async () => {
     const [one, two] = [await start(), await start()]
     const tx = await one.begin({ databases: ['server', 'shop'] })
     await take(tx.database('server'))

@@ -55,7 +55,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
   }
   const gidsOf = async (log: EtcdDecisions, prefix = '', limit = 1_000) => (await log.decisions(prefix, limit)).map(({ gid }) => gid)
 
-  it('are made by whoever comes first', async () => {
+  it('are determined by the first writer', async () => {
     const [coordinator, recovery] = [open('first'), open('first')]
     await (await begun(coordinator, 'x_1'))()
     expect(await recovery.decideAbort('x_1', ['a'])).toMatchObject({ gid: 'x_1', verdict: 'commit', participants: ['a', 'b'] })
@@ -65,7 +65,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
     expect(await coordinator.decision('x_3')).toBe(null)
   })
 
-  it('are listed by their prefix, oldest first, and dropped in any number', async () => {
+  it('are listed by prefix, oldest first, and any number of them can be deleted in one call', async () => {
     const log = open('listed')
     for (const gid of ['x_2', 'y_1', 'x_1', 'x_3']) await log.decideAbort(gid, [])
     expect(await gidsOf(log, 'x_', 2)).toEqual(['x_2', 'x_1'])
@@ -74,7 +74,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
     expect(await gidsOf(log)).toEqual(['y_1'])
   })
 
-  it('tell of each deployment whether it has begun one, also when none is kept', async () => {
+  it('record whether a deployment has ever begun a decision, even if none of its decisions is stored', async () => {
     const [log, other] = [open('used'), open('used')]
     await log.decideAbort('shop_n_abcdefgh_abcdef_1', [])
     expect(await other.wasUsedBy('shop')).toBe(false)
@@ -86,7 +86,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
     ])
   })
 
-  it('commit once when the answer is lost', async () => {
+  it('commit once when the response is lost', async () => {
     const relay = await startRequestProxy(server.port)
     const commit = await begun(open('lost', relay.url), 'x_1')
     const [catching, committing] = [relay.intercept('x_1'), commit()]
@@ -96,7 +96,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
     await expect(committing).resolves.toBeUndefined()
   })
 
-  it('are unknown when the request was sent and never answered', async () => {
+  it('are reported as unknown when the request was sent but no response arrived', async () => {
     const relay = await startRequestProxy(server.port)
     const log = open('unknown', relay.url)
     const commit = await begun(log, 'x_1')
@@ -106,7 +106,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
     expect(await committing).toMatchObject({ code: 'transaction-unknown', details: { gid: 'x_1' } })
   })
 
-  it('do not come back by a request that arrives after they were dropped', async () => {
+  it('are not recreated by a request that arrives after they were deleted', async () => {
     const relay = await startRequestProxy(server.port)
     const [log, other] = [open('late', relay.url), open('late')]
     const [commit, commitOfOther] = [await begun(log, 'x_1'), await begun(other, 'x_2')]
@@ -120,7 +120,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
     expect(await gidsOf(log)).toEqual(['x_2'])
   })
 
-  it('are not made again by a repeated request when a log that has written nothing has dropped them', async () => {
+  it('are not recreated by a retried request after another client, which has written nothing, deleted them', async () => {
     const relay = await startRequestProxy(server.port)
     const [log, other] = [open('repeated', relay.url), open('repeated')]
     const commit = await begun(log, 'x_1')
@@ -133,7 +133,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
     expect(await gidsOf(other)).toEqual([])
   })
 
-  it('refuse a commit that arrives after the abort of its dead coordinator was dropped', async () => {
+  it('refuse a late commit from a dead coordinator, even after the abort decision was deleted', async () => {
     const relay = await startRequestProxy(server.port)
     const [dead, recovery, next] = [open('dead', relay.url), open('dead'), open('dead')]
     const commit = await begun(dead, 'x_1')
@@ -147,7 +147,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
     expect(await gidsOf(next)).toEqual([])
   })
 
-  it('cost other processes no try when they are dropped by the log that had their answer', async () => {
+  it('cause no retries in other processes when they are deleted by the client that received their responses', async () => {
     const log = open('plain')
     await (await begun(log, 'x_1'))()
     await begun(log, 'x_2')
@@ -155,7 +155,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
     expect(await etcdctl(server, 'get', 'headrace/decision/plain/repeats')).toBe('')
   })
 
-  it('to abort stay at any age, and no commit starts over for one that is dropped', async () => {
+  it('to abort never expire, and deleting one does not disturb a commit in progress', async () => {
     const [coordinator, recovery] = [open('old'), open('old')]
     const commit = await begun(coordinator, 'x_1')
     await yearAgo(() => Promise.all(['x_2', 'y_1'].map((gid) => recovery.decideAbort(gid, []))))
@@ -165,7 +165,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
     await commit()
   })
 
-  describe('that the recovery of another process finishes and drops', () => {
+  describe('that the recovery of another process completes and deletes', () => {
     /**
      * Sets up a coordinator that deletes no decisions itself. The recovery of another process has already deleted one
      * of its decisions, and has thereby marked the coordinator as retired.
@@ -197,7 +197,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
       return { log, logOfOther, other, run, commits, recovered, rows }
     }
 
-    it('commit once when the answer is lost, however long ago their coordinator was declared over', async () => {
+    it('commit once when the response is lost, however long ago their coordinator was marked as retired', async () => {
       const { log, logOfOther, run, recovered, rows } = await world('twice', server.url)
       await logOfOther.forget(['shop_1'])
       await gidsOf(log)
@@ -214,7 +214,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
       expect(await rows()).toEqual([2, 2])
     })
 
-    it('are not made again by the repeated request of their coordinator', async () => {
+    it('are not recreated when their coordinator retries its request', async () => {
       const relay = await startRequestProxy(server.port)
       const { log, other, run, commits, recovered, rows } = await world('again', relay.url)
       await gidsOf(log)
@@ -230,7 +230,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
     })
   })
 
-  describe('for a coordinator', () => {
+  describe('used by a coordinator', () => {
     async function world(url: string) {
       const log = open('quorum', url)
       const databases = ['a', 'b'].map((name) => memory(name, { tables: { item: { key: 'id' } }, canDecide: false }))
@@ -247,7 +247,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
       return { log, coordinator, write, rows }
     }
 
-    it('decide a transaction over databases that cannot, and are dropped after it', async () => {
+    it('commit a transaction whose databases cannot store decisions, and are deleted afterwards', async () => {
       const { log, coordinator, write, rows } = await world(server.url)
       const forget = vi.spyOn(log, 'forget')
       expect(await coordinator.transaction({}, (tx) => write(tx, 'a', 'b'))).toBe('two-phase')
@@ -256,7 +256,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
       await expect.poll(() => gidsOf(log)).toEqual([])
     })
 
-    it('undo everything while etcd is away, and are not needed where one database is written to', async () => {
+    it('cause a full rollback while etcd is unavailable, but are not needed if only one database is written', async () => {
       const { coordinator, write, rows } = await world(`etcd://${refusingAddress}`)
       await expect(coordinator.transaction({}, (tx) => write(tx, 'a', 'b'))).rejects.toMatchObject({ code: 'engine-unavailable' })
       expect(await rows()).toEqual([0, 0])
@@ -264,7 +264,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
       expect(await rows()).toEqual([1, 0])
     })
 
-    it('take no decide function', async () => {
+    it('refuse a commit with a decide function', async () => {
       const { coordinator, write, rows } = await world(server.url)
       const tx = await coordinator.begin()
       await write(tx, 'a', 'b')

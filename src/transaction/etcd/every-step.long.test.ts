@@ -60,7 +60,7 @@ describe.skipIf(missing !== null)(`a coordinator with its decisions on etcd${mis
   afterAll(() => server.stop())
 
   for (const fault of sampled(faults, 1))
-    it(`bears '${fault}' at every step`, { timeout: 900_000 }, async () => {
+    it(`survives '${fault}' at every step`, { timeout: 900_000 }, async () => {
       await injectAtEveryStep(fault, sceneOf(server, fault))
     })
 })

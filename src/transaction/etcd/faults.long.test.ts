@@ -32,7 +32,7 @@ const names = ['p', 'm']
 /** The deployment name is random because XA transaction ids must be unique across the whole MariaDB server. */
 const deployment = `e${randomBytes(4).toString('hex')}`
 
-describe.skipIf(missing !== null)(`transactions that etcd decides${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`transactions with their decisions in etcd${missing === null ? '' : ` (${missing})`}`, () => {
   let cluster: EtcdCluster
   let urls: { readonly p: string; readonly m: string }
   let count = 0
@@ -101,7 +101,7 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
     ['after-decision', true],
     ...sampled([['between-prepares', false] as const, ['between-commits', true] as const, ['before-forget', true] as const], 1),
   ] as const
-  it.each(points)('are ended by recovery when the coordinator is killed at %s', async (point, isCommitted) => {
+  it.each(points)('are resolved by recovery when the coordinator is killed at %s', async (point, isCommitted) => {
     const id = await killedAt(point)
     const ids = await settled(await coordinatorAt(cluster.url, { graceMs: 0, forgetEveryMs: 10 }))
     expect(ids.has(id)).toBe(isCommitted)
@@ -175,14 +175,14 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
     return { gid: await decided.promise, own, exporting, urlArgs: ['--url', `m=${urls.m}`, '--url', `quorum=${cluster.url}`] }
   }
 
-  it('are looked for under the prefix of the exported log when headrace tx is given another url for it', async () => {
+  it('are looked up under the prefix of the exported log when headrace tx gets another URL for that log', async () => {
     const { gid, exporting, urlArgs } = await decidedUnderPrefix()
     const output = await headrace(['tx', 'show', gid, exporting, ...urlArgs, '--json'])
     expect(onlyDocument(output)).toMatchObject({ state: 'unfinished', verdict: 'commit' })
     expect((await headrace(['tx', 'resolve', gid, 'abort', exporting, ...urlArgs, '--yes'])).stderr).toContain("decided 'commit'")
   })
 
-  it('are neither listed nor undone by headrace tx with a log that their deployment has never used', async () => {
+  it('are neither listed nor rolled back by headrace tx with a log that their deployment has never used', async () => {
     const { gid, own, exporting, urlArgs } = await decidedUnderPrefix()
     const byUrls = ['--url', `p=${urls.p}`, ...urlArgs]
     for (const words of [
@@ -195,7 +195,7 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
   })
 
   for (const [name, fault] of sampled(Object.entries(leaderFaults), 1))
-    it(`are whole, and their callers are told the truth, while the leader is ${name}`, async () => {
+    it(`are atomic, and their callers receive correct results, while the etcd leader is ${name}`, async () => {
       // The grace period is short, so that each coordinator aborts transactions of the other coordinators while they wait for etcd.
       const limits = { graceMs: 300, recoveryIntervalMs: 200, transactionsMax: 3 }
       const coordinators = await Promise.all(cluster.members.map((member) => coordinatorAt(cluster.urlFrom(member), limits)))
@@ -235,7 +235,7 @@ describe.skipIf(missing !== null)(`transactions that etcd decides${missing === n
       expect([...isCommittedById].filter(([id, isCommitted]) => ids.has(id) !== isCommitted)).toEqual([])
     })
 
-  it('are refused by an etcd that is full, and leave nothing prepared', async () => {
+  it('are refused when etcd is out of space, and leave no branch prepared', async () => {
     const full = await startEtcd({ args: ['--quota-backend-bytes', '262144'] })
     onTestFinished(() => full.stop())
     const limits = { recovery: false, phase2WaitMs: 20_000 }

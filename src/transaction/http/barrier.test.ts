@@ -101,7 +101,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
         (error: unknown) => (HeadraceError.is(error) ? error.code : String(error)),
       )
 
-    it('does a call once, and gives the same answer to the same call again', async () => {
+    it('runs a call once, and returns the same response when the call is repeated', async () => {
       const { name, call, balance } = branch()
       const first = await pay(name, call('do'), 5)
       expect(first).toEqual({ outcome: 'done', answer: { paid: 5, text: 'ä𝄞' } })
@@ -112,7 +112,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
       expect(await balance()).toBe(0)
     })
 
-    it('lets a cancel for a try that never came change nothing, and refuses the try that comes late', async () => {
+    it('ignores a cancel call that has no earlier try call, and refuses the try call if it arrives late', async () => {
       for (const [forward, back] of [
         ['do', 'undo'],
         ['try', 'cancel'],
@@ -126,7 +126,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
       }
     })
 
-    it('confirms once what was tried, and nothing that was not, or was cancelled', async () => {
+    it('confirms a branch once, and refuses to confirm a branch that was never tried or was cancelled', async () => {
       const { name, call, balance } = branch()
       expect(await codeOf(pay(name, call('confirm'), 5))).toBe('call-early')
       expect(await pay(name, call('try'), 0)).toMatchObject({ outcome: 'done' })
@@ -144,7 +144,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
       expect(await codeOf(pay(empty.name, empty.call('confirm'), 5))).toBe('call-late')
     })
 
-    it('has seen nothing of a call whose transaction was undone', async () => {
+    it('has no record of a call whose transaction was rolled back', async () => {
       const { name, call, balance } = branch()
       const failing = testDatabase.transact((database) =>
         barrier(database, call('try'), async () => {
@@ -157,7 +157,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
       expect(await pay(name, call('try'), 5)).toMatchObject({ outcome: 'done' })
     })
 
-    it('refuses an answer that cannot be kept, and undoes the call', async () => {
+    it('refuses a response that cannot be stored, and rolls back the call', async () => {
       const { call } = branch()
       const big = testDatabase.transact((database) => barrier(database, call('do'), () => 'x'.repeat(70_000)))
       expect(await codeOf(big)).toBe('result-invalid')
@@ -167,7 +167,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
       expect(await testDatabase.transact((database) => barrier(database, call('do'), () => undefined))).toMatchObject({ outcome: 'done' })
     })
 
-    itAtOnce('does one of many calls that come at once, and ends a race of try and cancel one way or the other', async () => {
+    itAtOnce('runs only one of many concurrent duplicates, and resolves a race between try and cancel consistently', async () => {
       const { name, call, balance } = branch()
       const ends = await Promise.all(Array.from({ length: 8 }, () => retryUntilSettled(() => pay(name, call('try'), 5))))
       expect(ends.filter((end) => end === 'done')).toHaveLength(1)
@@ -186,7 +186,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
       }
     })
 
-    itAtOnce('lets one of two calls run that end a branch in two ways at once', async () => {
+    itAtOnce('runs only one of two concurrent calls that would finish a branch in opposite ways', async () => {
       for (const [first, second] of [
         ['confirm', 'cancel'],
         ['cancel', 'confirm'],
@@ -206,7 +206,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
       }
     })
 
-    itAtOnce('lets one of two calls run that come while their try is not committed', async () => {
+    itAtOnce('runs only one of confirm and cancel when they arrive before the try call has committed', async () => {
       const { name, call } = branch()
       let confirmed: Promise<string> | undefined
       let cancelled: Promise<string> | undefined
@@ -242,7 +242,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
       ]).toContainEqual([end, await cancelled])
     })
 
-    itAtOnce('lets the branches of a transaction end side by side, whichever way', async () => {
+    itAtOnce('lets two branches of one transaction confirm or cancel concurrently', async () => {
       for (const operation of ['cancel', 'confirm'] as const) {
         const { name, call } = branch()
         const other = { ...call(operation), branch: 'fees' }
@@ -258,7 +258,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
       }
     })
 
-    it('ends right whatever the order in which calls and their copies come', async () => {
+    it('reaches the correct state regardless of the order in which calls and their duplicates arrive', async () => {
       const random = createRandom(seed)
       for (let round = 0; round < repeatCount({ some: 8, all: 25 }); round += 1) {
         const context = `HEADRACE_SEED=${seed}, round ${round}`
@@ -282,7 +282,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
       }
     })
 
-    it('forgets what is old, transaction by transaction', async () => {
+    it('prunes the records of old calls, transaction by transaction', async () => {
       const { name, call, balance } = branch()
       await pay(name, call('do'), 1)
       await testDatabase.transact((database) => pruneBarrier(database, 1_000))
@@ -295,7 +295,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
       expect(await balance()).toBe(2)
     })
 
-    itAtOnce('forgets no call that comes while the old ones are looked for', async () => {
+    itAtOnce('does not prune a call that arrives while the pruning searches for old calls', async () => {
       const { name, call } = branch()
       await pay(name, call('try'), 0)
       const tryAt = Date.now()
@@ -318,7 +318,7 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
       expect(await pay(name, call('confirm'), 5)).toMatchObject({ outcome: 'repeated' })
     })
 
-    it('answers a request with a status and a body', async () => {
+    it('responds to a request with an HTTP status and a body', async () => {
       const { name, call } = branch()
       const { gid } = call('try')
       const receive = (operation: string, handler?: () => unknown) =>
@@ -352,11 +352,11 @@ for (const [engine, { missing, concurrent, open }] of Object.entries(engines)) {
 describe('the headers of a call', () => {
   const right = { 'headrace-gid': 'shop_1', 'headrace-branch': 'wallet', 'headrace-operation': 'try', 'headrace-attempt': '3' }
 
-  it('say which call of which branch it is', () => {
+  it('identify the transaction, the branch, the operation and the attempt', () => {
     expect(branchCall(right)).toEqual({ gid: 'shop_1', branch: 'wallet', operation: 'try', attempt: 3 })
   })
 
-  it('may come twice with one value, and not with two', () => {
+  it('may be repeated with the same value, but not with different values', () => {
     const twice = Object.fromEntries(Object.entries(right).map(([name, value]) => [name, `${value}, ${value}`]))
     expect(branchCall(twice)).toEqual(branchCall(right))
     expect(() => branchCall({ ...right, 'headrace-gid': 'a, b' })).toThrow('twice, with different values')

@@ -60,8 +60,8 @@ const call = (url: string, more: Partial<HttpCall> = {}): HttpCall => ({
   ...more,
 })
 
-describe('a call of a service', () => {
-  it('says which transaction, branch, operation and attempt it is, and brings back JSON', async () => {
+describe('an HTTP call to a service', () => {
+  it('sends the transaction, branch, operation and attempt in headers, and returns the JSON response', async () => {
     const { origin, seen } = await service((_, response) => json(response, 200, { held: true }))
     const http = client(origin, { headers: { authorization: 'Bearer x' } })
     expect(await http.call(call(`${origin}/wallet?a=1`, { attempt: 3, headers: { 'x-trace': 't' } }))).toEqual({
@@ -82,13 +82,13 @@ describe('a call of a service', () => {
     })
   })
 
-  it('takes an empty answer for null', async () => {
+  it('returns null for an empty response body', async () => {
     const { origin } = await service((_, response) => response.writeHead(204).end())
     expect(await client(origin).call(call(origin))).toEqual({ status: 204, body: null })
   })
 
   it.each(['http://127.0.0.1:1/', 'https://example.com/', 'file:///etc/passwd', '//example.com/', 'not a url', ''])(
-    'goes to no origin that is not allowed: %s',
+    'refuses a URL whose origin is not allowed: %s',
     async (url) => {
       const { origin, seen } = await service((_, response) => json(response, 200, {}))
       await expect(client(origin).call(call(url))).rejects.toMatchObject({ code: 'service-forbidden' })
@@ -96,7 +96,7 @@ describe('a call of a service', () => {
     },
   )
 
-  it('is not led astray by what was pasted into the URL', async () => {
+  it('refuses a URL that only resembles an allowed origin, or that contains credentials', async () => {
     const { origin, seen } = await service((_, response) => json(response, 200, {}))
     const host = origin.slice('http://'.length)
     for (const url of [`http://${host}@example.com/`, `http://${host}.example.com/`, `http://user:secret@${host}/`, `https://${host}/`])
@@ -118,12 +118,12 @@ describe('a call of a service', () => {
     [429, 'service-failed', 'x'.repeat(2_000)],
     [409, 'service-refused', 'x'.repeat(2_000)],
     [422, 'service-refused', '['.repeat(40) + ']'.repeat(40)],
-  ])('takes %i for %s, though its body is beyond the bounds', async (status, code, body) => {
+  ])('maps status %i to %s, even if the response body exceeds the limits', async (status, code, body) => {
     const { origin } = await service((_, response) => response.writeHead(status, { 'content-type': 'application/json' }).end(body))
     await expect(client(origin, { answerBytesMax: 1_000 }).call(call(origin))).rejects.toMatchObject({ code, details: { status } })
   })
 
-  it('reads no more of an answer than its bound', async () => {
+  it('stops reading a response that exceeds answerBytesMax', async () => {
     let sent = 0
     const { origin } = await service((_, response) => {
       response.writeHead(200, { 'content-type': 'application/json' })
@@ -140,7 +140,7 @@ describe('a call of a service', () => {
     expect(sent).toBeLessThan(50_000_000)
   })
 
-  it('waits no longer than its bound, for the head and for a body that drips', async () => {
+  it('times out while it waits for the response headers, and while a body arrives very slowly', async () => {
     const { origin } = await service(({ url }, response) => {
       if (url === '/silent') return
       response.writeHead(200, { 'content-type': 'application/json' })
@@ -155,7 +155,7 @@ describe('a call of a service', () => {
       })
   })
 
-  it('has all of its time, however long its client takes to load', async () => {
+  it('does not count the time for loading the HTTP library towards its timeout', async () => {
     const { origin } = await service((_, response) => json(response, 200, {}))
     vi.useFakeTimers({ toFake: ['setTimeout'] })
     vi.doMock('undici', (load) => {
@@ -167,7 +167,7 @@ describe('a call of a service', () => {
     expect(await client(origin, { timeoutMs: 10_000, retriesMax: 0 }).call(call(origin))).toEqual({ status: 200, body: {} })
   })
 
-  it('has the answer that came while the process stood still, though its time is over', async () => {
+  it('returns a response that arrived while the process was paused, even though the timeout has expired', async () => {
     const [received, mayRespond, responded] = [0, 1, 2]
     const flags = new Int32Array(new SharedArrayBuffer(12))
     const elsewhere = new Worker(
@@ -196,7 +196,7 @@ describe('a call of a service', () => {
     expect(await calling).toEqual({ status: 200, body: { held: true } })
   })
 
-  it('is called again after failures that may pass, counting attempts, and never after a no', async () => {
+  it('is retried after transient failures with an increasing attempt number, but never after a refusal', async () => {
     const { origin, seen } = await service((_, response, count) => {
       if (count === 1) return void response.destroy()
       if (count === 2) return json(response, 503, {}, { 'retry-after': '0' })
@@ -215,7 +215,7 @@ describe('a call of a service', () => {
     expect(refusing.seen).toHaveLength(1)
   })
 
-  it('gives up after its retries, and at once when its caller does', async () => {
+  it('fails after its last retry, or immediately when its caller aborts', async () => {
     const { origin, seen } = await service((_, response) => json(response, 500, {}))
     await expect(client(origin, { retriesMax: 2 }).call(call(origin))).rejects.toMatchObject({ code: 'service-failed' })
     expect(seen).toHaveLength(3)
@@ -232,7 +232,7 @@ describe('a call of a service', () => {
     ['no type', '', '{}'],
     ['half a document', 'application/json', '{"a":'],
     ['too deep', 'application/json', '['.repeat(40) + ']'.repeat(40)],
-  ])('refuses an answer that is not acceptable: %s', async (_, type, body) => {
+  ])('refuses an invalid response: %s', async (_, type, body) => {
     const { origin } = await service((__, response) => {
       response.writeHead(200, type === '' ? {} : { 'content-type': type })
       response.end(body)
@@ -240,7 +240,7 @@ describe('a call of a service', () => {
     await expect(client(origin).call(call(origin))).rejects.toMatchObject({ code: 'service-answer' })
   })
 
-  it('bounds its own body, and the calls that wait', async () => {
+  it('limits the size of the request body and the number of waiting calls', async () => {
     const { origin } = await service(() => undefined)
     const http = client(origin, { requestBytesMax: 100, callsMax: 1, waitersMax: 0, timeoutMs: 200, retriesMax: 0 })
     await expect(http.call(call(origin, { body: 'x'.repeat(200) }))).rejects.toMatchObject({ code: 'input-invalid' })
@@ -252,14 +252,14 @@ describe('a call of a service', () => {
     await expect(http.call(call(origin))).rejects.toMatchObject({ code: 'stopping' })
   })
 
-  it('calls a service that works while another one hangs', async () => {
+  it('reaches a healthy service while another service hangs', async () => {
     const [dead, fine] = [await service(() => undefined), await service((_, response) => json(response, 200, {}))]
     const http = client(dead.origin, { allow: [dead.origin, fine.origin], callsMax: 1, waitersMax: 0 })
     http.call(call(dead.origin)).catch(() => undefined)
     expect(await http.call(call(fine.origin))).toMatchObject({ status: 200 })
   })
 
-  it('lets a caller go who waits for a connection', async () => {
+  it('can be aborted while it waits for a connection', async () => {
     const { origin, seen } = await service(() => undefined)
     const http = client(origin, { connectionsMax: 1, timeoutMs: 3_600_000 })
     http.call(call(origin)).catch(() => undefined)
@@ -267,7 +267,7 @@ describe('a call of a service', () => {
     await expect(http.call(call(origin, { signal: AbortSignal.timeout(20) }))).rejects.toMatchObject({ code: 'service-failed' })
   })
 
-  it('sends nothing once it is closed, and ends the pause before a retry', async () => {
+  it('is not sent after the client is closed, and closing interrupts the delay before a retry', async () => {
     const { origin, seen } = await service((_, response) => json(response, 503, {}))
     const fresh = client(origin, { retriesMax: 0 })
     await Promise.all([expect(fresh.call(call(origin))).rejects.toMatchObject({ code: 'stopping' }), fresh.close()])
@@ -277,7 +277,7 @@ describe('a call of a service', () => {
     await Promise.all([http.close(), refused])
   })
 
-  it('lets nobody set the headers that it sets itself', async () => {
+  it('refuses custom headers that would override the headers that the client sets', async () => {
     const { origin, seen } = await service((_, response) => json(response, 200, {}))
     await expect(client(origin, { retriesMax: 0 }).call(call(origin, { headers: { 'Headrace-Gid': 'other' } }))).rejects.toMatchObject({
       code: 'option-invalid',
@@ -287,7 +287,7 @@ describe('a call of a service', () => {
   })
 
   it.each([[[]], [['example.com']], [['https://example.com/path']], [['ftp://example.com']], [['*']]])(
-    'refuses a list that is none: %j',
+    'refuses an invalid list of allowed origins: %j',
     (allow) => {
       expect(() => createHttpClient({ allow })).toThrow(expect.objectContaining({ code: 'option-invalid' }) as Error)
     },

@@ -10,7 +10,7 @@ import { createHttpClient } from './client.ts'
 
 const faults: Fault[] = ['close', 'abort', 'cut', 'silence', 'silence-and-close']
 
-test.each(sampled(faults, 2))("the HTTP client bears '%s' at every step", async (fault) => {
+test.each(sampled(faults, 2))("the HTTP client survives '%s' at every step", async (fault) => {
   const server = createServer((_, response) => response.setHeader('content-type', 'application/json').end('{}')).listen(0, '127.0.0.1')
   await once(server, 'listening')
   onTestFinished(() => void server.close())

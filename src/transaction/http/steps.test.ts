@@ -155,8 +155,8 @@ function order() {
 const balances = () => wallets.map((each) => each.balance())
 const free = (amount: number) => ({ free: amount, held: 0 })
 
-describe('services over HTTP', () => {
-  it('are steps of a saga: paid in both, or in none', async () => {
+describe('HTTP services', () => {
+  it('work as saga steps: the payment is made in both services or in neither', async () => {
     const saga = pay()
     await using orchestrator = createOrchestrator({ deployment: 'test', log: memorySagaLog(), runs: [saga] })
     expect(await (await orchestrator.start(saga, 'a', { buyer: 'ann', price: 60 })).wait()).toEqual({
@@ -171,7 +171,7 @@ describe('services over HTTP', () => {
     expect(balances()).toEqual([free(40), free(40)])
   })
 
-  it('are participants of a TCC: confirmed in both, or let go in both', async () => {
+  it('work as TCC participants: both services confirm, or both cancel', async () => {
     const tcc = order()
     await using orchestrator = createOrchestrator({ deployment: 'test', log: memorySagaLog(), runs: [tcc] })
     expect(await (await orchestrator.start(tcc, 'a', { buyer: 'ann', price: 60 })).wait()).toMatchObject({ status: 'completed' })
@@ -185,7 +185,7 @@ describe('services over HTTP', () => {
     expect(balances()).toEqual([free(40), free(40)])
   })
 
-  it('change once what is called twice, lost on the way, or refused for a while', async () => {
+  it('apply each change once, even if calls are duplicated, lose their response, or are refused temporarily', async () => {
     const random = createRandom(seed)
     const [saga, tcc] = [pay(), order()]
     for (const wallet of wallets) wallet.faultFor = () => (random.chance(0.4) ? random.pick(['lost', 'refused', 'twice'] as const) : null)
@@ -207,7 +207,7 @@ describe('services over HTTP', () => {
     expect(balances(), `HEADRACE_SEED=${seed}`).toEqual([free(start - paid), free(start - paid)])
   })
 
-  it('park a run when they refuse what they must not refuse', async () => {
+  it('cause a run to be parked when they refuse an undo call', async () => {
     const saga = defineSaga('pay', {
       input,
       steps: (steps) =>
@@ -228,7 +228,7 @@ describe('services over HTTP', () => {
     })
   })
 
-  it('fail a step whose answer is not as its schema says, and the step is undone', async () => {
+  it('cause a step to fail and be undone when their response does not match the schema', async () => {
     const saga = defineSaga('pay', {
       input,
       steps: (steps) =>
@@ -250,7 +250,7 @@ describe('services over HTTP', () => {
 })
 
 describe('a saga that is started in a transaction of the app', () => {
-  it('is started if and only if that commits', async () => {
+  it('starts if and only if that transaction commits', async () => {
     const saga = defineSaga('mail', {
       input,
       steps: (steps) => steps.step('send', { do: ({ input: purchase }) => purchase.price, undo: () => undefined }),

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { checkOrchestratorOptions, orchestratorLimitTable } from './options.ts'
 
 describe('the options of an orchestrator', () => {
-  it('stand in the documentation, each with its default', () => {
+  it('are listed in the documentation, each with its default', () => {
     const page = readFileSync(new URL('../../../docs/components/saga.md', import.meta.url), 'utf8')
     const missing = Object.entries(orchestratorLimitTable)
       .map(([name, { default: value }]) => `| \`${name}\` | ${value.toLocaleString('en-US')} |`)
@@ -11,7 +11,7 @@ describe('the options of an orchestrator', () => {
     expect(missing).toEqual([])
   })
 
-  it('have bounds around their default, and bounds that are held', () => {
+  it('have defaults within their bounds, and refuse values outside those bounds', () => {
     const baseOptions = { deployment: 'test', runs: [] }
     expect(checkOrchestratorOptions(baseOptions)).toMatchObject({ runsMax: 100, leaseMs: 5_000 })
     for (const [name, { default: value, min, max }] of Object.entries(orchestratorLimitTable)) {

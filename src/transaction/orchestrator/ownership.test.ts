@@ -45,8 +45,8 @@ class Nodes {
   }
 }
 
-describe('a process that lives', () => {
-  it('keeps its runs when the log was away for longer than a lease', async () => {
+describe('a live process', () => {
+  it('retains its runs after the log was unavailable for longer than a lease', async () => {
     const nodes = new Nodes()
     const { clock, saga } = nodes
     let isUnavailable = false
@@ -66,7 +66,7 @@ describe('a process that lives', () => {
     expect(nodes.calls).toBe(4)
   })
 
-  it('keeps its runs while the log takes long to free those of a dead one', async () => {
+  it('retains its runs while the log is slow to release the runs of a dead process', async () => {
     const nodes = new Nodes()
     const { clock, saga } = nodes
     const busy = nodes.open({ travel: async (call) => (call === 'leave' ? clock.pause(2 * leaseMs) : undefined) }, { node: 'one' })
@@ -81,7 +81,7 @@ describe('a process that lives', () => {
     expect(nodes.calls).toBe(1)
   })
 
-  it('keeps its runs while it drops old ones, and while it closes', async () => {
+  it('retains its runs while it prunes old runs, and while it closes', async () => {
     const nodes = new Nodes()
     const { clock, saga } = nodes
     const busy = nodes.open(
@@ -103,7 +103,7 @@ describe('a process that lives', () => {
     expect(nodes.calls).toBe(2)
   })
 
-  it('keeps its runs beside a node that is named after their host', async () => {
+  it('retains its runs when another node starts with the host name as its node name', async () => {
     const nodes = new Nodes()
     const plain = nodes.open()
     await nodes.clock.run(

@@ -46,7 +46,7 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       },
     })
 
-    it('tells the truth about a commit whose connection was lost', async () => {
+    it('reports the correct result of a commit whose connection was lost', async () => {
       const proxy = await TcpProxy.to(Number(new URL(url).port))
       try {
         const through = await connect(url.replace(/:\d+\//, `:${proxy.port}/`))
@@ -72,7 +72,7 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       }
     })
 
-    it('repeats a write whose session ended before its commit was sent', async () => {
+    it('retries a write whose session was terminated before its commit was sent', async () => {
       const proxy = await TcpProxy.to(Number(new URL(url).port))
       onTestFinished(() => proxy.close())
       const through = await connect(url.replace(/:\d+\//, `:${proxy.port}/`))
@@ -89,7 +89,7 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       await log.close()
     })
 
-    it('answers a start of a known run while another session holds its row', async () => {
+    it('returns an existing run from start() while another session has locked its row', async () => {
       const [participant] = participants as [Participant]
       const log = participantSagaLog(participant)
       const run = { id: 'held', name: 'saga/held', gid: 'test_1', input: '{}', owner: 'me' }
@@ -101,7 +101,7 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       await log.close()
     })
 
-    it('frees the runs of a machine that was lost in the middle of a write', async () => {
+    it('releases the runs of a machine that became unreachable in the middle of a write', async () => {
       const proxy = await TcpProxy.to(Number(new URL(url).port))
       onTestFinished(() => proxy.close())
       const through = await connect(url.replace(/:\d+\//, `:${proxy.port}/`))
@@ -127,7 +127,7 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       await log.close()
     })
 
-    it('finds no run under an id that none can have, and fails nobody else for it', async () => {
+    it('finds no run for an invalid id, and does not fail concurrent calls because of that id', async () => {
       const log = participantSagaLog(participants[0] as Participant)
       const odd = 'trip–1\0'
       const start = log.start({ id: 'beside', name: 'saga/beside', gid: 'test_1', input: '{}', owner: 'me' })
@@ -136,7 +136,7 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       await log.close()
     })
 
-    it('lets no name keep the runs of another waiting', async () => {
+    it('does not let the runs of one saga starve the runs of another saga', async () => {
       const log = participantSagaLog(participants[0] as Participant)
       for (const id of ['few', 'many-1', 'many-2', 'many-3'])
         await log.start({ id, name: `saga/${id.split('-')[0]}`, gid: 'test_1', input: '{}', owner: '' })
@@ -145,7 +145,7 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       await log.close()
     })
 
-    it('works for two orchestrators, and for runs that the app starts in its own commit', async () => {
+    it('works with two orchestrators, and with runs that the app starts in its own transaction', async () => {
       const did: string[] = []
       const saga = defineSaga('mail', {
         input: z.object({ to: z.string() }),

@@ -10,7 +10,7 @@ function open(options: Partial<MemoryOptions> = {}) {
   return { store, log, start }
 }
 
-it('keeps the marker that refuses a commit which is late', async () => {
+it('retains the abort marker that prevents a late commit', async () => {
   let commits = 0
   const { store, log, start } = open({ fault: (call) => (call === 'commit' && ++commits === 1 ? 'lost-before' : null) })
   expect(await start('one')).toMatchObject({ created: true })
@@ -18,7 +18,7 @@ it('keeps the marker that refuses a commit which is late', async () => {
   expect([...store.markers.values()]).toEqual(['aborted'])
 })
 
-it('drops markers later that could not be dropped', async () => {
+it('retries the deletion of markers after a failure', async () => {
   let forgets = 0
   const { store, log, start } = open({ fault: (call) => (call === 'forget' && ++forgets === 1 ? 'lost-before' : null) })
   for (let number = 0; number < 50; number += 1) await start(`run-${number}`)
@@ -26,7 +26,7 @@ it('drops markers later that could not be dropped', async () => {
   expect(store.markers.size).toBe(0)
 })
 
-it('lets every close() wait for the writes under way, and refuses later ones', async () => {
+it('makes every close() call wait for the writes in flight, and refuses later writes', async () => {
   const { store, log, start } = open({ delayMs: () => 1 })
   const first = Promise.all([start('one'), log.close()])
   await log.close()
@@ -35,7 +35,7 @@ it('lets every close() wait for the writes under way, and refuses later ones', a
   await first
 })
 
-it('closes after one failure of its database, however many writes wait', async () => {
+it('closes after the first database failure, however many writes are waiting', async () => {
   let begins = 0
   const { log, start } = open({ fault: (call) => (call === 'begin' && ++begins > 0 ? 'lost-before' : null) })
   await Promise.all([Promise.allSettled([start('one'), start('one'), start('one')]), log.close()])

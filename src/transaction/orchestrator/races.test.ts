@@ -76,7 +76,7 @@ describe('a write to the log that fails once', () => {
   }
 })
 
-describe('a run that a failure of the log has left with this process', () => {
+describe('a run that this process still owns after a failure of the log', () => {
   history('goes on while other runs take every place', async (world) => {
     const orchestrator = world.open({ runsMax: 1, startsMax: 2 })
     world.faults.append = [null, ...lost(4)]
@@ -130,7 +130,7 @@ describe('a run that a failure of the log has left with this process', () => {
   })
 })
 
-describe('a run that nobody owns', () => {
+describe('a run without an owner', () => {
   history('is taken while started runs take every place', async (world) => {
     const orchestrator = world.open({ runsMax: 1, startsMax: 2 })
     const flood = world.flood(orchestrator)
@@ -158,7 +158,7 @@ describe('a run that nobody owns', () => {
   })
 })
 
-describe('a run that has ended', () => {
+describe('a finished run', () => {
   history('is dropped only by those who work on its like', async (world) => {
     await (await world.open().start(world.saga, 'one', 0)).wait()
     const run = world.log.store.runs.get('one')
@@ -174,7 +174,7 @@ describe('a run that has ended', () => {
   })
 })
 
-describe('two that are called side by side', () => {
+describe('two branches that are called concurrently', () => {
   type Acts = Readonly<Record<'forth' | 'back', () => unknown>>
   const input = z.null()
   const kinds: Record<string, (a: Acts, b: Acts) => RunDefinition> = {

@@ -237,8 +237,8 @@ class History {
 const seen = new Map<string, number>()
 const histories = Number(process.env['HEADRACE_HISTORIES'] ?? 150)
 
-describe('hundreds of histories', () => {
-  it(`end everywhere or nowhere, and call nothing that is not written down (HEADRACE_SEED=${seed} HEADRACE_HISTORIES=${histories} npx vitest run src/transaction/orchestrator/simulation)`, {
+describe('hundreds of simulated histories', () => {
+  it(`take effect in all services or in none, and journal every call before it is made (HEADRACE_SEED=${seed} HEADRACE_HISTORIES=${histories} npx vitest run src/transaction/orchestrator/simulation)`, {
     timeout: 280_000,
   }, async () => {
     for (let number = 0; number < histories; number += 1) {

@@ -56,7 +56,7 @@ describe('an orchestrator that is killed', { timeout }, () => {
   const visited = new Set<SagaCrashPointName>()
 
   for (const kind of Object.keys(branches) as Kind[]) {
-    test(`leaves each ${kind} to be ended, everywhere or nowhere, wherever it is killed, and its successor with it`, async () => {
+    test(`lets a successor finish each ${kind} atomically, at every crash point, even if the successor is killed too`, async () => {
       const place = { file: join(folder, `${kind}.sqlite`), world: join(folder, `${kind}-world.sqlite`) }
       for (const { index, point, visit } of killsOf(kind)) {
         const where = `${point}:${visit}`
@@ -73,11 +73,11 @@ describe('an orchestrator that is killed', { timeout }, () => {
     })
   }
 
-  test('visits every point', () => {
+  test('reaches every crash point', () => {
     expect([...visited].sort()).toEqual([...sagaCrashPointNames].sort())
   })
 
-  test('at a random moment leaves the rest to another one that works beside it', async () => {
+  test('at a random moment has its runs finished by another orchestrator that runs concurrently', async () => {
     const random = createRandom(seed)
     const place = { file: join(folder, 'two.sqlite'), world: join(folder, 'two-world.sqlite') }
     for (let round = 0; round < 4; round += 1) {

@@ -56,7 +56,7 @@ const no = (): Error => new StepRefused('sold-out', 'No seat left.')
 const down = (): Error => new Error('down')
 
 describe('a saga', () => {
-  it('does its steps in order, groups side by side, and tells their results', async () => {
+  it('runs its steps in order, runs the steps of a group concurrently, and returns their results', async () => {
     const callLog: string[] = []
     const saga = trip(callLog)
     const orchestrator = open({ runs: [saga] })
@@ -69,7 +69,7 @@ describe('a saga', () => {
     expect(callLog).toEqual(['do flight 1', 'do hotel 1', 'do car 1', 'do ticket 1'])
   })
 
-  it('gives a step its input, the results before it, its attempt, and a key that stays the same', async () => {
+  it('passes a step its input, the earlier results, the attempt number and a stable idempotency key', async () => {
     const seen: unknown[] = []
     const saga = defineSaga('keys', {
       input,
@@ -92,7 +92,7 @@ describe('a saga', () => {
     expect(first?.['gid']).toMatch(/^test_[0-9a-f]{32}$/)
   })
 
-  it('goes back in reverse when a step says no, and leaves that step alone', async () => {
+  it('undoes the earlier steps in reverse order when a step refuses, and does not undo the refused step', async () => {
     const callLog: string[] = []
     const saga = trip(callLog, { 'do ticket': throwing(no) })
     const orchestrator = open({ runs: [saga] })
@@ -104,7 +104,7 @@ describe('a saga', () => {
     ])
   })
 
-  it('undoes a step whose answer is not known, but for what it knows was not done', async () => {
+  it('undoes a step whose result is unknown, but not the steps that were never called', async () => {
     const callLog: string[] = []
     const saga = trip(callLog, { 'do flight': throwing(down) })
     const orchestrator = open({ runs: [saga] })
@@ -122,7 +122,7 @@ describe('a saga', () => {
     expect(callLog).toEqual(['do flight 1', 'do flight 2', 'undo flight 1'])
   })
 
-  it('waits for the others of a group before it goes back, and tells them that they are not needed', async () => {
+  it('aborts the signals of the other steps in a failed group, and waits for those steps before it undoes them', async () => {
     const callLog: string[] = []
     const aborted = deferred<void>()
     const saga = defineSaga('group', {
@@ -151,7 +151,7 @@ describe('a saga', () => {
     expect(callLog).toEqual(['slow ended', 'undo slow'])
   })
 
-  it('ends an attempt that takes too long, and tells its signal', async () => {
+  it('times out an attempt that takes too long, and aborts its signal', async () => {
     let reason: unknown
     const saga = defineSaga('slow', {
       input,
@@ -172,7 +172,7 @@ describe('a saga', () => {
     expect(HeadraceError.is(reason) && reason.code).toBe('saga-step-timeout')
   })
 
-  it('parks with an alarm what cannot be undone, and goes on after redrive', async () => {
+  it('parks and publishes an alert when a step cannot be undone, and continues after a redrive', async () => {
     const callLog: string[] = []
     let broken = true
     const saga = trip(callLog, {
@@ -203,7 +203,7 @@ describe('a saga', () => {
     expect(await orchestrator.parked()).toEqual([])
   })
 
-  it('tells of each try of a step, of the turn back, and of how it ended, with the time of it', async () => {
+  it('publishes events for each attempt of a step, for the start of the undo, and for its result and duration', async () => {
     const saga = trip([], { 'do flight': throwing(down, 1), 'do hotel': throwing(no) })
     const events: string[] = []
     let endMs = -1
@@ -231,7 +231,7 @@ describe('a saga', () => {
     expect(endMs).toBeGreaterThan(0)
   })
 
-  it('counts what is in the log for who listens, until it is gone', async () => {
+  it('reports the number of running and parked runs to subscribers, and reports zero after they finish', async () => {
     let broken = true
     const saga = trip([], {
       'do hotel': throwing(no),
@@ -262,7 +262,7 @@ describe('a saga', () => {
     stop()
   })
 
-  it('is looked at without an orchestrator: how far it came, what it was parked for, and its journal', async () => {
+  it('can be inspected without an orchestrator: its progress, the reason that it was parked, and its journal', async () => {
     const saga = trip([], { 'do hotel': throwing(no), 'undo flight': throwing(down) })
     const store = new MemorySagaStore()
     const orchestrator = open({ runs: [saga], log: memorySagaLog({ store }) })
@@ -293,7 +293,7 @@ describe('a saga', () => {
     })
   })
 
-  it('parks at once when an undo says that it cannot', async () => {
+  it('parks immediately when an undo call is refused', async () => {
     const callLog: string[] = []
     const saga = trip(callLog, { 'do hotel': throwing(no), 'undo flight': throwing(no) })
     const orchestrator = open({ runs: [saga] })
@@ -301,7 +301,7 @@ describe('a saga', () => {
     expect(callLog.filter((each) => each.startsWith('undo flight'))).toEqual(['undo flight 1'])
   })
 
-  it('never goes back over a final step that may have happened: it parks, and goes forward after redrive', async () => {
+  it('parks instead of undoing when a final step may have taken effect, and completes after a redrive', async () => {
     const callLog: string[] = []
     const saga = trip(callLog, { 'do ticket': throwing(down, 2) })
     const orchestrator = open({ runs: [saga] })
@@ -313,7 +313,7 @@ describe('a saga', () => {
     expect(callLog.at(-1)).toBe('do ticket 3')
   })
 
-  it('takes a result that cannot be kept for a failure, and undoes the step', async () => {
+  it('treats a result that cannot be stored as a failure, and undoes the step', async () => {
     const callLog: unknown[] = []
     const saga = defineSaga('big', {
       input,
@@ -324,7 +324,7 @@ describe('a saga', () => {
     expect(callLog).toEqual([undefined])
   })
 
-  it('is one run however often it is started under an id, and refuses the id for another input', async () => {
+  it('runs once however often it is started with the same id, and refuses that id for a different input', async () => {
     const callLog: string[] = []
     const saga = trip(callLog)
     const orchestrator = open({ runs: [saga] })
@@ -336,7 +336,7 @@ describe('a saga', () => {
     await expect(orchestrator.start(saga, 'one', { person: 'bob' })).rejects.toMatchObject({ code: 'id-reused' })
   })
 
-  it('parks a run whose definition lost a step that was called', async () => {
+  it('parks a run if a step that was already called has been removed from the definition', async () => {
     const store = new MemorySagaStore()
     const gate = deferred<void>()
     const before = defineSaga('trip', {
@@ -367,7 +367,7 @@ describe('a saga', () => {
 })
 
 describe('an orchestrator', () => {
-  it('takes over the runs of one that died, without doing again what the journal knows', async () => {
+  it('takes over the runs of a dead orchestrator, without repeating the steps that the journal records as done', async () => {
     const store = new MemorySagaStore()
     const callLog: string[] = []
     const hang = deferred<void>()
@@ -385,7 +385,7 @@ describe('an orchestrator', () => {
     hang.resolve()
   })
 
-  it('takes over at once what its own last life left, under the same node name', async () => {
+  it('immediately takes over the runs of an earlier process with the same node name', async () => {
     const store = new MemorySagaStore()
     const callLog: string[] = []
     const stuck = trip(callLog, { 'do hotel': () => new Promise(() => undefined) })
@@ -399,7 +399,7 @@ describe('an orchestrator', () => {
     expect(await second.wait(healthy, 'one')).toMatchObject({ status: 'completed' })
   })
 
-  it('leaves a run at once when another process has taken it, and never writes to it again', async () => {
+  it('abandons a run that another process has taken over, and never writes to that run again', async () => {
     const store = new MemorySagaStore()
     const callLog: string[] = []
     const gate = deferred<void>()
@@ -431,7 +431,7 @@ describe('an orchestrator', () => {
     expect(store.journals.get('one')).toHaveLength(1)
   })
 
-  it('goes on after failures of the log, before and after they took effect, calling nothing that is not written down', async () => {
+  it('continues after lost log requests and responses, and makes no call that is not in the journal', async () => {
     const store = new MemorySagaStore()
     const callLog: string[] = []
     const saga = trip(callLog)
@@ -455,7 +455,7 @@ describe('an orchestrator', () => {
     }
   })
 
-  it('works on no more runs at once than runsMax, lets startsMax wait, and refuses the next before it is written', async () => {
+  it('executes at most runsMax runs, queues up to startsMax more, and refuses the next run before storing it', async () => {
     const store = new MemorySagaStore()
     const gate = deferred<void>()
     let most = 0
@@ -484,7 +484,7 @@ describe('an orchestrator', () => {
     expect(most).toBe(2)
   })
 
-  it('bounds those who wait, and lets a waiting caller go without harm to the run', async () => {
+  it('limits the number of waiting callers, and lets a caller stop waiting without affecting the run', async () => {
     const gate = deferred<void>()
     const saga = defineSaga('slow', { input, steps: (steps) => steps.step('a', { do: () => gate.promise, undo: () => undefined }) })
     const orchestrator = open({ runs: [saga], waitersMax: 1 })
@@ -499,7 +499,7 @@ describe('an orchestrator', () => {
     await expect(orchestrator.wait(saga, 'nobody')).rejects.toMatchObject({ code: 'saga-unknown' })
   })
 
-  it('drops old runs that ended, not parked ones', async () => {
+  it('prunes old finished runs, but not parked runs', async () => {
     const store = new MemorySagaStore()
     const saga = trip([], { 'do ticket': throwing(down) })
     const fine = defineSaga('fine', { input, steps: (steps) => steps.step('a', { do: () => 1, undo: () => 1 }) })
@@ -512,7 +512,7 @@ describe('an orchestrator', () => {
     expect([...store.journals.keys()]).toEqual(['parked'])
   })
 
-  it('closes within its bound, and leaves its runs to others at once', async () => {
+  it('closes within closeTimeoutMs, and immediately releases its runs to other orchestrators', async () => {
     const store = new MemorySagaStore()
     const callLog: string[] = []
     const stuck = trip(callLog, { 'do hotel': () => new Promise(() => undefined) })
@@ -529,7 +529,7 @@ describe('an orchestrator', () => {
     expect(await open({ runs: [healthy], leaseMs: 60_000 }, store).wait(healthy, 'one')).toMatchObject({ status: 'completed' })
   })
 
-  it('refuses what it is given wrongly, naming it', async () => {
+  it('refuses invalid arguments and options, with an error that names the problem', async () => {
     const saga = trip([])
     const orchestrator = open({ runs: [saga] })
     await expect(orchestrator.start(saga, 'a b', { person: 'x' })).rejects.toMatchObject({ code: 'saga-id-invalid' })

@@ -69,7 +69,7 @@ const trip = defineSaga('trip', {
 })
 
 describe('a saga', () => {
-  it('tells the types of its results', () => {
+  it('infers the types of its results', () => {
     expectTypeOf(orchestrator.wait(trip, 'a')).resolves.toEqualTypeOf<
       RunEnd<{
         readonly flight: { booking: string }
@@ -81,7 +81,7 @@ describe('a saga', () => {
     >()
   })
 
-  it('takes no step without a way back, unless it is final', () => {
+  it('requires an undo function for every step that is not final', () => {
     defineSaga('a', {
       input,
       steps: (saga) =>
@@ -101,7 +101,7 @@ describe('a saga', () => {
     })
   })
 
-  it('knows no step that does not come before', () => {
+  it('exposes only the results of earlier steps to a step', () => {
     defineSaga('a', {
       input,
       steps: (saga) =>
@@ -114,7 +114,7 @@ describe('a saga', () => {
 })
 
 describe('a TCC', () => {
-  it('gives confirm what try returned, and cancel perhaps', () => {
+  it('passes the result of the try call to confirm, and to cancel as an optional value', () => {
     const order = defineTcc('order', {
       input,
       participants: (tcc) =>
@@ -146,7 +146,7 @@ describe('a TCC', () => {
 })
 
 describe('a three-phase commit', () => {
-  it('gives its participants the input', () => {
+  it('passes the typed input to its participants', () => {
     defineThreePhase('move', {
       input,
       participants: {

@@ -64,7 +64,7 @@ interface Loose {
 }
 
 describe('a TCC', () => {
-  it('confirms everywhere when everyone has tried', async () => {
+  it('confirms all participants after all try calls have succeeded', async () => {
     const callLog: string[] = []
     const tcc = order(callLog)
     const end = await (await open({ runs: [tcc] }).start(tcc, 'one', { sku: 'a' })).wait()
@@ -72,7 +72,7 @@ describe('a TCC', () => {
     expect(callLog).toEqual(['try stock 1', 'try wallet 1', 'confirm stock 1', 'confirm wallet 1'])
   })
 
-  it('cancels everyone else when one says no', async () => {
+  it('cancels the other participants when one participant refuses', async () => {
     const callLog: string[] = []
     const tcc = order(callLog, { 'try wallet': fail(no) })
     const end = await (await open({ runs: [tcc] }).start(tcc, 'one', { sku: 'a' })).wait()
@@ -80,7 +80,7 @@ describe('a TCC', () => {
     expect(callLog).toEqual(['try stock 1', 'try wallet 1', 'cancel stock 1'])
   })
 
-  it('cancels one whose answer was lost, too', async () => {
+  it('also cancels a participant whose response was lost', async () => {
     const callLog: string[] = []
     const tcc = order(callLog, { 'try wallet': fail(lost) })
     const end = await (await open({ runs: [tcc] }).start(tcc, 'one', { sku: 'a' })).wait()
@@ -89,7 +89,7 @@ describe('a TCC', () => {
     expect(callLog.some((each) => each.startsWith('confirm'))).toBe(false)
   })
 
-  it('writes its decision down before the first confirm or cancel', async () => {
+  it('records its decision before the first confirm or cancel call', async () => {
     for (const faults of [{}, { 'try wallet': fail(no) }] as Faults[]) {
       const store = new MemorySagaStore()
       const decidedBefore: boolean[] = []
@@ -102,7 +102,7 @@ describe('a TCC', () => {
     }
   })
 
-  it('repeats confirm until it is done, and parks it at its bound, until redrive', async () => {
+  it('retries a failed confirm call, parks at the retry limit, and completes after a redrive', async () => {
     const callLog: string[] = []
     const tcc = order(callLog, { 'confirm wallet': fail(lost, 1, 4) })
     const orchestrator = open({ runs: [tcc] })
@@ -138,7 +138,7 @@ describe('a TCC', () => {
     expect(callLog).toEqual(['cancel'])
   })
 
-  it('begins no try when it is taken up after its deadline', async () => {
+  it('makes no try call if a worker picks it up after its deadline', async () => {
     const callLog: string[] = []
     const tcc = order(callLog)
     const store = new MemorySagaStore()
@@ -148,14 +148,14 @@ describe('a TCC', () => {
     expect(callLog).toEqual([])
   })
 
-  it('waits for a try that is under way at its deadline, and takes its answer', async () => {
+  it('waits for a try call that is in flight at the deadline, and uses its response', async () => {
     setDate(Date.now())
     const callLog: string[] = []
     const tcc = order(callLog, { 'try wallet': () => new Promise((resolve) => setTimeout(resolve, 60)) }, 20)
     expect(await (await open({ runs: [tcc] }).start(tcc, 'one', { sku: 'a' })).wait()).toMatchObject({ status: 'completed' })
   })
 
-  it('goes on as it was decided when another process takes over', async () => {
+  it('follows the recorded decision when another process takes over', async () => {
     for (const [faults, ending, wanted] of [
       [{}, 'confirm', 'completed'],
       [{ 'try wallet': fail(no) }, 'cancel', 'undone'],
@@ -176,7 +176,7 @@ describe('a TCC', () => {
     }
   })
 
-  it('refuses a definition that is not whole', () => {
+  it('refuses an incomplete or invalid definition', () => {
     const one = participant('a', [])
     const define = (participants: (tcc: Loose) => unknown) => () => defineTcc('bad', { input, participants: participants as never })
     expect(define((tcc) => tcc)).toThrow('no participants')
@@ -187,7 +187,7 @@ describe('a TCC', () => {
   })
 })
 
-it('a TCC of many participants warns of no leak', async () => {
+it('a TCC with many participants causes no listener leak warning', async () => {
   const warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
   onTestFinished(() => warn.mockRestore())
   const slow = { ...participant('slow', []), try: () => new Promise<string>((resolve) => setTimeout(resolve, 5, 'done')) }

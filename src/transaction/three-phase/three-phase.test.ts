@@ -51,14 +51,14 @@ const fail =
   }
 
 describe('a three-phase commit', () => {
-  it('asks all, tells all that all said yes, and then lets all do it', async () => {
+  it('calls canCommit on all participants, then preCommit on all, then doCommit on all', async () => {
     const callLog: string[] = []
     const definition = move(callLog)
     expect(await (await open([definition]).start(definition, 'one', { item: 'x' })).wait()).toEqual({ status: 'completed', results: null })
     expect(callLog).toEqual(['can a', 'can b', 'pre a', 'pre b', 'do a', 'do b'])
   })
 
-  it('aborts those who may have voted yes when one votes no, or does not answer', async () => {
+  it('aborts the participants that may have voted yes when one participant votes no or does not respond', async () => {
     for (const [error, aborted] of [
       [new StepRefused('no'), ['abort a']],
       [new Error('lost'), ['abort a', 'abort b']],
@@ -70,7 +70,7 @@ describe('a three-phase commit', () => {
     }
   })
 
-  it('aborts nobody once one may be pre-committed: who does not answer is told later, and the others do it', async () => {
+  it('never aborts after a possible pre-commit: responsive participants commit, and the rest after a redrive', async () => {
     const callLog: string[] = []
     const definition = move(callLog, { 'pre b': fail(new Error('stopped'), 4) })
     const orchestrator = open([definition])
@@ -82,7 +82,7 @@ describe('a three-phase commit', () => {
     expect(callLog.filter((each) => each.startsWith('do'))).toEqual(['do a', 'do b'])
   })
 
-  it('aborts when the last yes comes after the deadline, since others may have given up', async () => {
+  it('aborts if the last yes vote arrives after the deadline, because other participants may have timed out', async () => {
     const now = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
     onTestFinished(() => now.mockRestore())
     const callLog: string[] = []
@@ -92,7 +92,7 @@ describe('a three-phase commit', () => {
     expect(callLog).toEqual(['can a', 'can b', 'abort a', 'abort b'])
   })
 
-  it('has its decision in the journal before the first pre-commit', async () => {
+  it('records its decision in the journal before the first pre-commit', async () => {
     const store = new MemorySagaStore()
     let decided = false
     const definition = move([], {
@@ -104,7 +104,7 @@ describe('a three-phase commit', () => {
     expect(decided).toBe(true)
   })
 
-  it('refuses a definition that is not whole', () => {
+  it('refuses an incomplete definition', () => {
     expect(() => defineThreePhase('bad', { input, participants: {} })).toThrow('no participants')
     expect(() =>
       defineThreePhase('bad', { input, participants: { a: { canCommit() {}, preCommit() {}, doCommit() {} } as never } }),
@@ -112,8 +112,8 @@ describe('a three-phase commit', () => {
   })
 })
 
-describe('the rules of termination', () => {
-  it('commit when anybody knows that all voted yes, abort when anybody may not have', () => {
+describe('the termination rules', () => {
+  it('commit if a participant knows that all voted yes, and abort if a participant may not have voted yes', () => {
     expect(terminate(['waiting', 'pre-committed'])).toBe('commit')
     expect(terminate(['waiting', 'committed'])).toBe('commit')
     expect(terminate(['waiting', 'waiting'])).toBe('abort')
@@ -128,7 +128,7 @@ describe('the rules of termination', () => {
     ])
   })
 
-  it(`let those who are left end alike, wherever the coordinator stops for good (HEADRACE_SEED=${seed})`, () => {
+  it(`lead the participants to the same result, wherever the coordinator stops permanently (HEADRACE_SEED=${seed})`, () => {
     const met = new Set<string>()
     for (let number = 0; number < 2_000; number += 1) {
       const states = stopped(createRandom(seed + number))
@@ -141,7 +141,7 @@ describe('the rules of termination', () => {
     expect(met.size).toBe(2)
   })
 
-  it('cannot help when the network is parted: two sides may end differently', () => {
+  it('do not protect against a network partition: the two sides may reach different results', () => {
     // One participant has received the pre-commit, the other has not, and they cannot reach each other.
     expect([terminate(['pre-committed']), terminate(['waiting'])]).toEqual(['commit', 'abort'])
   })

@@ -79,13 +79,16 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
     expect(signal, stderr).toBe('SIGKILL')
   }
 
-  test.for(sampled(cases, 3))('of a journal, in the layout %s with %o, is there once after a kill at %s', async ([layout, more, point]) => {
-    const data = await loadStoredApp('0.1.0', layout)
-    await killAt(point, data, more)
-    await expectDataIntact(data, more)
-  })
+  test.for(sampled(cases, 3))(
+    'of a journal, in the layout %s with %o, is imported exactly once after a kill at %s',
+    async ([layout, more, point]) => {
+      const data = await loadStoredApp('0.1.0', layout)
+      await killAt(point, data, more)
+      await expectDataIntact(data, more)
+    },
+  )
 
-  test('of a journal on one PostgreSQL database stays in a file, beside the home of another app, and may get a further database', async () => {
+  test("of a journal with one PostgreSQL database stays in a file, coexists with another app's home, and allows a new database", async () => {
     const data = await loadStoredApp('0.1.0', 'postgres')
     const other = await startStoredApp(data, { HEADRACE_DATA_DIR: newFolder() }, { name: 'billing' })
     await other.app.stop()
@@ -96,7 +99,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
   })
 
   describe('of a journal, for an app that names PostgreSQL as its home,', () => {
-    test('is known to every node once home has decided; before, no node without it makes a home', async () => {
+    test('is available to every node once home commits the import, and until then nodes without the journal are refused', async () => {
       const data = await loadStoredApp('0.1.0', 'postgres')
       const dataDir = newFolder()
       const elsewhere = { ...data, dataDir, environment: { ...data.environment, HEADRACE_DATA_DIR: dataDir } }
@@ -107,7 +110,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
       await expectDataIntact(elsewhere)
     })
 
-    test('is not taken over when it would fill outcomesMax', async () => {
+    test('is not imported if its outcomes would come too close to outcomesMax', async () => {
       const data = await loadStoredApp('0.1.0', 'postgres')
       const columns = 'hash, status, digest, body, position, partition, at, crc'
       const more = 'with recursive more (i) as (select 1 union all select i + 1 from more where i < 600)'
@@ -120,7 +123,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
       await (await startStoredApp(data, named, { outcomesMax: 1_212 })).app.stop()
     })
 
-    test('cannot go on as a copy that is put back', async () => {
+    test('is refused if a copy from before the import is restored', async () => {
       const [data, backup] = [await loadStoredApp('0.1.0', 'postgres'), newFolder()]
       cpSync(data.dataDir, backup, { recursive: true })
       await expectDataIntact(data, named)
@@ -143,13 +146,13 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
       await branch.query([...(isTakeover ? [holdEpochLock(lockIdOf(identity), 0)] : []), insertHome('shop', identity, '', '', held, null)])
     }
 
-    test('is taken over though a power cut has left the session of the last try', async () => {
+    test('is imported even if a power failure has left the session of the previous attempt open', async () => {
       const data = await loadStoredApp('0.1.0', 'postgres')
       await leftSession(data, true)
       await expectDataIntact(data, named)
     })
 
-    test('holds no stop up while it waits for the database', async () => {
+    test('does not delay a stop while the import waits for the database', async () => {
       const data = await loadStoredApp('0.1.0', 'postgres')
       await leftSession(data, false)
       const { app } = shop({ ...data.environment, ...named }, { statementTimeoutMs: 3_600_000 })
@@ -161,7 +164,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
     })
   })
 
-  test('of a journal is rolled back on servers where it has no decision', async () => {
+  test('of a journal has its prepared transactions rolled back if the journal has no decision for them', async () => {
     const data = await loadStoredApp('0.1.0', 'servers')
     const { STOCK = '' } = data.environment
     const [{ gid } = {}] = await runSql(STOCK, 'select gid from pg_prepared_xacts where database = current_database()')

@@ -34,14 +34,14 @@ test.for([
   ['file', {}, 'shop.sqlite'],
   ['files', {}, 'home.sqlite'],
   ['files', { HOME_DATABASE: 'orders' }, 'orders.sqlite'],
-] as const)('a journal beside %s, with %o, goes into %s, and is closed to the release', async ([layout, named, home]) => {
+] as const)('a journal in the layout %s, with %o, is imported into %s, and 0.1.0 can no longer open it', async ([layout, named, home]) => {
   const data = await loadStoredApp('0.1.0', layout)
   await expectDataIntact(data, named)
   expect(homesIn(data.dataDir)).toEqual([join(data.dataDir, home)])
   expect(formatOf(data)).not.toBe(2)
 })
 
-test('an order that comes again through a queue is answered from its outcome', async () => {
+test('an order that is resent through a queue gets its imported outcome', async () => {
   const data = await files()
   const { app, buy } = await startStoredApp(data, {}, { queue: sqliteQueue({ file: join(data.dataDir, 'commands.queue') }) })
   expect(await app.submit(buy, inputs.sold, { id: 'sold' })).toEqual(data.answers.sold)
@@ -61,7 +61,7 @@ async function withManyOutcomes(): Promise<StoredApp> {
   return data
 }
 
-test('an outcomesMax that the journal had reached refuses nothing, until the app has another one', async () => {
+test('an outcomesMax that the journal had already reached is not enforced until the app changes the value', async () => {
   const data = await withManyOutcomes()
   for (const id of ['one', 'two']) {
     const { app, buy } = await startStoredApp(data, {}, { outcomesMax: 9_000 })
@@ -72,7 +72,7 @@ test('an outcomesMax that the journal had reached refuses nothing, until the app
   await expect(app.submit(buy, inputs.sold, { id: 'three' })).rejects.toMatchObject({ code: 'queue-full' })
 })
 
-test('the log of commands calls an order that comes again repeated', async () => {
+test('the debug log reports a resent order as repeated', async () => {
   const lines: string[] = []
   const write = (_: object, message: string): void => void lines.push(message)
   onTestFinished(logEvents('shop', { level: 'debug', debug: write, info: write, warn: write, error: write }))
@@ -83,7 +83,7 @@ test('the log of commands calls an order that comes again repeated', async () =>
   await expect.poll(() => app.submit(buy, inputs.sold, { id: 'sold' }).then(() => lines)).toContain('repeated')
 })
 
-test('many pages of outcomes are all there, also after the next start', async () => {
+test('many pages of outcomes are all imported, and are still present after a restart', async () => {
   const data = await withManyOutcomes()
   await (await startStoredApp(data)).app.stop()
   const { app, buy } = await startStoredApp(data)
@@ -91,7 +91,7 @@ test('many pages of outcomes are all there, also after the next start', async ()
   expect(new Set(outcomes.map(({ position }) => position))).toEqual(new Set([1]))
 })
 
-test('a key that was going on keeps its order', async () => {
+test('the commands of a key that was being unblocked keep their order', async () => {
   const data = await files()
   tamper(data.dataDir, 'journal', "update entry set parked = 0 where position = 8; delete from blocked where key = 'd'")
   const journal = Journal.openAt(data.dataDir) as Journal
@@ -100,7 +100,7 @@ test('a key that was going on keeps its order', async () => {
   await expectDataIntact(data)
 })
 
-test('a stop in the middle leaves the journal to the release', async () => {
+test('a stop during the import leaves the journal usable by 0.1.0', async () => {
   const data = await files()
   const { app } = shop(data.environment)
   const refused = expect(app.start()).rejects.toMatchObject({ code: 'stopping' })
@@ -119,7 +119,7 @@ test('the command line reads a journal before the first start', async () => {
   await expect(findHomeFile(dataDir)).rejects.toThrow('has the journal of an earlier version')
 })
 
-describe('a start is refused, and makes no home, when', () => {
+describe('startup fails, and creates no home, when', () => {
   const inJournal = (sql: string) => (dataDir: string) => tamper(dataDir, 'journal', sql)
   const remove = (name: string) => (dataDir: string) => ['', '-wal'].map((end) => rmSync(join(dataDir, `${name}.sqlite${end}`)))
   const cases: Record<string, [change: (dataDir: string) => unknown, code: string, message: string]> = {
@@ -156,7 +156,7 @@ describe('a start is refused, and makes no home, when', () => {
   })
 })
 
-describe('after the takeover', () => {
+describe('after the import', () => {
   const copy = (from: string, to: string, name: string): void => {
     for (const end of ['', '-wal']) copyFileSync(join(from, name + end), join(to, name + end))
   }
@@ -168,7 +168,7 @@ describe('after the takeover', () => {
     return [data, backup]
   }
 
-  test('journal.sqlite alone refuses the release, and may be deleted', async () => {
+  test('journal.sqlite locks out 0.1.0 even without its WAL file, and can be deleted', async () => {
     const [data] = await takenOver('files')
     const alone = { ...data, dataDir: newFolder() }
     copyFileSync(join(data.dataDir, 'journal.sqlite'), join(alone.dataDir, 'journal.sqlite'))
@@ -177,20 +177,20 @@ describe('after the takeover', () => {
     await expectDataIntact(data)
   })
 
-  test('a journal.sqlite that cannot be read stops no start', async () => {
+  test('an unreadable journal.sqlite does not prevent startup', async () => {
     const [data] = await takenOver('files')
     writeFileSync(join(data.dataDir, 'journal.sqlite'), 'x'.repeat(4096))
     await expectDataIntact(data)
   })
 
-  test('a copy of the journal that is put back is refused, and left as it is', async () => {
+  test('a restored copy of the journal is refused, and is not modified', async () => {
     const [data, backup] = await takenOver('files')
     copy(backup, data.dataDir, 'journal.sqlite')
     await expect(startStoredApp(data)).rejects.toThrow('a copy that was put back')
     expect(formatOf(data)).toBe(2)
   })
 
-  test('the journal is not taken again for files that have lost their home', async () => {
+  test('the journal is not imported again if the SQLite files have lost their home', async () => {
     const [data] = await takenOver('files')
     for (const end of ['', '-wal', '-shm']) rmSync(join(data.dataDir, `home.sqlite${end}`), { force: true })
     for (const name of ['stock', 'orders']) tamper(data.dataDir, name, 'drop table headrace_home')
@@ -198,7 +198,7 @@ describe('after the takeover', () => {
   })
 })
 
-test('apps that used one journal in turn both get their ids', async () => {
+test('two apps that took turns using one journal both get their command ids', async () => {
   const data = await loadStoredApp('0.1.0', 'file')
   tamper(data.dataDir, 'journal', "insert into file values ('other', 'other.sqlite', 0)")
   const [identity] = rowsIn(data.dataDir, 'journal', "select value from meta where name = 'deployment'")
@@ -213,7 +213,7 @@ test('apps that used one journal in turn both get their ids', async () => {
   expect(await app.submit(buy, inputs.sold, { id: 'sold' })).toEqual(data.answers.sold)
 })
 
-test('another app in the same directory leaves the journal alone, also with a command of the same name', async () => {
+test('another app in the same directory does not import the journal, even if it has a command of the same name', async () => {
   const data = await files()
   const messages = notices()
   const other = await startStoredApp(data, { STOCK: 'outlet', ORDERS: 'outlet' }, { name: 'outlet', events: undefined })
@@ -222,7 +222,7 @@ test('another app in the same directory leaves the journal alone, also with a co
   await expectDataIntact(data)
 })
 
-describe('where a version has run that ignored the journal', () => {
+describe('after a version that ignored the journal has run', () => {
   /**
    * Loads the stored data, and shifts the positions in the app's rows. A version that ignores the journal numbers its
    * commands from 1 again, and the positions would otherwise collide.
@@ -261,7 +261,7 @@ describe('where a version has run that ignored the journal', () => {
     tamper(data.dataDir, 'journal', 'alter table hidden rename to meta')
   }
 
-  test('an outcomesMax that the ids of the journal would fill refuses nothing', async () => {
+  test("an outcomesMax that the journal's ids would exceed does not cause commands to be refused", async () => {
     const data = await withManyOutcomes()
     tamper(data.dataDir, 'journal', 'delete from redo')
     await ignoring(data, ({ app, buy }) => app.submit(buy, inputs.refused, { id: 'other' }))
@@ -269,7 +269,7 @@ describe('where a version has run that ignored the journal', () => {
     expect(await app.submit(buy, inputs.refused, { id: 'new' })).toMatchObject({ status: 'rejected' })
   })
 
-  test('a home that took no command gives way', async () => {
+  test("a home that has accepted no command is replaced by the journal's data", async () => {
     const data = await files()
     await ignoring(data, async () => null)
     expect((await localDeadLetters(data.dataDir, { after: 0, limit: 9 })).deadLetters).toHaveLength(2)
@@ -279,7 +279,7 @@ describe('where a version has run that ignored the journal', () => {
     await expectDataIntact(data)
   })
 
-  test('a home that took commands gets the ids that it lacks, once, and what waited as dead letters', async () => {
+  test('a home that has accepted commands imports the missing ids once, and waiting commands as dead letters', async () => {
     const data = await stopped()
     await ignoring(data, async ({ app, buy }) => {
       await app.submit(buy, inputs['waiting-1'], { id: 'waiting-1' })
@@ -311,7 +311,7 @@ describe('where a version has run that ignored the journal', () => {
     expect((await app.query(all, {})).orders).toEqual(['waiting-1', 'refused', 'dead', 'waiting-2', 'sold', 'acme'])
   })
 
-  test('an order that the journal has committed, and that failed or waits since it came again, is not applied twice', async () => {
+  test('an order that the journal has committed is not applied again if it was resent, and then failed or is waiting', async () => {
     const data = await stopped()
     const fail = () => Promise.reject(new Error('not now'))
     await ignoring(
@@ -330,7 +330,7 @@ describe('where a version has run that ignored the journal', () => {
     expect((await app.query(all, {})).orders).toEqual(['sold', 'acme'])
   })
 
-  test('a journal whose last batch the files never got is left alone, so that nobody is told of that batch', async () => {
+  test("a journal is not imported if its last batch never reached the files, so no caller gets that batch's outcomes", async () => {
     const data = await storedWithFreePositions()
     await ignoring(data, ({ app, buy }) => app.submit(buy, inputs.sold, { id: 'other' }))
     const messages = notices()

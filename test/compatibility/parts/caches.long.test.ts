@@ -36,7 +36,7 @@ const stores = {
 
 for (const name of ['redis', 'memcached'] as const)
   describeOn([name], `a cache in ${name}`, () => {
-    it.each(releases)('of %s serves nothing that was invalidated, and keeps the floors of keys and tags', async (release) => {
+    it.each(releases)('that %s wrote returns no invalidated value, and keeps the version floors of keys and tags', async (release) => {
       const stored = storedJson<Record<typeof name, Records>>(release, 'caches/caches.json')[name]
       const store = await stores[name](stored)
       const cache = closedAtEnd(createCache({ store, storeTimeoutMs: 10_000 }))

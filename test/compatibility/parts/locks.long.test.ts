@@ -15,7 +15,7 @@ import { releases } from '../releases.ts'
 import { closedAtEnd, describeOn, storedDatabase, storedFile, storedJson } from './stored.ts'
 
 describeOn(['postgres', 'mariadb', 'redis'], 'locks', () => {
-  describe.each(releases)('of %s', (release) => {
+  describe.each(releases)('stored by %s', (release) => {
     const stored = storedJson<{ tokens: Record<string, number>; redis: Record<string, string> }>(release, 'locks/locks.json')
     const storedPostgres = () => storedDatabase(release, 'locks/postgres.sql', 'postgres')
     const engines = {
@@ -30,12 +30,12 @@ describeOn(['postgres', 'mariadb', 'redis'], 'locks', () => {
       },
     }
 
-    it.each(Object.entries(engines))('go on from their last token on %s', async (name, engineOf) => {
+    it.each(Object.entries(engines))('continue from their last fencing token on %s', async (name, engineOf) => {
       const locks = closedAtEnd(createLocks(await engineOf()))
       expect(await locks.using('sku', ({ token }) => token)).toBe(Number(stored.tokens[name]) + 1)
     })
 
-    it("have today's functions in PostgreSQL once they are used", async () => {
+    it('get the current PostgreSQL functions on first use', async () => {
       const functions = async (url: string) => {
         await closedAtEnd(createLocks(postgresLocks({ url }))).using('sku', () => {})
         return runSql(url, "select pg_get_functiondef(oid) from pg_proc where proname like 'headrace_lock%' order by 1")
@@ -43,7 +43,7 @@ describeOn(['postgres', 'mariadb', 'redis'], 'locks', () => {
       expect(await functions(await storedPostgres())).toEqual(await functions(await newDatabase('postgres')))
     })
 
-    it('leave fences that refuse an older token', async () => {
+    it('have fences that still refuse an older token', async () => {
       const file = closedAtEnd(new DatabaseSync(storedFile(release, 'locks/locks.sqlite')))
       const pools = [
         new pg.Pool({ connectionString: await storedPostgres() }),

@@ -63,7 +63,7 @@ for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
     const hasOldQueues = (release: Release): boolean => name === 'rabbitmq' && !releasesSince('0.3.0').includes(release)
     const statesOf = (release: Release): string[] => (hasOldQueues(release) ? ['as it is', 'upgraded'] : ['as it is'])
     const cases = releases.flatMap((release) => statesOf(release).map((state) => [release, state] as const))
-    it.each(cases)('of %s, %s, has every message once, in the order of its key, and goes on', async (release, state) => {
+    it.each(cases)('stored by %s (%s) delivers every message once, in order per key, and accepts new messages', async (release, state) => {
       const { open, shop } = await engines[name](release)
       if (state === 'upgraded') expect((await closedAtEnd(open()).upgrade?.('orders', orders.groups))?.messages).toBeGreaterThan(20)
       const isFirst = release === '0.1.0'
@@ -137,7 +137,7 @@ for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
   })
 
 describeOn(['rabbitmq'], 'a queue of 0.1.0 on rabbitmq', () => {
-  it('goes on from epochs that its locks gave ahead of the clock, which an inbox has seen', async () => {
+  it('continues above stored epochs that its locks issued ahead of the clock, which an inbox may have seen', async () => {
     const url = await storedBroker('0.1.0', (body) => body.replace(/"epoch":\d+/, `"epoch":${4e15}`))
     const queue = queueOn(rabbitmqQueue({ url, timeoutMs: 60_000 }))
     await queue.declare('orders', orders)
@@ -147,10 +147,10 @@ describeOn(['rabbitmq'], 'a queue of 0.1.0 on rabbitmq', () => {
   })
 })
 
-describe('a queue file of 0.1.0', () => {
+describe('a SQLite queue file stored by 0.1.0', () => {
   const release = '0.1.0'
 
-  it('is as it was after an upgrade that failed at its end', async () => {
+  it('is unchanged after an upgrade that fails at its end', async () => {
     const file = storedFile(release, 'queues/queue.sqlite')
     const database = closedAtEnd(new DatabaseSync(file))
     const all = () => ['sqlite_master', 'message', 'place'].map((table) => database.prepare(`select * from ${table}`).all())
@@ -160,14 +160,14 @@ describe('a queue file of 0.1.0', () => {
     expect(all()).toEqual(before)
   })
 
-  it('has the delayed messages of a companion', async () => {
+  it('still delivers the delayed messages that it stored as a companion queue', async () => {
     const relayed: string[] = []
     const queue = queueOn(sqliteQueue({ file: storedFile(release, 'queues/companion.sqlite') }))
     await queue.consumer.run('orders', ({ id }) => void relayed.push(id), { group: 'relay' })
     await expect.poll(() => relayed).toEqual(['delayed'])
   })
 
-  it('gets the events of an app where their keys have been', async () => {
+  it("receives each event of an app in the partition that already holds the event's key", async () => {
     const engine = closedAtEnd(sqliteQueue({ file: storedFile(release, 'queues/queue.sqlite') }))
     const emitting = command('emit', {
       input: z.null(),
@@ -198,7 +198,7 @@ describeOn(['postgres'], 'the queue tables of PostgreSQL', () => {
     )
 
   // If this test fails for a release, a table or function has changed since that release. Add a migration step for the change.
-  it.each(releases)('of %s are those of a new queue once they are opened', async (release) => {
+  it.each(releases)('stored by %s match those of a new queue after they are opened', async (release) => {
     const urls = [await storedPostgres(release), await newDatabase('postgres')] as const
     await closedAtEnd(postgresQueue({ url: urls[0] })).topics()
     await closedAtEnd(postgresQueue({ url: urls[1], headraceSchema: schemaOf(release) })).topics()
@@ -206,7 +206,7 @@ describeOn(['postgres'], 'the queue tables of PostgreSQL', () => {
     expect(stored).toEqual(made)
   })
 
-  it('of 0.1.0 ask for the migration where they cannot be upgraded, which keeps the rights of an account', async () => {
+  it('stored by 0.1.0 require the migration script if they cannot be upgraded, and the script preserves privileges', async () => {
     const url = await storedPostgres('0.1.0')
     const account = `queue_${Date.now()}`
     await runSql(url, `create role ${account} login; grant select, insert, update, delete on all tables in schema public to ${account}`)
@@ -221,7 +221,7 @@ describeOn(['postgres'], 'the queue tables of PostgreSQL', () => {
     await expect.poll(() => handled.toSorted()).toEqual(['2', '4', '5'])
   })
 
-  it('of 0.1.0 are as they were when the upgrade is killed after it has begun to change them', async () => {
+  it('stored by 0.1.0 are unchanged if the upgrade is killed partway through', async () => {
     const url = await storedPostgres('0.1.0')
     await runSql(
       url,

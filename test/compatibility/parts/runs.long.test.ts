@@ -21,7 +21,7 @@ async function open(name: 'sqlite' | 'postgres' | 'mariadb', release: Release) {
 
 for (const name of ['sqlite', 'postgres', 'mariadb'] as const)
   describeOn(name === 'sqlite' ? [] : [name], `runs in ${name}`, () => {
-    it.each(releases)('of %s go on where they were, and repeat nothing that was done', async (release) => {
+    it.each(releases)('stored by %s resume where they stopped, and repeat no completed call', async (release) => {
       const { log } = await open(name, release)
       const calls: string[] = []
       const call = ({ id, operation }: { id: string; operation: string }): string => {
@@ -55,7 +55,7 @@ for (const name of ['sqlite', 'postgres', 'mariadb'] as const)
       )
     })
 
-    it.each(releases)('of %s leave a barrier that knows their calls', async (release) => {
+    it.each(releases)('stored by %s leave a barrier that still recognizes their calls', async (release) => {
       const { participant } = await open(name, release)
       const branch = await participant.begin({ gid: `barrier_${releases.indexOf(release)}`, statementTimeoutMs: 10_000 })
       const pass = (gid: string, operation: 'try' | 'confirm') =>

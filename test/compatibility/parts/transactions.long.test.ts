@@ -41,14 +41,14 @@ async function prepareAgain(release: Release, urls: Record<'stock' | 'wallet', s
 }
 
 describeOn(['postgres', 'mariadb'], 'the tables of coordinators', () => {
-  describe.each(releases)('of %s', (release) => {
+  describe.each(releases)('stored by %s', (release) => {
     const handles = {
       PostgreSQL: async () => postgres('stock', { url: await storedStock(release) }),
       MariaDB: async () => mysql('wallet', { url: await storedWallet(release) }),
       SQLite: async () => sqlite('shop', { file: storedFile(release, 'transactions/shop.sqlite') }),
     }
 
-    it('end what was in doubt by its decision, and take new transactions before and after', async () => {
+    it('resolve in-doubt transactions by their decisions, and accept new transactions before and after recovery', async () => {
       const urls = { stock: await storedStock(release), wallet: await storedWallet(release) }
       const transactions = await prepareAgain(release, urls)
       const databases = [postgres('stock', { url: urls.stock }), mysql('wallet', { url: urls.wallet }), await handles.SQLite()]
@@ -71,7 +71,7 @@ describeOn(['postgres', 'mariadb'], 'the tables of coordinators', () => {
     })
 
     describe.each(Object.entries(handles))('in %s', (_, handleOf) => {
-      it.each([false, true])('keep decisions, markers and epochs (after a migration: %s)', async (isMigrated) => {
+      it.each([false, true])('preserve decisions, markers and epochs (after a migration: %s)', async (isMigrated) => {
         const participant = closedAtEnd(await (await handleOf()).connect())
         if (isMigrated) await participant.migrate()
         expect(await errorsOf(participant)).toEqual([])
@@ -90,7 +90,7 @@ describeOn(['postgres', 'mariadb'], 'the tables of coordinators', () => {
       })
     })
 
-    it('stay usable in MariaDB after the printed migration', async () => {
+    it('stay usable in MariaDB after the printed migration script has run', async () => {
       const url = await storedWallet(release)
       const wallet = closedAtEnd(await mysql('wallet', { url }).connect())
       await runSql(url, wallet.migration())
@@ -99,11 +99,11 @@ describeOn(['postgres', 'mariadb'], 'the tables of coordinators', () => {
     })
   })
 
-  describe('of 0.1.0 in PostgreSQL', () => {
+  describe('stored by 0.1.0 in PostgreSQL', () => {
     const release = '0.1.0'
     const hasHome = async (url: string) => (await runSql(url, "select from pg_tables where tablename = 'headrace_home'")).length === 1
 
-    it('are upgraded by several at once, but by no check, and show new epochs to a process of that release', async () => {
+    it('are upgraded by concurrent participants but not by a check, and expose new epochs to a 0.1.0 process', async () => {
       const url = await storedStock(release)
       const all = await Promise.all([1, 2, 3, 4].map(() => stockAt(url)))
       for (const stock of all) expect(await errorsOf(stock, true)).toEqual([])
@@ -113,7 +113,7 @@ describeOn(['postgres', 'mariadb'], 'the tables of coordinators', () => {
       expect(await runSql(url, 'select epoch from headrace_partition')).toEqual([{ epoch: '8' }])
     })
 
-    it('ask an account that may not create tables for headrace migrate, which gives it the new tables', async () => {
+    it('require headrace migrate if the account cannot create tables, and the account can then use the new tables', async () => {
       const url = await storedStock(release)
       const account = `stored_${Date.now()}`
       await runSql(

@@ -48,7 +48,7 @@ async function consume(queue: Queue, topic: string, expected: unknown[]): Promis
 
 for (const name of ['sqlite', 'postgres'] as const)
   describeOn(name === 'sqlite' ? [] : [name], `the upgrade of a queue on ${name}`, () => {
-    it('keeps later messages of one id as dead letters, which are redriven one after the other', async () => {
+    it('turns later messages with a duplicate id into dead letters, which are redriven one at a time per id', async () => {
       const queue = await changed[name](`
         update $message set only_for = 'default', redriven = 1 where topic = 2;
         insert into $message values (2, 0, 5, '2', '2', '{}', '"again"', 1, null, 0, 5, null);
@@ -67,7 +67,7 @@ for (const name of ['sqlite', 'postgres'] as const)
       await consume(queue, 'open', ['third'])
     })
 
-    it('redrives no later message together with a dead letter of its id', async () => {
+    it('does not redrive a later duplicate together with another dead letter that has the same id', async () => {
       const queue = await changed[name](`
         update $message set only_for = 'default', redriven = 1 where topic = 2;
         insert into $message values (2, 0, 5, '2', '2', '{}', '"again"', 1, null, 0, 5, null);
@@ -82,7 +82,7 @@ for (const name of ['sqlite', 'postgres'] as const)
       await consume(queue, 'open', ['again'])
     })
 
-    it('gives the messages of a topic without groups to the default group', async () => {
+    it('assigns the messages of a topic without groups to the default group', async () => {
       const queue = await changed[name](`
         delete from $place where topic = 2; delete from ${name === 'sqlite' ? 'consumers' : '$group'} where topic = 2;
         insert into $delayed (topic, partition, id, key, headers, body, published_at, available_at) values (2, 0, '5', '5', '{}', '"5"', 1, 2)`)
@@ -91,14 +91,14 @@ for (const name of ['sqlite', 'postgres'] as const)
     })
   })
 
-describe('the upgrade of a queue file', () => {
-  it('is not made by the command line, which may look beside a process of the release', async () => {
+describe('the upgrade of a SQLite queue file', () => {
+  it('is not run by the command line, because a process of the old release may still be using the file', async () => {
     const file = storedFile(release, 'queues/queue.sqlite')
     await expect(withQueues({ url: file }, async () => 0)).rejects.toMatchObject({ code: 'tables-outdated' })
     expect(needsUpgrade(file)).toBe(true)
   })
 
-  it('waits for another program no longer than timeoutMs', async () => {
+  it("waits at most timeoutMs for another program's lock", async () => {
     const file = storedFile(release, 'queues/queue.sqlite')
     const other = closedAtEnd(new DatabaseSync(file))
     other.exec('pragma journal_mode = wal; begin immediate')
@@ -129,7 +129,7 @@ describeOn(['postgres'], 'an upgrade in PostgreSQL', () => {
     ['select from headrace_queue_dead', /waited 500 ms for .*open transaction/],
     ['select pg_advisory_xact_lock(4712061871090717)', /waited 500 ms for another process/],
     ['lock table headrace_queue_meta', /500 ms.*Another process may be upgrading/],
-  ])('of a queue gives up after timeoutMs beside "%s", and the next call tries again', async (sql, message) => {
+  ])('of a queue fails after timeoutMs when blocked by "%s", and is retried by the next call', async (sql, message) => {
     const url = await storedPostgres('queues/postgres.sql')
     const end = await hold(url, sql)
     const queue = queueOn(postgresQueue({ url, timeoutMs: 500 }))
@@ -139,7 +139,7 @@ describeOn(['postgres'], 'an upgrade in PostgreSQL', () => {
     expect(await queue.topics()).toEqual(['open', 'orders'])
   })
 
-  it('of a queue of version 1 lets a transaction end that uses it, and keeps the calls of older nodes', async () => {
+  it('of a version 1 queue lets an open transaction on the queue finish, and still supports the calls of older nodes', async () => {
     const url = await storedDatabase('0.2.0', 'queues/postgres.sql', 'postgres')
     const older = new pg.Client(url)
     await older.connect()
@@ -167,7 +167,7 @@ describeOn(['postgres'], 'an upgrade in PostgreSQL', () => {
     expect((await older.query("select headrace_queue_purge($1, 'default')::integer as n", [n])).rows).toEqual([{ n: 2 }])
   })
 
-  it('of a queue is ended timeoutMs after close(), on the server too', async () => {
+  it('of a queue is cancelled timeoutMs after close(), also on the server', async () => {
     const url = await storedPostgres('queues/postgres.sql')
     await runSql(
       url,
@@ -183,14 +183,14 @@ describeOn(['postgres'], 'an upgrade in PostgreSQL', () => {
     expect(await runSql(url, 'select version from headrace_queue_meta')).toEqual([{ version: 2 }])
   })
 
-  it('of a queue goes through for a message that is on its way at close()', async () => {
+  it('of a queue completes if a publish is in flight when close() is called', async () => {
     const queue = createQueue({ engine: postgresQueue({ url: await storedPostgres('queues/postgres.sql'), timeoutMs: 30_000 }) })
     const published = queue.producer.publish('open', 1)
     await queue.close()
     expect(await published).toMatchObject({ duplicate: false })
   })
 
-  it('of a queue keeps the rights of an account that only reads', async () => {
+  it('of a queue preserves the privileges of a read-only account', async () => {
     const url = await storedPostgres('queues/postgres.sql')
     const account = `reader_${Date.now()}`
     await runSql(url, `create role ${account} login; grant select on all tables in schema public to ${account}`)
@@ -200,14 +200,14 @@ describeOn(['postgres'], 'an upgrade in PostgreSQL', () => {
     await expect(runSql(limited, 'delete from headrace_queue_message')).rejects.toMatchObject({ code: '42501' })
   })
 
-  it('of the functions for locks leaves no session waiting for another process', async () => {
+  it('of the lock functions leaves no session waiting for another process', async () => {
     const url = await storedPostgres('locks/postgres.sql')
     await hold(url, 'select pg_advisory_xact_lock(4712061871090715)')
     expect(await closedAtEnd(createLocks(postgresLocks({ url }))).using('sku', () => 'held')).toBe('held')
     expect(await waiting(url)).toBe(0)
   })
 
-  it("of a coordinator's tables says what it waits for, leaves no session waiting, and is tried again", async () => {
+  it("of a coordinator's tables reports why it is blocked, leaves no session waiting, and is retried", async () => {
     const url = await storedPostgres('transactions/stock.sql')
     const end = await hold(url, 'select pg_advisory_xact_lock(4712061871090716)')
     const stock = closedAtEnd(await postgres('stock', { url, statementTimeoutMs: 1_000 }).connect())
@@ -219,7 +219,7 @@ describeOn(['postgres'], 'an upgrade in PostgreSQL', () => {
   })
 
   it.each(['orders', 'headrace_orders'])(
-    'is not begun, and nothing is repeated, when the table %s of the user is missing',
+    "does not start, and no statement is retried, when the user's table %s is missing",
     async (table) => {
       const url = await storedPostgres('transactions/stock.sql')
       // Count the attempts with a sequence, because a rollback does not undo `nextval`.

@@ -62,14 +62,14 @@ function linesOf(name: string, tables: Tables): [string, string][] {
   return lines
 }
 
-it('no step has changed: a change of tables or functions is a new step at the end', () => {
+it('no migration step has changed: a change to tables or functions must be appended as a new step', () => {
   const today = Object.fromEntries(subjects.flatMap(([name, tables]) => linesOf(name, tables)))
   // The current SQL functions replace those of earlier versions, so ignore the digests of the earlier functions.
   const expectedDigests = Object.entries(digests).filter(([line]) => line in today || !line.endsWith(', functions'))
   expect(today).toEqual(Object.fromEntries(expectedDigests))
 })
 
-it.each(subjects)('the versions of %s begin at 1 and rise', (name, { steps }) => {
+it.each(subjects)('the step versions of %s start at 1 and increase', (name, { steps }) => {
   const versions = steps.map(({ version }) => version)
   expect(versions[0]).toBe(1)
   expect(versions).toEqual([...new Set(versions)].sort((a, b) => a - b))

@@ -94,9 +94,9 @@ for (const engine of ['postgres', 'mysql'] as const) {
       fresh = await shapeOnServer(url)
     })
 
-    describe.each(releases)('of %s', (release) => {
+    describe.each(releases)('stored by %s', (release) => {
       it.each(Object.entries(storedIn(schemaOf(release))[engine]))(
-        'in %s become those of today, and take a further step once',
+        'in %s are upgraded to the current schema, and apply an additional step only once',
         async (file, subjects) => {
           const url = await newDatabase(kind)
           const run = async (tables: Tables, sql: string) => runSql(engine === 'postgres' ? await inSchemaOf(tables, url) : url, sql)
@@ -122,7 +122,7 @@ for (const engine of ['postgres', 'mysql'] as const) {
       )
     })
 
-    it('get no version for a step that fails', async () => {
+    it('do not record the version of a migration step that fails', async () => {
       const url = await newDatabase(kind)
       const tables = outboxTables[engine]
       const failing = { ...furtherStep(tables), sql: 'alter table missing add column further integer;' }
@@ -150,7 +150,7 @@ function addStep(tables: Tables): void {
   onTestFinished(() => void steps.pop())
 }
 
-describe('the tables in sqlite', () => {
+describe('the tables in SQLite', () => {
   // Skip the app files of 0.1.0, which has a journal instead of a home database. `test/compatibility/apps/journal.long.test.ts`
   // covers the journal.
   const files = releases.flatMap((release) =>
@@ -159,28 +159,31 @@ describe('the tables in sqlite', () => {
     ),
   )
 
-  it.each(files)('of %s in %s become those of today, and take a further step once', (release, file, subjects) => {
-    const [path = ''] = copyOf(release, [file])
-    const [one, other, fresh] = [path, path, ':memory:'].map((each) => closedAtEnd(new DatabaseSync(each)))
-    if (one === undefined || other === undefined || fresh === undefined) throw new Error('no database')
-    for (const tables of Object.values(subjects)) for (const database of [one, fresh]) setUpTables(database, tables, file)
-    expect(compared(shapeInFile(one), subjects, 'sqlite', release)).toEqual(compared(shapeInFile(fresh), subjects, 'sqlite', release))
+  it.each(files)(
+    'stored by %s in %s are upgraded to the current schema, and apply an additional step only once',
+    (release, file, subjects) => {
+      const [path = ''] = copyOf(release, [file])
+      const [one, other, fresh] = [path, path, ':memory:'].map((each) => closedAtEnd(new DatabaseSync(each)))
+      if (one === undefined || other === undefined || fresh === undefined) throw new Error('no database')
+      for (const tables of Object.values(subjects)) for (const database of [one, fresh]) setUpTables(database, tables, file)
+      expect(compared(shapeInFile(one), subjects, 'sqlite', release)).toEqual(compared(shapeInFile(fresh), subjects, 'sqlite', release))
 
-    for (const tables of Object.values(subjects)) {
-      expect(() => setUpTables(one, withStep(tables, 'select cut_off;'), file)).toThrow('cut_off')
-      expect([lacksSteps(one, tables, file), hasStep(shapeInFile(one), tables)]).toEqual([false, false])
-      // Both connections see that the step is missing. One connection gets the lock first, and the other must not repeat the step.
-      expect(lacksSteps(other, withStep(tables), file)).toBe(true)
-      setUpTables(one, withStep(tables), file)
-      other.exec('begin immediate')
-      runSqliteSteps(other, withStep(tables), file)
-      other.exec('commit')
-      expect([sqliteVersion(other, tables), hasStep(shapeInFile(other), tables)]).toEqual([further, true])
-      expect(() => setUpTables(one, tables, file)).toThrow(/newer version/)
-    }
-  })
+      for (const tables of Object.values(subjects)) {
+        expect(() => setUpTables(one, withStep(tables, 'select cut_off;'), file)).toThrow('cut_off')
+        expect([lacksSteps(one, tables, file), hasStep(shapeInFile(one), tables)]).toEqual([false, false])
+        // Both connections see that the step is missing. One connection gets the lock first, and the other must not repeat the step.
+        expect(lacksSteps(other, withStep(tables), file)).toBe(true)
+        setUpTables(one, withStep(tables), file)
+        other.exec('begin immediate')
+        runSqliteSteps(other, withStep(tables), file)
+        other.exec('commit')
+        expect([sqliteVersion(other, tables), hasStep(shapeInFile(other), tables)]).toEqual([further, true])
+        expect(() => setUpTables(one, tables, file)).toThrow(/newer version/)
+      }
+    },
+  )
 
-  it('get the rest of step 1 that a release was killed in', () => {
+  it('are completed if a release was killed partway through migration step 1', () => {
     const database = closedAtEnd(new DatabaseSync(':memory:'))
     database.exec(sqliteScript(outboxTables.sqlite).split(';')[0] ?? '')
     setUpTables(database, outboxTables.sqlite, 'memory')
@@ -189,7 +192,7 @@ describe('the tables in sqlite', () => {
     ).toEqual([])
   })
 
-  it('of an outbox get a further step when their database is opened, with the same schema as before', async () => {
+  it('of an outbox apply an additional step when their database is opened, even if the schema option is unchanged', async () => {
     const [file = ''] = copyOf('0.2.0', ['parts/queues/shop.sqlite'])
     const open = async () => (await sqlite('shop', { file, schema: [sqliteScript(outboxTables.sqlite)] }).connect()).close()
     await open()
@@ -198,7 +201,7 @@ describe('the tables in sqlite', () => {
     expect(hasStep(shapeInFile(closedAtEnd(new DatabaseSync(file))), outboxTables.sqlite)).toBe(true)
   })
 
-  it('of home and of the file beside it get a further step at the start', async () => {
+  it('of home and of a secondary file apply an additional step at startup', async () => {
     const paths = copyOf('0.2.0', ['apps/files/orders.sqlite', 'apps/files/stock.sqlite'])
     const fileOf = (path = '') => ({ name: basename(path, '.sqlite'), path, schema: null })
     const options = { home: fileOf(paths[0]), others: [fileOf(paths[1])], servers: [], outcomeRetentionMs: 60_000, queue: null }

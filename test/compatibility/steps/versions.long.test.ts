@@ -36,7 +36,7 @@ describeOn(['postgres', 'mariadb'], 'older tables that lack a column get no vers
   it.each([
     ['postgres', 'stock', postgres],
     ['mariadb', 'wallet', mysql],
-  ] as const)('in %s, by migrate or by the printed script', async (kind, name, handleOf) => {
+  ] as const)('in %s, neither from migrate nor from the printed script', async (kind, name, handleOf) => {
     const url = await changedDatabase(`transactions/${name}.sql`, kind, older)
     const participant = closedAtEnd(await handleOf(name, { url }).connect())
     await expect(participant.migrate()).rejects.toMatchObject(lacks('decided_at'))
@@ -44,7 +44,7 @@ describeOn(['postgres', 'mariadb'], 'older tables that lack a column get no vers
     expect(await runSql(url, 'select 1 from headrace_meta where value > 0')).toEqual([])
   })
 
-  it('in the file of a coordinator', async () => {
+  it("in a coordinator's SQLite file", async () => {
     const file = changedFile('transactions/shop.sqlite', older)
     await expect(sqlite('shop', { file }).connect()).rejects.toMatchObject(lacks('decided_at'))
   })
@@ -56,7 +56,7 @@ describeOn(['postgres', 'mariadb'], 'older tables that lack a column get no vers
     expect(await runSql(url, 'select version from headrace_queue_meta')).toEqual([{ version: 0 }])
   })
 
-  it('in a queue file', () => {
+  it('in a SQLite queue file', () => {
     const file = changedFile('queues/queue.sqlite', 'pragma user_version = 0; alter table message drop column crashes')
     expect(() => sqliteQueue({ file })).toThrow(expect.objectContaining(lacks('crashes')))
     expect(closedAtEnd(new DatabaseSync(file)).prepare('pragma user_version').get()).toEqual({ user_version: 0 })
@@ -69,19 +69,19 @@ describeOn(['postgres'], 'newer tables in PostgreSQL are refused', () => {
     await expect(closedAtEnd(await postgres('stock', { url }).connect()).migrate()).rejects.toMatchObject(newer())
   })
 
-  it('by a queue, and by its script, which would bring older functions back', async () => {
+  it('by a queue, and by its SQL script, which would otherwise restore older functions', async () => {
     const url = await changedDatabase('queues/postgres.sql', 'postgres', 'update headrace_queue_meta set version = 99')
     await expect(closedAtEnd(postgresQueue({ url })).topics()).rejects.toMatchObject(newer())
     await expect(runSql(url, postgresQueueSql())).rejects.toThrow(/newer version .* 99/)
   })
 
-  it('by locks, and by their script', async () => {
+  it('by locks, and by their SQL script', async () => {
     const url = await changedDatabase('locks/postgres.sql', 'postgres', "comment on table headrace_lock is 'headrace version 99'")
     await expect(closedAtEnd(createLocks(postgresLocks({ url }))).using('sku', () => {})).rejects.toMatchObject(newer())
     await expect(runSql(url, postgresLocksSql())).rejects.toThrow(/newer version .* 99/)
   })
 
-  it('also by psql, which goes on after an error', async () => {
+  it('by the lock script under psql, although psql continues after an error', async () => {
     const url = await changedDatabase('locks/postgres.sql', 'postgres', "comment on table headrace_lock is 'headrace version 99'")
     const functions = () => runSql(url, "select xmin::text from pg_proc where proname like 'headrace%' order by oid")
     const before = await functions()
@@ -92,7 +92,7 @@ describeOn(['postgres'], 'newer tables in PostgreSQL are refused', () => {
 })
 
 describeOn(['postgres'], 'tables in PostgreSQL are made', () => {
-  it('or upgraded by a queue under a publication of all tables', async () => {
+  it('or upgraded by a queue when the database has a replication publication for all tables', async () => {
     for (const url of [await newDatabase('postgres'), await storedDatabase('0.1.0', 'queues/postgres.sql', 'postgres')]) {
       await runSql(url, 'create publication everything for all tables')
       await closedAtEnd(postgresQueue({ url })).topics()
@@ -100,7 +100,7 @@ describeOn(['postgres'], 'tables in PostgreSQL are made', () => {
     }
   })
 
-  it('in UTC by the printed script, as by migrate', async () => {
+  it('in the UTC time zone by the printed script, as they are by migrate', async () => {
     const url = await newDatabase('postgres')
     const schema = "create table made as select current_setting('timezone') as zone"
     const stock = closedAtEnd(await postgres('stock', { url, schema }).connect())
@@ -109,7 +109,7 @@ describeOn(['postgres'], 'tables in PostgreSQL are made', () => {
   })
 })
 
-describe('newer tables in a file are refused', () => {
+describe('SQLite tables of a newer version are refused', () => {
   const ahead = (table: string, column: string): string => `create index ${table}_version_99 on ${table} (${column}) where 0`
 
   it('by locks', () => {
@@ -129,14 +129,14 @@ describe('newer tables in a file are refused', () => {
 })
 
 describeOn(['mariadb'], 'the version in MariaDB', () => {
-  it('is kept by the printed script in a session without autocommit', async () => {
+  it('is persisted by the printed script in a session without autocommit', async () => {
     const url = await newDatabase('mariadb')
     const wallet = closedAtEnd(await mysql('wallet', { url }).connect())
     await runSql(url, `set autocommit = 0; ${wallet.migration()}`)
     expect(await runSql(url, 'select value from headrace_meta')).toEqual([{ value: 1 }])
   })
 
-  it('is recorded by two such scripts that have both found none', async () => {
+  it('is recorded once by two concurrent printed scripts that both found no version', async () => {
     const url = await newDatabase('mariadb')
     const script = closedAtEnd(await mysql('wallet', { url }).connect()).migration()
     const cut = script.lastIndexOf('prepare headrace_step from')

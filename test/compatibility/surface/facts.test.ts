@@ -16,7 +16,7 @@ function planted(subject: string, change: Facts[string] | null): string[] {
   return factBreaks(facts, change === null ? others : { ...others, [subject]: { ...was, ...change } })
 }
 
-describe('a break is named', () => {
+describe('a breaking change is reported', () => {
   test.each([
     'flag --edges of headrace start',
     'route POST /admin/nodes/{}/drain of headrace start',
@@ -29,7 +29,7 @@ describe('a break is named', () => {
     'metric headrace_ready',
     'table headrace_redo in SQLite',
     'table headrace_epoch in MySQL',
-  ])('%s is missing', (subject) => {
+  ])('when %s is missing', (subject) => {
     expect(planted(subject, null)).toEqual([`${subject}: is missing`])
   })
 
@@ -50,11 +50,11 @@ describe('a break is named', () => {
     ['metric headrace_outcomes_total', { labels: ['command'] }, 'labels lack status'],
     ['answer GET /admin/dead-letters', { fields: ['deadLetters'] }, 'fields lack more'],
     ['table headrace_event in PostgreSQL', { columns: ['n'] }, 'columns lack event'],
-  ])('%s with %j', (subject, change, loss) => {
+  ])('when %s changes to %j', (subject, change, loss) => {
     expect(planted(subject, change)).toEqual([`${subject}: ${loss}`])
   })
 
-  test('once for a command with all of its flags', () => {
+  test('only once for a removed command, and not for each of its flags', () => {
     const today = Object.fromEntries(Object.entries(facts).filter(([subject]) => !subject.endsWith(' headrace backup')))
     expect(factBreaks(facts, today)).toEqual(['command headrace backup: is missing'])
   })
@@ -66,19 +66,19 @@ test.each([
   ['flag --edges of headrace start', { short: '-e', variable: 'HEADRACE_EDGES', min: 0, max: undefined }],
   ['flag --log-level of headrace start', { choices: undefined }],
   ['metric headrace_outcomes_total', { labels: ['tenant', 'status', 'command'] }],
-])('%s may gain %j', (subject, change) => {
+])('%s may change to %j without breaking compatibility', (subject, change) => {
   expect(planted(subject, change)).toEqual([])
 })
 
-test('facts are read as they were written', () => {
+test('facts are unchanged after they are printed and parsed again', () => {
   expect(factsIn(factsText(facts))).toEqual(facts)
 })
 
-describe('an exception', () => {
+describe('an exception for a breaking change', () => {
   const exceptions = exceptionsIn('# Unsafe.\nflag {--a, --b} of x: is missing\n\n# Wrong.\ntype Old.*\n')
   const breaks = ['flag --a of x: is missing', 'flag --b of x: is missing', 'type Old.size: is missing']
 
-  test('excuses what it names, and any other break is told with its release', () => {
+  test('allows the changes that it lists, and any other breaking change is reported with its release', () => {
     expect(complaints('abc', [...breaks, 'type Older.size: is missing'], exceptions)).toEqual(['abc offered type Older.size: is missing'])
   })
 

@@ -50,7 +50,7 @@ const shop = `
   export declare function open(shop: Shop, stock: Stock): void;
   export {}`
 
-describe('a break is named', () => {
+describe('a breaking change is reported', () => {
   test.each([
     ['a removed function', 'export declare function open', 'declare function open', 'export open of shop: is missing'],
     ['a removed type', 'export interface Stock', 'interface Stock', 'export Stock of shop: is missing'],
@@ -105,18 +105,18 @@ describe('a break is named', () => {
     ['a change in a conditional type', '{ value: R }', '{ item: R }', 'type Unwrapped.value: is missing'],
     ['a new type parameter without a default', 'Unwrapped<T> =', 'Unwrapped<T, U> =', 'type Unwrapped: needs 2 type arguments now'],
     ['a guard that narrows no more', 'value is Shop', 'boolean', 'type Shop.is(): no longer narrows its argument'],
-  ])('%s', (_, before, after, named) => {
+  ])('for %s', (_, before, after, named) => {
     expect(planted(shop, before, after)).toEqual([named])
   })
 
-  test('a removed entry', () => {
+  test('for a removed entry point', () => {
     build({ index: 'export {}', lock: 'export declare const lock: number' }, ['index', 'lock'])
     const record = declarationsOf(folder)
     build({})
     expect(typeBreaks(record, folder)).toEqual(['entry shop/lock: is missing'])
   })
 
-  test('in the right one of two types that have one name', () => {
+  test('for the correct type when two types have the same name', () => {
     const part = (name: string, field: string): string =>
       `interface Options { ${field}?: number }; export declare function ${name}(options: Options): void; export {}`
     build({
@@ -129,13 +129,13 @@ describe('a break is named', () => {
     expect(typeBreaks(record, folder)).toEqual([expect.stringMatching(/^type Options(\$2)?\.size: is missing$/)])
   })
 
-  test('once for all that lies behind a member, where that is excused', () => {
+  test('only once for all changes nested in a member, if an exception covers that member', () => {
     const whole = 'type Order.lines: has changed within'
     expect(planted(shop, 'Line { sku: string', 'Line { name: string', [whole])).toEqual([whole])
   })
 })
 
-describe('no break is', () => {
+describe('no breaking change is reported for', () => {
   test.each([
     ['the same package', 'export {}', 'export {}'],
     ['a new export', 'export {}', 'export declare const version: string; export {}'],
@@ -170,12 +170,12 @@ describe('no break is', () => {
   })
 })
 
-test('a record that names what is not there is refused, since everything would fit it', () => {
+test('recorded types that refer to an unknown name are rejected, because that name would match any type', () => {
   build({ index: 'export {}' })
   expect(() => typeBreaks("declare module 'released' { const lock: Gone }", folder)).toThrow("Cannot find name 'Gone'")
 })
 
-test('a record keeps the types that a file imports as a namespace, and the types that an entry exports from another package', () => {
+test('recorded types include namespace imports, and types that an entry point re-exports from another package', () => {
   mkdirSync(join(folder, 'node_modules/logger'), { recursive: true })
   writeFileSync(join(folder, 'node_modules/logger/package.json'), JSON.stringify({ name: 'logger', types: 'index.d.ts' }))
   writeFileSync(join(folder, 'node_modules/logger/index.d.ts'), 'export interface Logger { info(line: string): void }')

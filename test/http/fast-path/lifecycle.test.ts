@@ -42,7 +42,7 @@ describe.each([
   ['Node', serve],
   ['the fast path', serveWithFastPath],
 ])('%s', (_name, start) => {
-  test('a connection that never sends a byte gets 408, and so does half a head after an order', async () => {
+  test('a connection gets 408 if it never sends a byte, or if it sends incomplete headers after a command', async () => {
     const { server, client } = await open(start, { headersTimeoutMs: 300 })
     await ended(client)
     expect(statuses(client)).toEqual(['408'])
@@ -54,7 +54,7 @@ describe.each([
     expect(statuses(slow)).toEqual(['200', '408'])
   })
 
-  test('an order may take longer than a connection may rest, and then it rests a second longer than announced', async () => {
+  test('a command may outlast the idle timeout, and its connection then stays open a second longer than announced', async () => {
     const { client, gates } = await open(start, { headersTimeoutMs: 300, idleTimeoutMs: 10 })
     client.send(atGate)
     await setTimeout(1_200)
@@ -67,7 +67,7 @@ describe.each([
     expect(statuses(client)).toEqual(['200'])
   })
 
-  test('past socketTimeoutMs a connection is closed without a word, whether it is new or its order is under way', async () => {
+  test('a connection is closed without a response after socketTimeoutMs, whether it is new or has a command in flight', async () => {
     const { server, client } = await open(start, { socketTimeoutMs: 300, waitMsDefault: 300, waitMsMax: 300, heartbeatMs: 10 })
     client.send(atGate)
     const closed = ended(client)
@@ -76,7 +76,7 @@ describe.each([
     expect([client.received, silent.received]).toEqual(['', ''])
   })
 
-  test('a stop closes what rests at once, answers what is under way, and refuses what comes behind it', async () => {
+  test('a shutdown closes idle connections immediately, finishes requests in flight, and refuses later requests', async () => {
     const { server, gates, lines, sockets, client: resting } = await open(start)
     const [busy, hasty] = [await rawClient(server.url), await rawClient(server.url)]
     resting.send(echo('a'))
@@ -93,7 +93,7 @@ describe.each([
     expect(lines.filter(({ level }) => level === 'warn')).toEqual([])
   })
 
-  test('a client that asks without a pause cannot keep its connection through a stop', async () => {
+  test('a client that sends requests continuously cannot keep its connection open during a shutdown', async () => {
     const { server, gates, client } = await open(start)
     client.send(atGate)
     await gates.reached('g')
@@ -109,7 +109,7 @@ describe.each([
     expect(client.received.match(/keep-alive\r/g)).toHaveLength(1)
   })
 
-  test('a stop soon gives up a client that does not read an answer that is complete, and finishes an order behind one that is under way', async () => {
+  test('a shutdown soon disconnects a client that does not read a finished response, and completes a pipelined command', async () => {
     useSteppedClock(10)
     const { server, gates, lines, sockets, readByNode, client: deaf } = await open(start)
     deaf.send(echo('a'))
@@ -129,7 +129,7 @@ describe.each([
     expect(lines.filter(({ level }) => level === 'warn')).toEqual([])
   })
 
-  test('a stop ends in its time, though clients keep their side open and read nothing', async () => {
+  test('a shutdown finishes within its timeout, even if clients keep their connections open and read nothing', async () => {
     const { server, gates, sockets, client } = await open(start, {}, { stopTimeoutMs: 400, handlerTimeoutMs: 100 })
     const [two, deaf] = [await rawClient(server.url), await rawClient(server.url)]
     client.send(atGate)
@@ -143,7 +143,7 @@ describe.each([
     expect(sockets.map(({ destroyed }) => destroyed)).toEqual([true, true, true])
   })
 
-  test('a start that fails does not wait for the connections that it has', async () => {
+  test('a failed start does not wait for its open connections', async () => {
     const app = shop({ dataDir: temporaryFolder() })
     const [begun, failing] = [deferred<void>(), deferred<void>()]
     const { log, lines } = memoryLog()
@@ -161,7 +161,7 @@ describe.each([
     await expect(serving).rejects.toThrow('no start')
   }, 20_000)
 
-  test('orders in one piece share their batches, and all are applied though the client says that no more come', async () => {
+  test('commands that arrive in one write share batches, and all are applied although the client half-closes', async () => {
     const batches = collectEvents('headrace:batch')
     const { client } = await open(start)
     client.socket.end(Array.from({ length: 200 }, (_, number) => echo(`k${number}`)).join(''))
@@ -169,7 +169,7 @@ describe.each([
     expect(batches.length).toBeLessThan(50)
   })
 
-  test('a client that never reads is read no further', async () => {
+  test('the server stops reading from a client that never reads its responses', async () => {
     const { client, sockets } = await open(start)
     client.socket.setNoDelay().pause()
     await expect.poll(() => sockets).toHaveLength(1)
@@ -182,7 +182,7 @@ describe.each([
     expect(sockets[0]?.bytesRead).toBeLessThan(client.socket.bytesWritten / 2)
   })
 
-  test('a body that nobody reads yet is read no further', async () => {
+  test('the server stops reading a body from the socket while no handler consumes it', async () => {
     const known = deferred<{ tenant: string }>()
     const check = vi.fn(() => known.promise)
     const { client, sockets } = await open(start, {}, { identify: { headers: [], check } })
@@ -194,21 +194,24 @@ describe.each([
     expect(bytesRead).toBeLessThan(2 ** 19)
   })
 
-  test.each([1, 30_000])('a bulk request behind an order gives its place back when their client has gone: %i bytes', async (bytes) => {
-    useSteppedClock()
-    const { server, client, gates, sockets } = await open(start, { bulkIdleMs: 200 })
-    const places = async () => /^headrace_http_bulk_requests (\d+)$/m.exec(await (await fetch(`${server.url}/metrics`)).text())?.[1]
-    client.send(atGate)
-    await gates.reached('g')
-    client.send(order('echo.any', 'b', `{"id":"b","input":"${'x'.repeat(bytes)}"}\n`, 'application/x-ndjson'))
-    await expect.poll(places).toBe('1')
-    client.socket.resetAndDestroy()
-    await expect.poll(() => sockets[0]?.closed).toBe(true)
-    gates.open('g')
-    await expect.poll(places, { timeout: 30_000 }).toBe('0')
-  })
+  test.each([1, 30_000])(
+    'a bulk request that is pipelined behind a command releases its slot when the client disconnects: %i bytes',
+    async (bytes) => {
+      useSteppedClock()
+      const { server, client, gates, sockets } = await open(start, { bulkIdleMs: 200 })
+      const places = async () => /^headrace_http_bulk_requests (\d+)$/m.exec(await (await fetch(`${server.url}/metrics`)).text())?.[1]
+      client.send(atGate)
+      await gates.reached('g')
+      client.send(order('echo.any', 'b', `{"id":"b","input":"${'x'.repeat(bytes)}"}\n`, 'application/x-ndjson'))
+      await expect.poll(places).toBe('1')
+      client.socket.resetAndDestroy()
+      await expect.poll(() => sockets[0]?.closed).toBe(true)
+      gates.open('g')
+      await expect.poll(places, { timeout: 30_000 }).toBe('0')
+    },
+  )
 
-  test('a bulk answer that had to wait for its client goes on', async () => {
+  test('a bulk response that was blocked by a slow client resumes when the client reads', async () => {
     const { client, gates, sockets } = await open(start)
     client.send(linesAtGate)
     await gates.reached('g')
@@ -225,14 +228,14 @@ describe.each([
     await expect.poll(() => tail).toMatch(/"committed".*\r\n0\r\n\r\n$/s)
   })
 
-  test('an answer that says close ends its connection, though the client keeps its side open', async () => {
+  test('a response with Connection: close closes the connection, even if the client keeps its side open', async () => {
     const { client, sockets } = await open(start, { bulkBytesMax: 1_024, lineBytesMax: 64 })
     client.send(order('echo.any', 'a', '\n'.repeat(2_000), 'application/x-ndjson'))
     await client.until(/^HTTP\/1\.1 413.*connection: close.*\}$/s)
     await expect.poll(() => sockets[0]?.destroyed).toBe(true)
   })
 
-  test('a bulk request whose client goes before its first answer gives its place back, and is no defect', async () => {
+  test('a bulk request whose client disconnects before the first response releases its slot, and logs no error', async () => {
     const { server, gates, lines, sockets, client } = await open(start)
     client.send(linesAtGate)
     await gates.reached('g')
@@ -253,7 +256,7 @@ test.each([
       afterTest(() => unsubscribe('http.server.request.start', agent))
     },
   ],
-])('an agent that watches HTTP by %s sees all requests', async (_how, watch) => {
+])('a monitoring agent that observes HTTP through %s sees all requests', async (_how, watch) => {
   watch()
   const { client, readByNode } = await open(serveWithFastPath)
   client.send(echo('a'))

@@ -9,6 +9,8 @@ import { compareRandomVisits } from './random-requests.ts'
 
 const count = Number(process.env['HEADRACE_VISITS'] ?? repeatCount({ some: 1_000, all: 6_000 }))
 
-test('random visits see the same on both ways', { timeout: 200_000 + count * 100 }, async () => {
+test('random request sequences get the same responses from the fast path and from Fastify', {
+  timeout: 200_000 + count * 100,
+}, async () => {
   await compareRandomVisits(testSeed, (visits) => visits < count)
 })

@@ -7,7 +7,7 @@ import { repeatCount } from '../../support/sample.ts'
 
 const visit = (...pieces: string[]): Visit => ({ steps: pieces.map((piece) => ({ piece, awaitsResponse: true })), end: 'stay' })
 
-test('requests that two readers could understand differently are understood alike, first or second on their connection', async () => {
+test('both paths interpret an ambiguous request identically, as the first or the second request of a connection', async () => {
   const { compare } = await openServerPair({}, true)
   for (const [name, text] of Object.entries(ambiguous)) {
     const bodyAt = text.indexOf('\r\n\r\n') + 4
@@ -18,7 +18,7 @@ test('requests that two readers could understand differently are understood alik
   }
 })
 
-test('heads and bodies around their limits are taken or refused alike', async () => {
+test('both paths accept or refuse the same headers and bodies near the size limits', async () => {
   const { compare } = await openServerPair(tightLimits)
   const heads = Array.from({ length: 40 }, (_, number) => post('a', `X: ${'x'.repeat(890 + 2 * number)}\r\n`))
   const bodies = [1_999, 2_000, 2_001].map((length) => post('a', '', '1'.padEnd(length)))
@@ -31,7 +31,7 @@ test('heads and bodies around their limits are taken or refused alike', async ()
   expect([...statuses]).toEqual(['200', '431', '413'])
 })
 
-test('a command, lines and a query pass Node by, and are counted alike; anything else keeps the connection with Node', async () => {
+test("commands, bulk requests and queries bypass Node's HTTP server until another request hands the connection over", async () => {
   const { standard, fast } = await openServerPair()
   const lines = post('b', '', '{"id":"b","input":1}\n').replace('application/json', 'application/x-ndjson')
   const plain = [post('a'), lines, 'GET /queries/stock.left?sku=a%20b HTTP/1.1\r\nHost: x\r\n\r\n', post('c')]
@@ -43,17 +43,20 @@ test('a command, lines and a query pass Node by, and are counted alike; anything
   expect([standard.readByNode, fast.readByNode]).toEqual([6, 2])
 })
 
-test.each(['stay', 'half-close', 'reset'] as const)('orders behind one that is under way begin at once, and then: %s', async (end) => {
-  const { compare } = await openServerPair()
-  const [standard, fast] = await compare({
-    steps: [post('a'), post('b'), post('c')].map((piece) => ({ piece, awaitsResponse: false })),
-    end,
-  })
-  expect(fast).toEqual(standard)
-  expect(fast.counted).toMatchObject({ headrace_http_requests_total: 3 })
-  if (end === 'stay') expect(fast.responses).toMatch(/"id":"a".*"id":"b".*"id":"c"/s)
-})
+test.each(['stay', 'half-close', 'reset'] as const)(
+  'commands that are pipelined behind a running command start immediately, however the connection ends: %s',
+  async (end) => {
+    const { compare } = await openServerPair()
+    const [standard, fast] = await compare({
+      steps: [post('a'), post('b'), post('c')].map((piece) => ({ piece, awaitsResponse: false })),
+      end,
+    })
+    expect(fast).toEqual(standard)
+    expect(fast.counted).toMatchObject({ headrace_http_requests_total: 3 })
+    if (end === 'stay') expect(fast.responses).toMatch(/"id":"a".*"id":"b".*"id":"c"/s)
+  },
+)
 
-test('random visits', async () => {
+test('both paths send the same responses to random request sequences', async () => {
   await compareRandomVisits(1, (visits) => visits < repeatCount({ some: 100, all: 300 }))
 })

@@ -58,7 +58,7 @@ const histories = [
 ] as const
 
 test.skipIf(serverMissing('postgres') !== null).each(sampled(histories, 1))(
-  'a real PostgreSQL answers as the simulated one: %s, beside it %s, seed %i',
+  'a real PostgreSQL returns the same results as the simulated one: layout %s, component %s, seed %i',
   async (layout, component, seed) => {
     const { events, violations } = await recordHistory(String(seed), layout, component)
     expect(violations).toEqual([])

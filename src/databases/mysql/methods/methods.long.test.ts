@@ -37,7 +37,7 @@ const theirSettings = {
 let gids = 0
 
 for (const pool of ['its own pool', 'a pool of the user'] as const) {
-  describe.skipIf(missing !== null)(`the verbs on MariaDB with ${pool}${missing === null ? '' : ` (${missing})`}`, () => {
+  describe.skipIf(missing !== null)(`the database methods on MariaDB with ${pool}${missing === null ? '' : ` (${missing})`}`, () => {
     let server: Server
     let admin: mysql2.Connection
     let theirs: mysql2.Pool | null = null
@@ -76,7 +76,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       (await admin.query<mysql2.RowDataPacket[]>(`select * from ${table} order by ${order}`))[0]
     const template = (text: string): TemplateStringsArray => Object.assign([text], { raw: [text] })
 
-    it('a time finds its row however it is written, in a key of two columns and beside a time that no row can have', async () => {
+    it('match a TIME in any notation, in a two-column key and next to a time that the column cannot hold', async () => {
       await admin.query("insert into odd (id, tm) values (70, '07:00:00')")
       await within(async (database) => {
         expect(await database.selectIn('odd', ['id', 'tm'], [[70, '07:00']])).toHaveLength(1)
@@ -84,11 +84,11 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       })
     })
 
-    it.skipIf(onlyOn('MariaDB'))(`run on a server that is too old, and check says so${onlyOn('MariaDB')}`, async () => {
+    it.skipIf(onlyOn('MariaDB'))(`work on a server that is too old, and check reports the version${onlyOn('MariaDB')}`, async () => {
       expect((await one.check())[0]).toMatchObject({ name: 'version', level: 'error', message: expect.stringContaining('10.5.1') })
     })
 
-    it('compare a number with a text column as text: 0 is not every word', async () => {
+    it('compare a number with a text column as text, so that 0 does not match every word', async () => {
       await empty('item')
       await within(async (database) => {
         await database.insertMany(
@@ -107,7 +107,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       }
     })
 
-    it('add every row of one key, in whatever case it is written, and find none beside it', async () => {
+    it('apply every input row of a case-insensitive key to the same table row, and to no other row', async () => {
       await empty('folded', 'latin')
       for (const table of ['folded', 'latin']) {
         await within(async (database) => {
@@ -135,7 +135,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       }
     })
 
-    it('take keys that are written in two ways for one, where the server does: numbers, moments, texts with spaces behind', async () => {
+    it('treat two notations as one key where the server does: numbers, timestamps, text with trailing spaces', async () => {
       await empty('item', 'code', 'typed')
       await within(async (database) => {
         await database.insertMany('item', [{ id: 'a', n: 0, note: new Date(0) }])
@@ -155,7 +155,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       expect([await all('code'), await all('typed')]).toMatchObject([[{ n: 3 }], [{ big: 3 }]])
     })
 
-    it('take no key that the character set of the column cannot hold for a question mark, and refuse to store it', async () => {
+    it("do not match a key outside the column's character set with question marks, and refuse to store it", async () => {
       await empty('latin')
       const branch = await begin()
       await branch.database.insertMany('latin', [{ id: '??', n: 0 }])
@@ -164,7 +164,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       await branch.abort()
     })
 
-    it('find a key that the column could not hold, once its character set was changed', async () => {
+    it('find a key that the column could not hold before its character set was changed', async () => {
       await admin.query('create table town (name varchar(9) primary key) character set latin1')
       const find = () => one.reader.selectIn('town', 'name', ['日本'])
       expect(await find()).toEqual([])
@@ -172,7 +172,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       expect(await find()).toEqual([{ name: '日本' }])
     })
 
-    it('count the rows that they find, whatever language the server speaks', async () => {
+    it("count the matched rows regardless of the language of the server's messages", async () => {
       await empty('item')
       await within((database) => database.insertMany('item', [{ id: 'a', n: 1 }]))
       await admin.query("set global lc_messages = 'de_DE'")
@@ -188,7 +188,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       }
     })
 
-    it('use the key of a table in any collation: a row beside those changed is not locked', async () => {
+    it("use the table's index in any collation, so that unaffected rows are not locked", async () => {
       await empty('item', 'folded', 'latin')
       const ids = Array.from({ length: 500 }, (_, index) => `k${index}`)
       for (const table of ['item', 'folded', 'latin']) {
@@ -218,7 +218,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       }
     })
 
-    it('cost a bounded number of statements, whatever the number of rows', async () => {
+    it('need only about one statement per 900 rows', async () => {
       await empty('item')
       const count = 10_000
       const rows = Array.from({ length: count }, (_, index) => ({ id: `r${index}`, n: 1, note: `note ${index}` }))
@@ -268,7 +268,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       ).toBe(count)
     })
 
-    it('leave a row that is there, count the new ones, and hide no other error behind that', async () => {
+    it('ignore conflicts by keeping existing rows and counting new ones, without hiding other errors', async () => {
       await empty('item')
       expect(await within((database) => database.insertMany('item', [{ id: 'a', n: 1, note: null }]))).toBe(1)
       const again = await within((database) =>
@@ -298,7 +298,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       ])
     })
 
-    it('refuse an upsert under columns that are no unique key', async () => {
+    it('refuse an upsert on columns that are not a unique key', async () => {
       await empty('code')
       for (const upsert of [
         (database: Database) => database.upsertMany('item', 'note', [{ id: 'q', n: 1, note: 'x' }]),
@@ -325,7 +325,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       expect(await all('code')).toMatchObject([{ id: 1, name: 'a', n: 3 }])
     })
 
-    it('keep values as they are: bigint, decimals, dates, bytes, JSON text', async () => {
+    it('preserve values exactly: bigint, decimals, dates, bytes, JSON text', async () => {
       await empty('typed')
       const at = new Date('2026-03-29T01:30:00.123Z')
       const row = {
@@ -357,14 +357,14 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       ).toEqual([{ id: 1 }])
     })
 
-    it('read a FLOAT with the places of its column, and of two columns of one name the later', async () => {
+    it("read a FLOAT with its column's decimal places, and return the last of two columns with the same name", async () => {
       await within((database) => database.insertMany('odd', [{ id: 1, lng: -122.085823 }]))
       for (const options of [{}, { columns: ['LNG'] }])
         expect.soft(Object.values((await one.reader.selectIn('odd', 'id', [1], options))[0] ?? {})).toContain(-122.085823)
       expect(await one.reader.sql`select 1e0 as v, 'high' as v, 'low' as w, 2e0 as w`).toEqual([{ v: 'high', w: 2 }])
     })
 
-    it('add to digits in a column of bytes as to a number', async () => {
+    it('add numerically to digits that are stored in a binary column', async () => {
       await within(async (database) => {
         await database.insertMany('odd', [{ id: 2, digits: '10' }])
         await database.addMany('odd', 'id', [{ id: 2, digits: 5 }])
@@ -372,7 +372,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       })
     })
 
-    it('find the same by a time or a moment, alone and among others', async () => {
+    it('match the same rows for a TIME or DATETIME key, whether it is given alone or with other keys', async () => {
       await within((database) => database.insertMany('odd', [{ id: 3, tm: '10:00:01', at: '2024-01-01 10:00:00' }]))
       for (const [by, key, other] of [
         ['tm', '10:00:00.6', '12:00:00'],
@@ -393,7 +393,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       expect(await within((database) => database.deleteIn('odd', 'tm', ['10:00:00.6']))).toBe(0)
     })
 
-    it('take no key with more places than its column for the rounded one', async () => {
+    it('do not round a key that has more decimal places than its column', async () => {
       await admin.query('create table cell (g int, k int, n int, primary key (g, k)); insert into cell values (0, 7, 0), (0, 9, 0)')
       for (const others of [[], [2_147_483_647], [2_147_483_647, 1e-40]]) {
         const keys = [7.25, ...others].map((k) => [0, k])
@@ -401,7 +401,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       }
     })
 
-    it('refuse values that would be stored as something else', async () => {
+    it('refuse values that the server would store as a different value', async () => {
       const bad: [string, SqlValue][] = [
         ['big', 'abc'],
         ['big', Number.NaN],
@@ -419,7 +419,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       }
     })
 
-    it('take a column of another type, when the first try has shown that it was changed', async () => {
+    it('adapt to a changed column type after the first attempt has failed', async () => {
       await admin.query('create table shape (id int primary key, v int)')
       await within((database) => database.insertMany('shape', [{ id: 1, v: 1 }]))
       await admin.query('alter table shape modify v varchar(10)')
@@ -429,7 +429,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       await admin.query('drop table shape')
     })
 
-    it('refuse an upsert whose key was replaced by another one beside the node, and insert nothing', async () => {
+    it('refuse an upsert after another program has replaced its unique key, and insert nothing', async () => {
       await admin.query('create table client (id int primary key auto_increment, mail varchar(50) not null, n int, unique key one (mail))')
       const upsert = (n: number) => within((database) => database.upsertMany('client', ['mail'], [{ mail: 'a', n }]))
       await upsert(1)
@@ -440,7 +440,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       await admin.query('drop table client')
     })
 
-    it('take names that are words of SQL', async () => {
+    it('accept table and column names that are SQL keywords', async () => {
       expect(
         await within((database) =>
           database.upsertMany('order', 'group', [
@@ -452,7 +452,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       expect(await one.reader.selectIn('order', 'group', ['a'])).toEqual([{ group: 'a', select: 2 }])
     })
 
-    it('say that a row is larger than the server takes, and the connection goes on', async () => {
+    it("report a row that exceeds the server's packet limit, and the connection stays usable", async () => {
       const branch = await begin()
       await branch.savepoint()
       expect(await codeOf(branch.database.insertMany('item', [{ id: 'huge', n: 1, note: 'x'.repeat(1024 ** 2) }]))).toBe('sql-failed')
@@ -500,7 +500,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       "prepare s from 'commit'",
       'delete from headrace_branch',
       'select * from `Headrace_Decision`',
-    ])('refuse a statement that is not for a handler: %j', async (text) => {
+    ])('refuse a statement that a handler may not run: %j', async (text) => {
       await empty('item')
       const branch = await begin()
       expect(await codeOf(branch.database.sql(template(text)))).toBe('statement-refused')
@@ -515,13 +515,13 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       "insert into item (id, n) values ('a;b', 1); -- done",
       'insert into item (id, n) values ("a;b", 1) # ; delete from item',
       "insert into item (id, n) values ('a;b', 1) /* ; */",
-    ])('let a statement end as it likes: %j', async (text) => {
+    ])('accept trailing semicolons and comments after a statement: %j', async (text) => {
       await empty('item')
       await within((database) => database.sql(template(text)))
       expect((await all('item')).map(({ id }) => id)).toEqual(['a;b'])
     })
 
-    it('refuse a value inside quotes or a comment, where it could close them', async () => {
+    it('refuse a value inside quotes or a comment, because the value could close them', async () => {
       const hostile = "x' or 1=1 -- "
       const branch = await begin()
       expect(await codeOf(branch.database.sql`select * from item where id = '${hostile}'`)).toBe('statement-refused')
@@ -533,7 +533,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       expect(row).toEqual({ v: hostile, q: '?', m: 8, z: "a\\'b\0" })
     })
 
-    it('know what only reads: a function that may write counts as a write', async () => {
+    it('distinguish reads from writes, and count a function that may write as a write', async () => {
       const cases: [string, boolean][] = [
         ['select count(*), max(n) from item where id in (select id from item)', false],
         ['/* a */ select * from item', false],
@@ -556,7 +556,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       }
     })
 
-    it('find a row once, also when its key is given in two ways that are statements apart', async () => {
+    it('return a row only once, even if two notations of its key are sent in separate statements', async () => {
       await empty('folded')
       await within(async (database) => {
         await database.insertMany('folded', [{ id: 'Ana', n: 1 }])
@@ -565,7 +565,7 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       })
     })
 
-    it('find rows by JSON, and by bits in every form in which they are read', async () => {
+    it('find rows by JSON and BIT keys, and read a BIT value the same way from every kind of expression', async () => {
       await empty('typed', 'flags')
       await within(async (database) => {
         const j = '{"a": [1, 2]}'
@@ -615,10 +615,10 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
   })
 }
 
-describe('a literal', () => {
+describe('a SQL literal', () => {
   const quote = (text: string): string => `'${text}'`
 
-  it('is an exact number, without an exponent that would make a double of it, where the server has one that long', () => {
+  it('is an exact number without an exponent, which would make it a double, unless it is too long for the server', () => {
     const cases: [SqlValue, string][] = [
       [1e21, '1000000000000000000000'],
       [1e-7, '0.0000001'],
@@ -635,7 +635,7 @@ describe('a literal', () => {
     for (const [value, text] of cases) expect(literal(value, 'v', quote)).toBe(text)
   })
 
-  it('stands between spaces, so that it grows together with nothing', () => {
+  it('is surrounded by spaces, so that it cannot merge with adjacent SQL text', () => {
     expect(statementOf(['select 1 -', ''], [-1], 'shop', quote, new Set()).text).toBe('select 1 - -1 ')
   })
 })

@@ -44,8 +44,8 @@ const errorsOf = async (participant: Participant): Promise<string> =>
 const begin = (participant: Participant, gid: string, deployment?: string) =>
   participant.begin({ gid, statementTimeoutMs: 20_000, epochs: deployment === undefined ? [] : [{ deployment, partition: 0, epoch: 2 }] })
 
-describe.skipIf(missing !== null)(`headraceSchema of MySQL${missing === null ? '' : ` (${missing})`}`, () => {
-  it('keeps all tables of Headrace, and needs rights of its own', async () => {
+describe.skipIf(missing !== null)(`headraceSchema on MySQL${missing === null ? '' : ` (${missing})`}`, () => {
+  it("holds all of Headrace's tables, and requires separate privileges", async () => {
     const { url, database, own, sql, open, tablesIn } = await shop()
     await (await open(own)).migrate()
     expect([await tablesIn(database), await tablesIn(own)]).toEqual([0, 4])
@@ -69,7 +69,7 @@ describe.skipIf(missing !== null)(`headraceSchema of MySQL${missing === null ? '
     expect(await wallet.decisions(database, 9)).toMatchObject([{ gid: second }])
   })
 
-  it('serves one database: a copy on the same server is refused', async () => {
+  it('serves one user database, and refuses a copy of that database on the same server', async () => {
     const [original, copy] = [await shop(), await shop()]
     await original.sql((await original.open(original.own)).migration())
     expect(await errorsOf(await original.open(original.own))).toBe('')
@@ -83,7 +83,7 @@ describe.skipIf(missing !== null)(`headraceSchema of MySQL${missing === null ? '
     expect(await wallet.marker('a')).toBe(null)
   })
 
-  it('is not disturbed by a copy of its tables, which has their comment', async () => {
+  it("ignores a copy of Headrace's tables that carries the same table comment", async () => {
     const [original, copy] = [await shop(), await shop()]
     const [apart, plain] = [await original.open(original.own), await original.open()]
     await apart.migrate()
@@ -94,7 +94,7 @@ describe.skipIf(missing !== null)(`headraceSchema of MySQL${missing === null ? '
     expect(await errorsOf(plain)).toBe('')
   })
 
-  it('gets existing tables by a move alone, when nobody uses them', async () => {
+  it('takes over existing tables only through a move, and only while no node or prepared branch uses them', async () => {
     const { database, own, sql, open, tablesIn } = await shop()
     const [before, after] = [await open(), await open(own)]
     await before.migrate()
@@ -124,7 +124,7 @@ describe.skipIf(missing !== null)(`headraceSchema of MySQL${missing === null ? '
     expect(await before.marker(database)).toBe('committed')
   })
 
-  it('gets the tables of the first layout, too', async () => {
+  it('also takes over tables that have the layout of version 0.1.0', async () => {
     const { own, sql, open } = await shop()
     await sql(readFileSync('test/compatibility/0.1.0/parts/transactions/wallet.sql', 'utf8'))
     const wallet = await open(own)

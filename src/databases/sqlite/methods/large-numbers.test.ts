@@ -25,14 +25,14 @@ function open() {
 }
 
 describe("a large number in the app's own statement", () => {
-  it('keeps the fraction of a division', async () => {
+  it('does not cause integer division', async () => {
     const { db } = open()
     expect(await db.sql`select 4000000000 / ${5e9} as a, ${1700000000500} /* ms */ / 1000 as b, 4000000000 / (${5e9}) as c`).toEqual([
       { a: 0.8, b: 1700000000.5, c: 0.8 },
     ])
   })
 
-  it('is an integer where it is no operand', async () => {
+  it('is bound as an integer if it is not an arithmetic operand', async () => {
     const { db } = open()
     await db.sql`insert into account values (/* phone */ ${phone + 1} -- and n
       , 2)`
@@ -41,13 +41,13 @@ describe("a large number in the app's own statement", () => {
   })
 })
 
-describe("a key that a release has stored with '.0'", () => {
+describe("a key that an earlier release stored with a '.0' suffix", () => {
   let warnings: string[]
   beforeEach(() => {
     warnings = captureWarnings(/HEADRACE_OLD_KEYS/)
   })
 
-  it('is found by every verb, with one warning', async () => {
+  it('is found by every database method, with one warning', async () => {
     const { db } = open()
     const both = [phone, phone + 1].map((each) => ({ phone: each, n: 5 }))
     expect(await db.updateMany('account', 'phone', both)).toBe(1)
@@ -63,7 +63,7 @@ describe("a key that a release has stored with '.0'", () => {
     expect(warnings).toEqual([expect.stringMatching(/account\.phone.*docs\/operate\/upgrading\.md/)])
   })
 
-  it('is looked for by the whole key, which an index has', async () => {
+  it('is looked up by all key columns, so that the lookup uses the index', async () => {
     const { db, file } = open()
     file.exec(`create table seat (chat int, member text, n int, primary key (chat, member)); insert into seat values (1, '${phone}.0', 0)`)
     const prepare = vi.spyOn(file, 'prepare')
@@ -75,7 +75,7 @@ describe("a key that a release has stored with '.0'", () => {
     expect(warnings).toEqual([expect.stringContaining('seat.member')])
   })
 
-  it('gives way to the right spelling in a unique key', async () => {
+  it('is ignored if a unique key also has a row in the correct format', async () => {
     const { db } = open()
     await db.insertMany('account', [{ phone: String(phone), n: 1 }])
     expect(await db.addMany('account', 'phone', [{ phone, n: 1 }])).toBe(1)
@@ -83,7 +83,7 @@ describe("a key that a release has stored with '.0'", () => {
     expect(warnings).toEqual([expect.stringContaining('account.phone')])
   })
 
-  it('is found as a part of a key, beside rows of the right spelling', async () => {
+  it('is found as part of a composite key, together with rows in the correct format', async () => {
     const { db } = open()
     await db.upsertMany(
       'call',
@@ -108,7 +108,7 @@ describe("a key that a release has stored with '.0'", () => {
     expect(warnings).toEqual([expect.stringContaining('call.phone')])
   })
 
-  it('is corrected by the statement in docs/operate/upgrading.md, which leaves other texts alone', async () => {
+  it('is corrected by the statement in docs/operate/upgrading.md, which does not change other text values', async () => {
     const { db, file } = open()
     const others = ['1.0', '04915112345678.0', '4915112345678.05', 'v4915112345678.0']
     for (const each of [-phone, ...others]) file.prepare('insert into account values (?, 0)').run(each)

@@ -46,7 +46,7 @@ async function refusal(running: Promise<unknown>): Promise<HeadraceError> {
 const codeOf = async (running: Promise<unknown>): Promise<string> => (await refusal(running)).code
 
 describe('insertMany', () => {
-  it('inserts all rows and says how many', async () => {
+  it('inserts all rows and returns their count', async () => {
     expect(
       await db.insertMany('item', [
         { sku: 'a', remaining: 1 },
@@ -59,7 +59,7 @@ describe('insertMany', () => {
     ])
   })
 
-  it('fails when a key is there, or leaves the old row where it is told to', async () => {
+  it("fails on a duplicate key, or keeps the existing row if onConflict is 'ignore'", async () => {
     await db.insertMany('item', [{ sku: 'a', remaining: 1 }])
     expect(await codeOf(db.insertMany('item', [{ sku: 'a', remaining: 9 }]))).toBe('sql-failed')
     expect(
@@ -80,7 +80,7 @@ describe('insertMany', () => {
 })
 
 describe('updateMany', () => {
-  it('sets the other columns of the rows it finds, and counts them', async () => {
+  it('sets the non-key columns of the matching rows, and returns their count', async () => {
     await db.insertMany('part', [
       { a: 'x', b: 1 },
       { a: 'x', b: 2 },
@@ -104,7 +104,7 @@ describe('updateMany', () => {
     ])
   })
 
-  it('changes every row that a partial key finds', async () => {
+  it('updates every row that matches a partial key', async () => {
     await db.insertMany('part', [
       { a: 'x', b: 1 },
       { a: 'x', b: 2 },
@@ -118,19 +118,19 @@ describe('updateMany', () => {
     ])
   })
 
-  it('changes nothing when the rows have nothing but their key', async () => {
+  it('changes nothing if the input rows contain only key columns', async () => {
     await db.insertMany('item', [{ sku: 'a', remaining: 1 }])
     expect(await db.updateMany('item', 'sku', [{ sku: 'a' }])).toBe(0)
   })
 
-  it('refuses a row without its key column', async () => {
+  it('refuses a row that lacks the key column', async () => {
     expect(await codeOf(db.updateMany('item', 'sku', [{ remaining: 1 }]))).toBe('sql-failed')
     expect((await refusal(db.addMany('item', 'sku', [{ remaining: 1 }]))).message).toContain("'sku'")
   })
 })
 
 describe('addMany', () => {
-  it('adds to the other columns, one row after the other', async () => {
+  it('adds to the non-key columns, and applies the input rows in order', async () => {
     await db.insertMany('item', [{ sku: 'a', remaining: 10 }])
     expect(
       await db.addMany('item', 'sku', [
@@ -142,7 +142,7 @@ describe('addMany', () => {
     expect(items()).toEqual([{ sku: 'a', remaining: 5 }])
   })
 
-  it('adds beyond 2^53 without losing a unit', async () => {
+  it('adds exactly to integers above 2^53', async () => {
     await db.insertMany('item', [{ sku: 'a', remaining: 2n ** 60n }])
     await db.addMany('item', 'sku', [
       { sku: 'a', remaining: 1 },
@@ -153,7 +153,7 @@ describe('addMany', () => {
 })
 
 describe('upsertMany', () => {
-  it('inserts what is not there, and sets the others', async () => {
+  it('inserts new rows and updates existing rows', async () => {
     await db.insertMany('item', [{ sku: 'a', remaining: 1 }])
     expect(
       await db.upsertMany('item', 'sku', [
@@ -167,7 +167,7 @@ describe('upsertMany', () => {
     ])
   })
 
-  it('adds to the columns that it is told to add to', async () => {
+  it('increments the columns that are listed in the add option', async () => {
     await db.upsertMany(
       'part',
       ['a', 'b'],
@@ -180,7 +180,7 @@ describe('upsertMany', () => {
     expect(parts()).toEqual([['x', 1, 12, 'two']])
   })
 
-  it('leaves rows that are nothing but their key', async () => {
+  it('does not update an existing row if the input rows contain only key columns', async () => {
     expect(await db.upsertMany('item', 'sku', [{ sku: 'a' }, { sku: 'a' }])).toBe(1)
     expect(items()).toEqual([{ sku: 'a', remaining: null }])
   })
@@ -196,14 +196,14 @@ describe('selectIn and deleteIn', () => {
       ])),
   )
 
-  it('find all rows of the values, in the columns asked for', async () => {
+  it('match all rows with the given values, and selectIn returns the requested columns', async () => {
     expect(await db.selectIn('part', 'a', ['x', 'none'], { columns: ['b'] })).toEqual([{ b: 1 }, { b: 2 }])
     expect(await db.selectIn('part', 'a', ['y'])).toEqual([{ a: 'y', b: 3, n: 0, note: null }])
     expect(await db.deleteIn('part', 'a', ['x', 'none'])).toBe(2)
     expect(parts()).toEqual([['y', 3, 0, null]])
   })
 
-  it('count a repeated value once, in whatever form it comes', async () => {
+  it('count a repeated value once, even if it is passed in different JavaScript types', async () => {
     expect(await db.selectIn('part', 'b', [1, 1, 1n, true])).toHaveLength(1)
     expect(await db.selectIn('part', 'a', ['x', 'y', 'x'])).toHaveLength(3)
     const day = new Date(0)
@@ -213,14 +213,14 @@ describe('selectIn and deleteIn', () => {
     expect(await db.deleteIn('part', 'b', [1, 1n, true])).toBe(1)
   })
 
-  it('find nothing for null, since null is not equal to anything', async () => {
+  it('match no row for null, because null is not equal to any value', async () => {
     expect(await db.selectIn('part', 'note', [null])).toEqual([])
     expect(await db.deleteIn('part', 'note', [null])).toBe(0)
   })
 })
 
-describe('no rows at all', () => {
-  it('cost nothing and change nothing', async () => {
+describe('calls with an empty list', () => {
+  it('send no statement and change nothing', async () => {
     const methods = writeHandle(() => Promise.reject(new Error('asked')))
     expect(
       await Promise.all([
@@ -236,7 +236,7 @@ describe('no rows at all', () => {
   })
 })
 
-describe('rows that do not fit together', () => {
+describe('rows with inconsistent columns', () => {
   it.each([
     ['one column too few', [{ sku: 'a', remaining: 1 }, { sku: 'b' }]],
     ['one column too many', [{ sku: 'a' }, { sku: 'b', remaining: 1 }]],
@@ -256,20 +256,20 @@ describe('rows that do not fit together', () => {
 })
 
 describe('values', () => {
-  it('come back as they went in', async () => {
+  it('are read back as they were written', async () => {
     const bytes = new Uint8Array([0, 255, 7])
     await db.insertMany('item', [{ sku: 'a', remaining: -5, price: 1.25, picture: bytes, at: 'text 日本 🦜' }])
     expect(await db.selectIn('item', 'sku', ['a'])).toEqual([{ sku: 'a', remaining: -5, price: 1.25, picture: bytes, at: 'text 日本 🦜' }])
   })
 
-  it('true and false are 1 and 0, and a date is its ISO text', async () => {
+  it('are stored as 1 or 0 for a boolean, and as an ISO string for a date', async () => {
     await db.insertMany('item', [{ sku: 'a', remaining: true, price: false, at: new Date(0) }])
     expect(await db.sql`select remaining, price, at from item where remaining = ${true} and at < ${new Date()}`).toEqual([
       { remaining: 1, price: 0, at: '1970-01-01T00:00:00.000Z' },
     ])
   })
 
-  it('beyond 2^53 come as bigint, in select and in returning, and the others in the same row as numbers', async () => {
+  it('above 2^53 are returned as bigints by SELECT and RETURNING, while smaller values in the row stay numbers', async () => {
     const big = 2n ** 62n
     expect(await db.sql`insert into item (sku, remaining, price) values ('a', ${big}, 2.5) returning remaining, price, 7 as small`).toEqual(
       [{ remaining: big, price: 2.5, small: 7 }],
@@ -282,11 +282,11 @@ describe('values', () => {
     expect(await db.sql`select 1 as n`).toEqual([{ n: 1 }])
   })
 
-  it('stay numbers in a statement, however small, and whole ones stay whole', async () => {
+  it('stay numbers as statement parameters even if they are tiny, and integers stay integers', async () => {
     expect(await db.sql`select ${1e-20} as tiny, ${4915112345678} || '' as whole`).toEqual([{ tiny: 1e-20, whole: '4915112345678' }])
   })
 
-  it('survive a round trip whatever they are', async () => {
+  it('of every supported type survive a round trip', async () => {
     const value: fc.Arbitrary<SqlValue> = fc.oneof(
       fc.string({ unit: 'grapheme' }).filter((text) => !text.includes('\0')),
       fc.integer(),
@@ -318,7 +318,7 @@ describe('values', () => {
     ['a function', () => 1],
     ['NaN, which would become null', Number.NaN],
     ['a date that is none', new Date(Number.NaN)],
-  ])('are refused rather than changed: %s', async (_what, input) => {
+  ])('that cannot be stored unchanged are refused: %s', async (_what, input) => {
     expect(await codeOf(db.insertMany('item', [{ sku: input as never }]))).toBe('sql-failed')
     expect(await codeOf(db.selectIn('item', 'sku', [input as never]))).toBe('sql-failed')
     expect(await codeOf(db.sql`select ${input as never} as v`)).toBe('sql-failed')
@@ -329,7 +329,7 @@ describe('values', () => {
 describe('names', () => {
   const bad = ['item; drop table item', 'item"', "item'", 'main.item', '', '1item', 'it em', 'x'.repeat(129), '*']
 
-  it('of tables that are not plain are refused', async () => {
+  it('of tables are refused unless they are plain identifiers', async () => {
     for (const name of bad) {
       for (const running of [
         db.insertMany(name, [{ sku: 'a' }]),
@@ -344,7 +344,7 @@ describe('names', () => {
     }
   })
 
-  it('of columns that are not plain are refused', async () => {
+  it('of columns are refused unless they are plain identifiers', async () => {
     for (const name of bad) {
       for (const running of [
         db.insertMany('item', [{ [name]: 'a' }]),
@@ -360,20 +360,20 @@ describe('names', () => {
     }
   })
 
-  it('of columns that do not exist are refused, and never taken for a text', async () => {
+  it('of columns that do not exist are refused, and are never treated as string literals', async () => {
     await db.insertMany('item', [{ sku: 'a', remaining: 1 }])
     expect(await codeOf(db.deleteIn('item', 'nosuch', ['nosuch']))).toBe('sql-failed')
     expect(await codeOf(db.selectIn('item', 'nosuch', ['nosuch']))).toBe('sql-failed')
     expect(items()).toHaveLength(1)
   })
 
-  it('that are words of SQL are names all the same', async () => {
+  it('that are SQL keywords are accepted as identifiers', async () => {
     file.exec('create table "order" ("group" text primary key not null, "select" integer)')
     await db.upsertMany('order', 'group', [{ group: 'a', select: 1 }])
     expect(await db.selectIn('order', 'group', ['a'])).toEqual([{ group: 'a', select: 1 }])
   })
 
-  it('that belong to Headrace are refused, however they are written', async () => {
+  it("of Headrace's own tables are refused, regardless of case or quoting", async () => {
     for (const running of [
       db.insertMany('headrace_fence', [{ scope: 'x' }]),
       db.deleteIn('Headrace_Fence', 'scope', ['x']),
@@ -410,7 +410,7 @@ describe('a statement', () => {
     '/* a comment */ commit',
     '/* one */ -- two\n /* three */;\n commit',
     '/**/commit',
-  ])('that is not for a handler is refused: %j', async (text) => {
+  ])('that handlers must not run is refused: %j', async (text) => {
     expect(await codeOf(db.sql(Object.assign([text], { raw: [text] })))).toBe('statement-refused')
   })
 
@@ -429,12 +429,12 @@ describe('a statement', () => {
     "insert into item (sku) values ('a;b'); -- done",
     "insert into item (sku) values ('a;b'); /* done */",
     "insert into item (sku) values ('a;b') -- ; delete from item",
-  ])('may end as it likes: %j', async (text) => {
+  ])('may end with semicolons or a comment: %j', async (text) => {
     await db.sql(Object.assign([text], { raw: [text] }))
     expect(items()).toEqual([{ sku: 'a;b', remaining: null }])
   })
 
-  it('that is wrong, or empty, says which one it was', async () => {
+  it('that is invalid or empty fails, and the error for invalid SQL names the statement and the database', async () => {
     const wrong = await refusal(db.sql`selec 1`)
     expect(wrong.code).toBe('sql-failed')
     expect(wrong.message).toContain('selec 1')
@@ -443,13 +443,13 @@ describe('a statement', () => {
       expect(await codeOf(db.sql(Object.assign([empty], { raw: [empty] })))).toBe('sql-failed')
   })
 
-  it('binds its values and never pastes them', async () => {
+  it('binds its values as parameters, and never interpolates them into the SQL', async () => {
     const hostile = "x'); drop table item; --"
     await db.sql`insert into item (sku) values (${hostile})`
     expect(items()).toEqual([{ sku: hostile, remaining: null }])
   })
 
-  it('that meets a lock is worth another try, in every form', async () => {
+  it('that finds the file locked fails with sql-busy, whichever way it is sent', async () => {
     const other = openDatabase('shop', join(folder, 'shop.sqlite'), { synchronous: 'normal', cacheKiB: 1024 })
     other.exec('begin immediate')
     try {
@@ -463,7 +463,7 @@ describe('a statement', () => {
     }
   })
 
-  it('of a thousand shapes still works: the oldest prepared ones go', async () => {
+  it('still works after a thousand distinct statements have evicted the oldest prepared statements', async () => {
     await db.insertMany('item', [{ sku: 'a', remaining: 1 }])
     for (let shape = 0; shape < 1_000; shape++)
       expect(await db.sql(Object.assign([`select ${shape} as n`], { raw: [''] }))).toEqual([{ n: shape }])
@@ -474,14 +474,14 @@ describe('a statement', () => {
 it.each([
   ['dates of one second', [100, 200].map((ms) => new Date(ms)), 'at'],
   ['bytes that are no text', [Buffer.of(0xfe), Buffer.of(0xff)], 'picture'],
-])('tells keys of several columns apart by %s', async (_, values: SqlValue[], column) => {
+])('distinguishes composite keys that differ only in %s', async (_, values: SqlValue[], column) => {
   const rows = values.map((value, place) => ({ sku: `s${place}`, remaining: 1, [column]: value }))
   await db.insertMany('item', rows)
   const keys = values.map((value) => [1, value])
   expect(await db.selectIn('item', ['remaining', column], keys)).toHaveLength(2)
 })
 
-it.for([0.1 + 0.2 - 0.3, -0.9999999999999999])('keeps the nearly whole number %s a number in a column without a type', async (v) => {
+it.for([0.1 + 0.2 - 0.3, -0.9999999999999999])('stores the near-integer %s as a number in a column without a type', async (v) => {
   file.exec('create table loose (id integer primary key, v)')
   await db.insertMany(
     'loose',

@@ -62,7 +62,7 @@ describe('a backup', () => {
     await load
   })
 
-  test('and a restore tell their phases, and count the bytes of each up to all', async () => {
+  test('and a restore report their phases, and the byte count of each phase reaches its total', async () => {
     const [dataDir, copy] = [newFolder(), join(newFolder(), 'backup')]
     await put(await openOn(dataDir, three), three, 1)
     const phasesOf = async (work: (onProgress: (progress: CopyProgress) => void) => Promise<unknown>): Promise<unknown[]> => {
@@ -76,7 +76,7 @@ describe('a backup', () => {
     expect(putBack).toEqual(['copying', 1, 'completing', null])
   })
 
-  test('gives a file the batches that it lacked when its home was seen', async () => {
+  test('applies the batches that a secondary file lacked when home was copied', async () => {
     const dataDir = newFolder()
     const home = await openOn(dataDir, three)
     await put(home, three, 1)
@@ -90,7 +90,7 @@ describe('a backup', () => {
     expect(rowsIn(again, 'right')).toEqual(['id-1', 'id-2'])
   })
 
-  test('is not undone by the journal of a file that it replaces', async () => {
+  test('is not rolled back, once restored, by the leftover journal of the file that it replaces', async () => {
     const [dataDir, half] = [newFolder(), newFolder()]
     await put(await openOn(dataDir, three), three, 1)
     const database = new DatabaseSync(join(half, 'left.sqlite'))
@@ -102,7 +102,7 @@ describe('a backup', () => {
     expect(rowsIn(place, 'left')).toEqual(['id-1'])
   })
 
-  test('that comes during a start waits until every file belongs to it', async () => {
+  test('that begins during a start waits until the start has updated every file', async () => {
     const dataDir = newFolder()
     const databases = (...steps: string[]) => ['left', 'right'].map((name) => sqlite(name, { schema: steps }))
     const first = 'create table item (id text primary key not null, n integer not null, note text)'
@@ -118,7 +118,7 @@ describe('a backup', () => {
     expect(rowsIn(await copying, 'right', "select name from pragma_table_info('item') where name = 'price'")).toEqual(['price'])
   })
 
-  test('that looks at an app that does not run lets a start wait, and refuses none', async () => {
+  test('that is inspecting a stopped app makes a start wait instead of fail', async () => {
     const dataDir = newFolder()
     await (await openOn(dataDir, ['left'])).close()
     const release = acquireSharedLock(join(dataDir, 'left.sqlite'))
@@ -129,7 +129,7 @@ describe('a backup', () => {
     expect(acquireSharedLock(join(dataDir, 'left.sqlite'))).toBeNull()
   })
 
-  test('goes on when the start that it waits for is killed', async () => {
+  test('continues when the start that it is waiting for is killed', async () => {
     useSteppedClock(10)
     const dataDir = newFolder()
     const home = await openOn(dataDir, three)
@@ -147,7 +147,7 @@ describe('a backup', () => {
     expect(rowsIn(await copying, 'right')).toEqual(['id-1'])
   })
 
-  test('has the commands that wait, and blames none for having been copied in its try', async () => {
+  test('contains the waiting commands, and does not count an attempt that was in flight as a crash', async () => {
     const dataDir = newFolder()
     const home = await openOn(dataDir, ['left'])
     await home.append([entryOf(1), entryOf(2)])
@@ -161,7 +161,7 @@ describe('a backup', () => {
     expect(await again.read({ after: 0, limit: 9, bytesMax: 1e6 })).toMatchObject([{ position: 2 }])
   })
 
-  test('leaves nothing behind when a file of the app is damaged, and says which', async () => {
+  test('leaves no files behind when a file of the app is damaged, and names the damaged file', async () => {
     const dataDir = newFolder()
     const names = ['left', 'right']
     const home = await openOn(dataDir, names)
@@ -190,8 +190,8 @@ describe('a backup', () => {
 
 const why = whyNoSmallDisk()
 
-describe.skipIf(why !== null)(`on a disk that gets full${skipSuffix(why)}`, () => {
-  test('a backup and a restore are whole, or refused and leave nothing', async () => {
+describe.skipIf(why !== null)(`on a disk that fills up${skipSuffix(why)}`, () => {
+  test('a backup and a restore either complete, or fail and leave no files behind', async () => {
     const dataDir = newFolder()
     const home = await openOn(dataDir, three)
     for (let number = 1; number <= 50; number++) await put(home, three, number)
@@ -217,7 +217,7 @@ describe.skipIf(why !== null)(`on a disk that gets full${skipSuffix(why)}`, () =
     expect([...ends].toSorted()).toEqual(['disk-full', 'nothing'])
   })
 
-  test('an app whose own disk is full is backed up to another', async () => {
+  test('an app whose disk is full can be backed up to another disk', async () => {
     const disk = smallDisk(8 * 1024 ** 2, onTestFinished)
     const home = await openOn(disk, ['left'])
     for (let number = 1; number <= 20; number++) await put(home, ['left'], number)
@@ -234,7 +234,7 @@ describe('a restore', () => {
     return { dataDir, home, copy: await backUp(dataDir) }
   }
 
-  test('into another folder takes no file away from the app that runs', async () => {
+  test('into another folder does not replace a file that the running app uses', async () => {
     const [dataDir, trial, elsewhere] = [newFolder(), newFolder(), newFolder()]
     const schema = 'create table if not exists item (id text primary key not null, n bigint not null, note text)'
     const databases = [sqlite('left', { schema }), sqlite('right', { schema, file: join(elsewhere, 'right.sqlite') })]
@@ -251,7 +251,7 @@ describe('a restore', () => {
     expect(rowsIn(elsewhere, 'right')).toEqual([])
   })
 
-  test('puts the old state in the place of the new one', async () => {
+  test('replaces the current state with the state of the backup', async () => {
     const { dataDir, home, copy } = await backedUp()
     await put(home, three, 2)
     await home.close()
@@ -270,7 +270,7 @@ describe('a restore', () => {
     expect(rowsIn(target, 'right')).toEqual(['id-1'])
   })
 
-  test('is refused while a node runs on the files', async () => {
+  test('is refused while a node is running on the files', async () => {
     const { dataDir, copy } = await backedUp()
     const before = bytesIn(dataDir)
     await expect(restoreApp(filesOfCopy(copy, dataDir))).rejects.toMatchObject({ code: 'data-in-use' })
@@ -290,7 +290,7 @@ describe('a restore', () => {
     expect(bytesIn(dataDir)).toEqual(before)
   })
 
-  test('begins a history of its own: a file that the app wrote meanwhile does not pass for one of it', async () => {
+  test('starts a separate history, so a file that the original app wrote after the backup is refused', async () => {
     const { dataDir, home, copy } = await backedUp()
     await put(home, three, 2)
     await home.close()

@@ -4,7 +4,7 @@ import { createThrottle } from './chunked-copy.ts'
 test.each([
   { workMs: 3, restMs: 3 },
   { workMs: 10_000, restMs: 100 },
-])('beside an app, $workMs ms of reading are followed by $restMs ms of rest', async ({ workMs, restMs }) => {
+])('while the app is running, $workMs ms of reading are followed by a pause of $restMs ms', async ({ workMs, restMs }) => {
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())
   const rest = createThrottle(true)

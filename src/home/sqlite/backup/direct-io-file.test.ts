@@ -6,7 +6,7 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { newFolder } from '../test-support/homes.ts'
 import { newChunk, DirectIoFile, chunkBytes } from './direct-io-file.ts'
 
-test('a write fails when the file system takes no more of it', () => {
+test('a write fails when the file system stops accepting bytes', () => {
   const writer = new DirectIoFile(openSync(join(newFolder(), 'file'), 'wx'), 'write', false)
   onTestFinished(() => writer.close())
   const write = vi.spyOn(fs, 'writeSync').mockReturnValueOnce(4).mockReturnValueOnce(0)
@@ -22,9 +22,9 @@ test('a write fails when the file system takes no more of it', () => {
 describe.each([
   { memory: 'that may pass the cache', newBuffer: newChunk },
   { memory: 'for which the system refuses that', newBuffer: () => Buffer.alloc(chunkBytes + 1).subarray(1) },
-])('beside an app, with memory $memory', ({ newBuffer }) => {
+])('while the app is running, with a buffer $memory', ({ newBuffer }) => {
   test.for([0, 1, 512, chunkBytes / 4, chunkBytes / 4 + 1, chunkBytes - 512, chunkBytes])(
-    '%i bytes are written and read whole',
+    '%i bytes are written and read back completely',
     (length) => {
       const [path, original, [out, back]] = [join(newFolder(), 'file'), randomBytes(length), [newBuffer(), newBuffer()]]
       const writer = new DirectIoFile(openSync(path, 'wx'), 'write', true)

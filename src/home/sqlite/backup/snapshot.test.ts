@@ -45,7 +45,7 @@ const steps = {
 }
 type Step = keyof typeof steps
 
-test('has its moment, while the file grows and shrinks and its log is moved and begun anew', async () => {
+test('keeps the state at its creation while the file grows and shrinks, and the WAL is checkpointed and restarted', async () => {
   const some = fc.array(fc.constantFrom(...(Object.keys(steps) as Step[])), { maxLength: 8, size: 'max' })
   const property = fc.asyncProperty(fc.constantFrom(1024, 4096, 65_536), some, some, some, async (pageBytes, before, first, later) => {
     const path = join(newFolder(), 'file.sqlite')
@@ -79,7 +79,7 @@ test('has its moment, while the file grows and shrinks and its log is moved and 
   await fc.assert(property, { numRuns: repeatCount({ some: 10, all: 25 }), examples })
 })
 
-test('has what its reader sees, beside a process that commits without a pause', async () => {
+test('matches its read transaction while another process commits continuously', async () => {
   const path = join(newFolder(), 'file.sqlite')
   const program = `const database = new (require('@photostructure/sqlite').DatabaseSync)(process.argv[1])
     database.exec(\`pragma journal_mode = wal; ${schema}; pragma wal_autocheckpoint = 100; pragma busy_timeout = 10000\`)
@@ -97,7 +97,7 @@ test('has what its reader sees, beside a process that commits without a pause', 
   }
 })
 
-test.for(['wal', 'delete'])('is taken through a link, of a file with the journal mode %s', async (mode) => {
+test.for(['wal', 'delete'])('can be taken through a symbolic link to a file with the journal mode %s', async (mode) => {
   const [path, link] = [join(newFolder(), 'file.sqlite'), join(newFolder(), 'link.sqlite')]
   const writer = new DatabaseSync(path)
   onTestFinished(() => writer.close())

@@ -45,21 +45,21 @@ async function found(path: string): Promise<string> {
   )
 }
 
-describe.each([1_000, fullCheckRowsMax + 1])('the check of a copy with %i rows of outcomes', (rows) => {
+describe.each([1_000, fullCheckRowsMax + 1])('the verification of a copy with %i rows of outcomes', (rows) => {
   const wipe = (bytes: Buffer, _: number, page: number) => bytes.fill(0xff, page, page + 2_048)
   const damaged = /^data-corrupt SQLite 'shop' is damaged: .* No backup was made/s
 
-  test('passes one that is whole', async () => {
+  test('accepts an intact copy', async () => {
     expect(await found(homeWith(rows))).toBe('nothing')
   })
 
-  test('finds a changed byte of an outcome, a missing row, and a page of them that is lost', async () => {
+  test('detects a changed byte in an outcome, a missing row, and an overwritten page of outcomes', async () => {
     expect(await found(spoiled(homeWith(rows), 'id-500-', (bytes, at) => bytes.write('x', at)))).toContain('row 500 of its outcomes has')
     expect(await found(homeWith(rows + 1, 'delete from headrace_outcome where n = 500'))).toContain('row 500 of its outcomes is missing')
     expect(await found(spoiled(homeWith(rows), 'id-500-', wipe))).toMatch(damaged)
   })
 
-  test('finds rows that are lost at the end, and a wrong key in an inner page', async () => {
+  test('detects missing rows at the end, and a wrong key in an interior page', async () => {
     expect(await found(homeWith(rows, `insert into headrace_id_page values (${5 + rows}, zeroblob(8))`))).toContain(
       `row ${5 + rows} of its outcomes is`,
     )
@@ -73,14 +73,14 @@ describe.each([1_000, fullCheckRowsMax + 1])('the check of a copy with %i rows o
     expect(await found(path)).toMatch(damaged)
   })
 
-  test('finds rows that are lost at the beginning', async () => {
+  test('detects missing rows at the beginning', async () => {
     // Inserts a fingerprint page that ends at outcome row 7. The page's first id is in the row that lies `before` rows earlier.
     const page = (before: number) => `insert into headrace_id_page values (7, x'000000000${before}0000ff')`
     expect(await found(homeWith(rows, page(2)))).toBe('nothing')
     expect(await found(homeWith(rows, page(3)))).toContain('row 4 of its outcomes is missing')
   })
 
-  test('finds a damaged page of the app', async () => {
+  test("detects a damaged page in one of the app's tables", async () => {
     expect(await found(spoiled(homeWith(rows), 'a row of the app', wipe))).toMatch(damaged)
   })
 })
@@ -91,7 +91,7 @@ test('a home with few outcomes is checked as a whole, and one with many table by
   expect(await found(homeWith(fullCheckRowsMax + 1, leak))).toBe('nothing')
 })
 
-test('the check of outcomes rests, whatever is collected meanwhile, and tells how far it is', async () => {
+test('the check of outcomes pauses and reports its progress, and survives garbage collection during the pauses', async () => {
   const shares: number[] = []
   let rests = 0
   setFlagsFromString('--expose-gc')

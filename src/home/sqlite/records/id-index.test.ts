@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { hash32 } from '../../../std/hash.ts'
 import { IdIndex } from './id-index.ts'
 
-it('finds every row, and no removed one, while it grows and shrinks', () => {
+it('finds every added row and no removed row while the index grows and shrinks', () => {
   const index = new IdIndex()
   const rows = Array.from({ length: 30_000 }, (_, n) => n + 1)
   const hashOf = (row: number): number => hash32(String(row >> 1))

@@ -13,7 +13,7 @@ import { Outcomes } from './outcomes.ts'
 const one = ['left']
 const noRetention = { outcomeRetentionMs: 0 }
 
-test('a new id is known as new without a read of the file', async () => {
+test('a new id is recognised as new without reading the file', async () => {
   const dataDir = newFolder()
   const first = await openOn(dataDir, one)
   await fill(first, 1, 10_000)
@@ -23,7 +23,7 @@ test('a new id is known as new without a read of the file', async () => {
   expect((await home.outcomes(Array.from({ length: 10_000 }, (_, n) => `new-${n}`))).size).toBe(0)
 })
 
-test('two ids with one fingerprint are told apart, in the tail and in a page', async () => {
+test('two ids with the same fingerprint are distinguished, both before and after their page is written', async () => {
   const dataDir = newFolder()
   await (await openOn(dataDir, one)).close()
   const options = { name: 'left', path: join(dataDir, 'left.sqlite'), schema: null }
@@ -45,7 +45,7 @@ test('two ids with one fingerprint are told apart, in the tail and in a page', a
   expect([...outcomes.find([a.id, b.id]).values()]).toEqual([b])
 })
 
-test('outcomes expire some at a time, and a kill between two steps loses none that are left', async () => {
+test('outcomes expire in steps, and a kill between two steps loses none of the remaining outcomes', async () => {
   const dataDir = newFolder()
   const home = await openOn(dataDir, one, noRetention)
   const ids = await fill(home, 1, 9_000)
@@ -63,14 +63,14 @@ test('outcomes expire some at a time, and a kill between two steps loses none th
   expect(rowsIn(dataDir, 'left', 'select n from headrace_outcome union all select last from headrace_id_page')).toEqual([])
 })
 
-test('a step drops more than a batch of large outcomes has added', async () => {
+test('one expiry step deletes more outcomes than a batch of large outcomes adds', async () => {
   const home = await openOn(newFolder(), one, noRetention)
   const batch = (first: number) => Array.from({ length: 200 }, (_, at) => ({ ...outcomeOf(entryOf(first + at)), body: 'x'.repeat(4_000) }))
   for (const first of [1, 201, 401]) await commitOf(home, { outcomes: batch(first) })
   expect(await home.prune()).toBeGreaterThan(200)
 })
 
-test('outcomes expire beside many dead letters, whose own stay', async () => {
+test('outcomes expire even if there are many dead letters, and the outcomes of the dead letters are kept', async () => {
   const home = await openOn(newFolder(), one, noRetention)
   const ids = [...(await fill(home, 1, 9_000, 'failed')), ...(await fill(home, 9_001, 100))]
   await commitOf(home, { dead: ids.slice(0, 9_000).map((_, at) => deadLetterOf(entryOf(at + 1), false)) })
@@ -100,7 +100,7 @@ function toVersion1(dataDir: string): void {
   database.close()
 }
 
-test('a backup of a home of version 1 keeps that version, so that the release can go back to it', async () => {
+test('a backup of a version 1 home stays at version 1, so that the older release can use it after a rollback', async () => {
   const [dataDir, copy] = [newFolder(), join(newFolder(), 'backup')]
   const home = await openOn(dataDir, one)
   await fill(home, 1, 5_000)
@@ -110,7 +110,7 @@ test('a backup of a home of version 1 keeps that version, so that the release ca
   expect(rowsIn(copy, 'left', 'select format from headrace_home')).toEqual(['headrace-mark-1'])
 })
 
-test('pages of version 1 are found beside new ones, until they have expired', async () => {
+test('ids in version 1 pages are found alongside new ids until they expire', async () => {
   const dataDir = newFolder()
   const first = await openOn(dataDir, one)
   const ids = await fill(first, 1, 10_000)

@@ -31,7 +31,7 @@ test.for([0, 127, 128, 16_383, 16_384])('reads back an appended blob of %i bytes
   expect(appended).toEqual({ table: 'more', isKey: [true, false], changes: [{ before: null, after: [{ text: Buffer.from('ä') }, blob] }] })
 })
 
-test('reads a damaged changeset to its end, or names it as corrupt', () => {
+test('either reads a damaged changeset to its end, or throws data-corrupt', () => {
   const whole = recorded()
   const place = fc.nat(whole.length - 1)
   fc.assert(

@@ -50,7 +50,7 @@ async function afterPowerCut(dataDir: string): Promise<string> {
   return copy
 }
 
-describe('a row with null in its key', () => {
+describe('a row with null in its primary key', () => {
   const cases: [string, string, (right: Database) => Promise<unknown>][] = [
     ['an insert', "'visit'.*(id)", (right) => right.insertMany('visit', [{ id: null, n: 1 }])],
     ['an upsert', "'visit'.*(id)", (right) => right.upsertMany('visit', ['id'], [{ id: null, n: 1 }])],
@@ -60,7 +60,7 @@ describe('a row with null in its key', () => {
     ['a part of a key', "'seat'.*(row, place)", (right) => right.insertMany('seat', [{ row: 'a', place: null, n: 1 }])],
   ]
 
-  test.for(cases)('is refused by name, and leaves nothing: %s', async ([, message, act]) => {
+  test.for(cases)('is refused with the name of its table, and the batch leaves no changes: %s', async ([, message, act]) => {
     const dataDir = newFolder()
     const home = await open(dataDir)
     await change(home, (right) => right.insertMany('visit', [{ id: 'there', n: 0 }]))
@@ -75,7 +75,7 @@ describe('a row with null in its key', () => {
     expect(rowsIn(dataDir, 'right', 'select id from visit order by n')).toEqual(['there', 'next'])
   })
 
-  test('may be there within a batch: a trigger of the app gives it a key, or it is deleted or replaced', async () => {
+  test('may exist temporarily in a batch if a trigger gives it a key, or if it is deleted or replaced', async () => {
     const dataDir = newFolder()
     const home = await open(dataDir)
     await change(home, async (right) => {
@@ -89,7 +89,7 @@ describe('a row with null in its key', () => {
     expect(rowsIn(copy, 'right', 'select id from filled union all select id from guest')).toEqual(['made-1', 'ann'])
   })
 
-  test('that was there before is in the way of no start when a batch has replaced it', async () => {
+  test('that already existed does not make the next start fail after a batch has replaced it', async () => {
     const dataDir = newFolder()
     const home = await open(dataDir)
     tamper(dataDir, 'right', "insert into guest values (null, 'ann@a', 1), (null, 'bob@b', 2); pragma wal_checkpoint(truncate)")
@@ -98,7 +98,7 @@ describe('a row with null in its key', () => {
     expect(rowsIn(copy, 'right', "select n || ' in row ' || rowid from guest order by n")).toEqual(['2 in row 2', '3 in row 3'])
   })
 
-  test('that another program left there is neither changed nor deleted, and holds up no other row', async () => {
+  test('that another program wrote cannot be changed or deleted, and does not block other rows', async () => {
     const dataDir = newFolder()
     const home = await open(dataDir)
     tamper(dataDir, 'right', 'insert into visit values (null, 1)')
@@ -111,7 +111,7 @@ describe('a row with null in its key', () => {
   })
 })
 
-test('a table that another program makes, drops or changes while home runs is watched as it is now', async () => {
+test('a table that another program creates, drops or changes while home is open is checked in its current form', async () => {
   const dataDir = newFolder()
   const home = await open(dataDir)
   const insert = (id: string | null): Promise<void> => change(home, (right) => right.sql`insert into later values (${id})`)
@@ -130,7 +130,7 @@ test('a table that another program makes, drops or changes while home runs is wa
   await insert('a')
 })
 
-describe('the notes of a file', () => {
+describe('the table that tracks rows with null keys', () => {
   async function watched(sql: string): Promise<{ file: AppFile; rows: NullKeyGuard }> {
     const file = new AppFile({ name: 'right', path: join(newFolder(), 'right.sqlite'), schema: null }, { marker: null, reader: null })
     await file.open()
@@ -142,7 +142,7 @@ describe('the notes of a file', () => {
     return { file, rows }
   }
 
-  test('lose what a batch has put in order: no later one looks at it again', async () => {
+  test('drops the entries that a batch has resolved, so that later batches do not check them again', async () => {
     const { file, rows } = await watched('')
     file.database.exec('insert into visit values (null, 1); delete from visit')
     rows.check()

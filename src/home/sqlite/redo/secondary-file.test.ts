@@ -189,7 +189,7 @@ async function redoOf(side: SecondaryFile, sql: string): Promise<Uint8Array> {
   return side.prepare(2) as Uint8Array
 }
 
-describe('between releases', () => {
+describe('compatibility with earlier releases', () => {
   const schema = `create table guest (id text primary key not null, seat integer unique); insert into guest values ('ann', 1), ('bob', 2);
     create table ticket (id integer primary key autoincrement)`
   const insert = "insert into guest values ('cat', 7); insert into ticket default values;"
@@ -238,7 +238,7 @@ describe('redo is refused, and changes nothing, when another program has', () =>
   })
 })
 
-test('redo leaves a counter alone that another program has raised since the crash', async () => {
+test('redo does not reset an AUTOINCREMENT counter that another program has raised since the crash', async () => {
   const schema = ['ticket', 'job'].map((name) => `create table ${name} (id integer primary key autoincrement);`).join('')
   const changes = await redoOf(await sideWith(schema), 'insert into ticket default values')
   const side = await sideWith(`${schema} insert into job values (7); delete from job`)
@@ -258,39 +258,42 @@ test('a file records its rowids again after a redo', async () => {
   expect(dump(first.file.database)).toEqual(dump(second.file.database))
 })
 
-describe('what redo cannot reproduce is refused, with the remedy:', () => {
+describe('a schema or change that redo cannot reproduce is refused with a remedy:', () => {
   const search = 'create virtual table search using fts4(body);'
   const automerge = (segments: number): string => `insert into search (search) values ('automerge=${segments}');`
 
   test.for([
     ['nocase', 'binary'],
     ['rtrim', 'nocase'],
-  ])('a key column that compares with %s in a primary key that compares with %s', async ([column, key]) => {
+  ])('a key column with the collation %s in a primary key with the collation %s', async ([column, key]) => {
     const refused = { code: 'database-unfit', message: expect.stringMatching(/'name' of table 'user'.*Use the same collation/) }
     await expect(sideWith(`create table user (name text collate ${column}, primary key (name collate ${key}))`)).rejects.toMatchObject(
       refused,
     )
   })
 
-  test('FTS4 with automerge, at the start and in a batch', async () => {
+  test('FTS4 with automerge, at startup and in a batch', async () => {
     const message = expect.stringContaining(automerge(0).slice(0, -1))
     await expect(sideWith(search + automerge(2))).rejects.toMatchObject({ code: 'database-unfit', message })
     const side = await sideWith(search + automerge(2) + automerge(0))
     await expect(redoOf(side, automerge(2))).rejects.toMatchObject({ code: 'statement-refused', message })
   })
 
-  test.for(['name collate rtrim', 'rtrim(name)'])('an update of a table with an index of another program: %s', async (indexed) => {
-    const side = await sideWith(`create table item (id integer primary key, name text, n); insert into item values (1, 'a', 0);
+  test.for(['name collate rtrim', 'rtrim(name)'])(
+    'an update of a table whose index needs a collation or function of another program: %s',
+    async (indexed) => {
+      const side = await sideWith(`create table item (id integer primary key, name text, n); insert into item values (1, 'a', 0);
       create index by_name on item (${indexed}); create table tag (name text collate rtrim primary key); create table log (id primary key)`)
-    const other = new DatabaseSync(side.file.path)
-    other.enableDefensive(false)
-    other.exec(`pragma writable_schema = on; update sqlite_master set sql = replace(sql, 'rtrim', 'theirs');
+      const other = new DatabaseSync(side.file.path)
+      other.enableDefensive(false)
+      other.exec(`pragma writable_schema = on; update sqlite_master set sql = replace(sql, 'rtrim', 'theirs');
       pragma writable_schema = reset; create view changed as select 1`)
-    other.close()
-    await expect(redoOf(side, 'update item set n = 1')).rejects.toThrow(/table 'item'.*theirs.*Drop the index/)
-    side.abort()
-    expect(await redoOf(side, 'insert into log values (1)')).not.toBeNull()
-  })
+      other.close()
+      await expect(redoOf(side, 'update item set n = 1')).rejects.toThrow(/table 'item'.*theirs.*Drop the index/)
+      side.abort()
+      expect(await redoOf(side, 'insert into log values (1)')).not.toBeNull()
+    },
+  )
 
   test('a statement that makes FTS3 create a table', async () => {
     const side = await sideWith('create virtual table search using fts3(body)')

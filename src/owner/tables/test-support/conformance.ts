@@ -30,7 +30,7 @@ export function tablesOn(engine: Engine): void {
   const counter = { sqlite: 'integer', postgres: 'bigint generated always as identity', mariadb: 'bigint auto_increment' }[engine]
 
   describe.each(['batch', 'alone'] as const)('a handler (%s)', (form) => {
-    it('sees the writes of earlier commands, and none of a command that rejects or throws', async () => {
+    it('sees the writes of earlier commands, but not those of a command that rejects or throws', async () => {
       const shop = await startItems(engine)
       const rejects: Step = async (tables) => (await count(tables, null)) && reject('no')
       const throws: Step = async (tables) => Promise.reject(new Error(JSON.stringify(await count(tables, null))))
@@ -38,7 +38,7 @@ export function tablesOn(engine: Engine): void {
       expect(await shop.values()).toEqual([3, 0, 0])
     })
 
-    it('reads its own writes, as of each call', async () => {
+    it('reads its own writes, in the state at the time of each call', async () => {
       const shop = await startItems(engine)
       const [seen] = await shop[form](async ({ item }) => {
         const before = item.get(1)
@@ -52,7 +52,7 @@ export function tablesOn(engine: Engine): void {
       expect(seen).toEqual([row(1, 0), [row(0, 0), row(1, 5)], null, row(3, 2, 'b')])
     })
 
-    it('gets ids that no other command and no row has', async () => {
+    it('gets ids from nextId() that no other command and no existing row uses', async () => {
       const { handle, runExternal } = await openDatabase(engine, `create table if not exists line (id ${counter} primary key, n integer)`)
       const lines = table<{ id: number; n: number }>(handle, 'line')
       const shop = await startSteps({ line: lines.key('id'), appended: lines })
@@ -67,7 +67,7 @@ export function tablesOn(engine: Engine): void {
       expect(await runExternal('select n from line')).toHaveLength(8)
     })
 
-    it('deletes by a key of several columns', async () => {
+    it('deletes rows by a composite key', async () => {
       const { handle, runExternal } = await openDatabase(
         engine,
         'create table if not exists pair (a integer not null, b varchar(9) not null, primary key (a, b))',
@@ -91,7 +91,7 @@ export function tablesOn(engine: Engine): void {
       expect(await runExternal('select * from pair')).toEqual([{ a: 1, b: 'x' }])
     })
 
-    it('is rejected by the code of a constraint, and the others go on', async () => {
+    it('is rejected with the code of the violated constraint, and the other commands commit', async () => {
       const constraints = { item_pkey: 'taken', 'item.id': 'taken', PRIMARY: 'taken', 'item.PRIMARY': 'taken' }
       const shop = await startItems(engine, '', { constraints })
       const insert =
@@ -118,14 +118,14 @@ export function tablesOn(engine: Engine): void {
         },
         /^table-limit: .*100000 writes/,
       ],
-    ])('fails alone for %s', async (_, bad, message) => {
+    ])('fails only its own command because of %s', async (_, bad, message) => {
       const shop = await startItems(engine)
       expect(await shop[form](count, bad, count)).toEqual([0, expect.stringMatching(message), 1])
       expect(await shop.values()).toEqual([2, 0, 0])
     })
   })
 
-  it('ends a handler that loops on a cached row, and ignores the loop of an outdated run', async () => {
+  it('stops a handler that loops on a cached row, but does not fail a command whose outdated run loops', async () => {
     const shop = await startItems(engine)
     const until =
       (n: number): Step =>
@@ -144,7 +144,7 @@ export function tablesOn(engine: Engine): void {
     expect(await shop.batch(async ({ item }) => accept(await item.get(1)))).toEqual([null])
   })
 
-  it('fails only the command whose find matches too many rows', async () => {
+  it('fails only the command whose find() matches too many rows', async () => {
     const digits = `(select 0 as d ${[1, 2, 3, 4, 5, 6, 7, 8, 9].map((d) => `union all select ${d}`).join(' ')})`
     const many = `insert into item (id, tag) select 10 + a.d + 10 * b.d + 100 * c.d + 1000 * d.d, 'a' from ${digits} a, ${digits} b, ${digits} c, ${digits} d`
     const shop = await startItems(engine, many)
@@ -160,7 +160,7 @@ export function tablesOn(engine: Engine): void {
     expect(await shop.batch(find('b'), find('a'), find('c'), remove, find('a'))).toEqual([1, tooMany, 0, null, 10_000])
   })
 
-  it('reads again what the database has computed, also for the command that wrote it', async () => {
+  it('rereads a value that the database has computed, even for the command that wrote the row', async () => {
     const { handle } = await openDatabase(
       engine,
       'create table if not exists sums (id integer primary key not null, n integer, twice integer generated always as (n * 2) stored)',
@@ -182,7 +182,7 @@ export function tablesOn(engine: Engine): void {
     expect(await shop.batch(put(1), read(1), both(2), read(2), both(3))).toEqual([null, row(1), row(2), row(2), row(3)])
   })
 
-  it('notices a new column and a new trigger in the next batch', async () => {
+  it('detects a new column and a new trigger in the next batch', async () => {
     const shop = await startItems(engine, 'create table if not exists audit (n integer)')
     await shop.batch(count)
     await shop.runExternal('alter table item add column extra integer')
@@ -201,7 +201,7 @@ export function tablesOn(engine: Engine): void {
     expect(await shop.runExternal('select n from audit order by n')).toEqual([{ n: 5 }, { n: 6 }, { n: 7 }])
   })
 
-  it('fails only the commands of a key that is no longer unique, until it is again', async () => {
+  it('fails only the commands whose table key has lost its unique index, until the index is recreated', async () => {
     const { handle, runExternal } = await openDatabase(engine, `${items}; create unique index item_n on item (id, n)`)
     const shop = await startSteps({ item: table<Item>(handle, 'item').key('id', 'n') })
     const read: Step = async ({ item }) => accept((await item.get({ id: 1, n: 0 })).tag)
@@ -212,7 +212,7 @@ export function tablesOn(engine: Engine): void {
     expect(await shop.batch(read)).toEqual(['a'])
   })
 
-  it('names every misdeclared table at the start', async () => {
+  it('reports every wrongly declared table at startup', async () => {
     const { handle } = await openDatabase(engine, items)
     const error = await errorOf(
       startSteps({
@@ -225,7 +225,7 @@ export function tablesOn(engine: Engine): void {
     expect(error.message).toMatch(/'itme' .* does not exist.*exactly \(tag\).* use \(id\) as the key.*no column "ID"/)
   })
 
-  it('lets a query get and find rows, next to its own SQL', async () => {
+  it('lets a query use get() and find() together with its own SQL', async () => {
     const { handle } = await openDatabase(engine, items)
     const readItems = query('look', {
       input: z.object({}),
@@ -242,7 +242,7 @@ export function tablesOn(engine: Engine): void {
     expect(await app.query(readItems, {})).toEqual([{ id: 3, n: 0, tag: 'b' }, null, [1, 2], [{ id: 1 }]])
   })
 
-  it('changes the tables of two databases together or not at all', async () => {
+  it('changes the tables of two databases atomically', async () => {
     const [here, there] = [await openDatabase('sqlite', items, 'here'), await openDatabase(engine, items, 'there')]
     const shop = await startSteps({ item: table<Item>(here.handle, 'item').key('id'), far: table<Item>(there.handle, 'item').key('id') })
     const batches = collectEvents('headrace:batch')

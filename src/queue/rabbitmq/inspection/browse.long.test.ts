@@ -23,7 +23,7 @@ const message = (id: string, availableAt: number | null = null): NewMessage => (
   availableAt,
 })
 
-describe.skipIf(missing !== null)(`a look into RabbitMQ${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`inspecting RabbitMQ queues${missing === null ? '' : ` (${missing})`}`, () => {
   let url: string
   beforeAll(async () => {
     url = await newVirtualHost()
@@ -60,7 +60,7 @@ describe.skipIf(missing !== null)(`a look into RabbitMQ${missing === null ? '' :
     return ids
   }
 
-  it('leaves the order to consumers that end, though more waits than they hold', ({ expect }) =>
+  it('preserves the order across a consumer change, even if more messages are queued than a consumer prefetches', ({ expect }) =>
     withTopic('partition', async (topic) => {
       const ids = idsUpTo(120)
       await topic.append(ids.map((id) => message(id)))
@@ -71,7 +71,7 @@ describe.skipIf(missing !== null)(`a look into RabbitMQ${missing === null ? '' :
       expect(await taken(topic, ids.length)).toEqual(ids)
     }))
 
-  it('leaves the order of the intake, also to one that moved nothing before it ended', ({ expect }) =>
+  it('preserves the order of the intake queue, even if a consumer then stops before it has routed any message', ({ expect }) =>
     withTopic('intake', async (topic) => {
       const ids = idsUpTo(1_100)
       await topic.sendConfirmed(
@@ -91,9 +91,7 @@ describe.skipIf(missing !== null)(`a look into RabbitMQ${missing === null ? '' :
       expect(await taken(topic, ids.length)).toEqual(ids)
     }))
 
-  it('takes out delayed messages for good, and leaves the order of the others: the broker ends their wait one after the other', ({
-    expect,
-  }) =>
+  it('permanently removes cancelled delayed messages, and keeps the rest in the order in which they will expire', ({ expect }) =>
     withTopic('delayed', async (topic) => {
       const ids = idsUpTo(600)
       const isGone = (id: string): boolean => Number(id) % 3 === 1

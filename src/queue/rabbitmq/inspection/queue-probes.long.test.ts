@@ -34,7 +34,7 @@ import { againQueueName, deadLetterQueueName, intakeName, partitionQueueName, st
 const missing = serverMissing('rabbitmq')
 const keyless = { key: '', partition: sharedPartition }
 
-describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`the operator API on RabbitMQ${missing === null ? '' : ` (${missing})`}`, () => {
   let server: RabbitmqServer
   beforeAll(async () => {
     server = await startRabbitmq()
@@ -58,7 +58,7 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
     return connection.createChannel()
   }
 
-  it('has no message delivered for a peek or a count, nor one of the intake for a list of the delayed', async () => {
+  it('causes no delivery for a peek or a count, and none from the intake queue when listing delayed messages', async () => {
     const topic = await opened(newTopic(), { prefetch: 2 })
     const { name } = topic
     const queues = [
@@ -90,7 +90,7 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
     availableAt,
   })
 
-  it('finds a delayed message that another process moves at that moment', async () => {
+  it('finds a delayed message that another process is rescheduling at that moment', async () => {
     const one = await opened()
     const other = await opened(one.name)
     for (const id of upTo(10).map(String)) {
@@ -99,7 +99,7 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
     }
   })
 
-  it('keeps a tracked message once, whatever has become of the stream of statuses', async () => {
+  it('stores a tracked message exactly once, even if the status stream is deleted or has the wrong type', async () => {
     const [topic, raw] = [await opened(), await rawChannel()]
     await raw.assertQueue(statusStreamName(topic.name))
     expect(await topic.append([tracked('a')])).toEqual(['kept'])
@@ -111,7 +111,7 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
     expect(await topic.purge(group)).toBe(3)
   })
 
-  it('ends the status of a message that the broker has made a dead letter when that is dropped', async () => {
+  it('sets the status to cancelled when a message that the broker dead-lettered is dropped', async () => {
     const [topic, raw] = [await opened(), await rawChannel()]
     await topic.append([tracked('a')])
     await raw.consume(partitionQueueName(topic.name, group, sharedPartition), (message) => message && raw.reject(message, false))
@@ -120,7 +120,7 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
     expect(await statusOf(topic, group, 'a', {})).toMatchObject({ state: 'cancelled' })
   })
 
-  it('tells how many wait where it cannot show them', async () => {
+  it('reports the number of waiting messages if it cannot list them', async () => {
     const topic = await opened()
     expect([await topic.peek(group, keyPartition, 1), await topic.delayed(group, 1)]).toEqual([[], []])
     await put(topic, againQueueName(topic.name, group), 2)
@@ -134,7 +134,7 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
     expect(await total(topic, 'delayed')).toBe(3)
   })
 
-  it('shows what any consumer of its process has, and takes an idle one for no proof that nothing waits', async () => {
+  it('lists messages held by any local consumer, and does not infer an empty queue from an idle consumer', async () => {
     const topic = await opened()
     const other = await opened(topic.name)
     const shared = async (of: QueueTopic) => (await of.lease({ group, partition: sharedPartition, ttlMs: 60_000 }))!
@@ -147,7 +147,7 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
     await expect(other.peek(group, sharedPartition, 1)).rejects.toMatchObject({ details: { depth: 0, consumers: 2 } })
   })
 
-  it('shows all, in order, to processes that look at the same time', async () => {
+  it('lists all messages in order for several processes that inspect concurrently', async () => {
     const topic = await opened()
     await put(topic, deadLetterQueueName(topic.name, group), 200)
     await topic.append(numberedMessages(0, 200, { availableAt: Date.now() + 3_600_000 }))
@@ -161,7 +161,7 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
     await Promise.all([topic, await opened(topic.name), await opened(topic.name)].map(inspect))
   })
 
-  it('counts on while a process stands still in its look, and shows all when that is killed', async () => {
+  it('still counts while another process hangs in an inspection, and lists everything once that process is killed', async () => {
     const topic = await opened(newTopic(), { timeoutMs: 3_000 })
     await put(topic, deadLetterQueueName(topic.name, group), 100)
     expect(await total(topic, 'dead')).toBe(100)
@@ -177,7 +177,7 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
     expect(await dead(topic)).toEqual(upTo(100))
   })
 
-  it('does not say that nothing waits while a cancel holds the intake', async () => {
+  it('does not report an empty queue while a cancel holds the messages of the intake queue', async () => {
     const topic = await opened()
     await put(topic, intakeName(topic.name), 1)
     let results: Promise<unknown> | undefined
@@ -188,7 +188,7 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
     expect(await results).toMatchObject([{ reason: { details: { intake: 1 } } }, { reason: { details: { intake: 1 } } }])
   })
 
-  it('refuses to show dead letters that another program consumes, and counts the rest', async () => {
+  it('refuses to list dead letters that another program is consuming, and counts the remaining dead letters', async () => {
     const topic = await opened()
     await put(topic, deadLetterQueueName(topic.name, group), 3)
     const raw = await rawChannel()
@@ -198,13 +198,13 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
     expect(await total(topic, 'dead')).toBe(2)
   })
 
-  it('does not hold so many delayed messages for a list that they would come late', async () => {
+  it('refuses to list delayed messages if there are so many that the inspection would delay their delivery', async () => {
     const topic = await opened(newTopic(), { timeoutMs: 60_000 })
     await topic.append(numberedMessages(0, browseMax + 1, { availableAt: Date.now() + 3_600_000 }))
     await expect(topic.delayed(group, 1)).rejects.toMatchObject({ code: 'queue-unsupported', details: { delayed: browseMax + 1 } })
   })
 
-  it('does not take a busy queue for an empty one', async () => {
+  it('does not mistake an unresponsive queue for an empty queue', async () => {
     const topic = await opened(newTopic(), { timeoutMs: 2_000 })
     await topic.append(numberedMessages(0, 1))
     const queueProcess = `'%2F_${partitionQueueName(topic.name, group, keyPartition)}'`
@@ -215,7 +215,7 @@ describe.skipIf(missing !== null)(`looks at RabbitMQ${missing === null ? '' : ` 
     await takeMessages(await acquireLease(topic), 1)
   })
 
-  it('does not take an empty queue that is far away for a busy one', async () => {
+  it('does not mistake an empty queue for an unresponsive queue when the network latency is high', async () => {
     let latencyMs = 0
     const url = await interceptedUrl(server.url, (piece) => pause(latencyMs).then(() => piece))
     const { consuming, options, name } = await opened(newTopic(), { url })

@@ -40,20 +40,20 @@ function run(window: ConfirmWindow, broker: Broker, ms: number, noise: () => num
 
 describe('the confirm window', () => {
   for (const [name, broker] of Object.entries({ near, far, slow })) {
-    it(`finds the speed that the best fixed window has, with a broker that is ${name}`, () => {
+    it(`reaches nearly the throughput of the best fixed window with a ${name} broker`, () => {
       const best = Math.max(...[8, 32, 128, 512, 2_048, 4_096].map((size) => perMs(broker, size)))
       const window = new ConfirmWindow(bounds)
       expect(run(window, broker, 60_000)).toBeGreaterThan(0.85 * best)
     })
   }
 
-  it('stays small where more would only wait at the broker', () => {
+  it('stays small if additional messages would only queue up at the broker', () => {
     const window = new ConfirmWindow(bounds)
     run(window, slow, 300_000)
     expect(window.size).toBeLessThanOrEqual(64)
   })
 
-  it('follows a broker that goes away farther, and one that comes back', () => {
+  it('grows when the network latency increases, and shrinks when the latency drops again', () => {
     const window = new ConfirmWindow(bounds)
     run(window, near, 30_000)
     const before = window.size
@@ -63,7 +63,7 @@ describe('the confirm window', () => {
     expect(window.size).toBeLessThanOrEqual(64)
   })
 
-  it('keeps its speed when what is measured varies by a fifth', () => {
+  it('maintains its throughput when the measurements vary by 20%', () => {
     let seed = 7
     const noise = (): number => {
       seed = (Math.imul(seed, 1_103_515_245) + 12_345) >>> 0
@@ -72,7 +72,7 @@ describe('the confirm window', () => {
     expect(run(new ConfirmWindow(bounds), far, 200_000, noise)).toBeGreaterThan(0.8 * perMs(far, bounds.max))
   })
 
-  it('never leaves its bounds, and never moves where they are the same', () => {
+  it('stays between its minimum and maximum, even if both are equal', () => {
     for (const [min, max] of [
       [1, 1],
       [100, 100],
@@ -87,7 +87,7 @@ describe('the confirm window', () => {
     }
   })
 
-  it('learns nothing while it is not the limit', () => {
+  it('does not change while it does not limit the publisher', () => {
     const window = new ConfirmWindow(bounds)
     for (let now = 0; now < 60_000; now += 10) window.recordConfirms(window.size * 10, false, now)
     expect(window.size).toBe(1_024)

@@ -34,7 +34,7 @@ it.each<[string, Step[], string]>([
   ['a purge finds it rescheduled', [note('queued', '', '1 0', 9), note('moved', '', '1 0', 11), purge], 'queued nothing'],
   ['a purge has missed it', [note('queued'), purge, report('open')], 'queued open'],
   ['newer entries have taken its place', [note('queued'), flood], 'unseen nothing'],
-])('knows how a message stands when %s', (_, steps, expected) => {
+])('StatusIndex reports the right state of a message when %s', (_, steps, expected) => {
   const index = new StatusIndex()
   for (const step of steps) step(index)
   const { status, queued } = index.queueStatus('g', 'a')

@@ -15,7 +15,7 @@ sagaLogConformance({ describe, it }, 'sqlite', { open: async () => sqliteSagaLog
 describe('a saga log in a SQLite file', () => {
   const run = { id: 'a', name: 'saga/a', gid: 'test_1', input: '{}', owner: 'me' }
 
-  it('waits its turn while another process writes, and says so when that takes too long', async () => {
+  it('waits while another process writes, and fails with sql-busy if the wait takes too long', async () => {
     const file = join(folder, 'busy.sqlite')
     const log = sqliteSagaLog({ file, timeoutMs: 50 })
     const other = new DatabaseSync(file)
@@ -28,7 +28,7 @@ describe('a saga log in a SQLite file', () => {
     await log.close()
   })
 
-  it('bounds the calls that wait, and refuses calls when it is closed', async () => {
+  it('limits the number of waiting calls, and refuses calls after it is closed', async () => {
     const log = sqliteSagaLog({ file: join(folder, 'bounds.sqlite'), callsMax: 1 })
     const first = log.start(run)
     await expect(log.start({ ...run, id: 'b' })).rejects.toMatchObject({ code: 'overloaded' })
@@ -38,7 +38,7 @@ describe('a saga log in a SQLite file', () => {
     await expect(log.read(['a'])).rejects.toMatchObject({ code: 'stopping' })
   })
 
-  it('counts the time that a call stands in line as time that it has tried', async () => {
+  it('counts the time that a call is queued towards its timeout', async () => {
     const file = join(folder, 'line.sqlite')
     const log = sqliteSagaLog({ file, timeoutMs: 50 })
     const other = new DatabaseSync(file)
@@ -54,7 +54,7 @@ describe('a saga log in a SQLite file', () => {
     await log.close()
   })
 
-  it('lets every close() wait for the calls under way', async () => {
+  it('makes every close() call wait for the calls in flight', async () => {
     const log = sqliteSagaLog({ file: join(folder, 'twice.sqlite') })
     let isWritten = false
     const first = Promise.all([log.start(run).then(() => (isWritten = true)), log.close()])
@@ -63,7 +63,7 @@ describe('a saga log in a SQLite file', () => {
     await first
   })
 
-  it('refuses what it is given wrongly', () => {
+  it('refuses invalid options', () => {
     expect(() => sqliteSagaLog({ file: '' })).toThrow('path')
     expect(() => sqliteSagaLog({ file: join(folder, 'no', 'such', 'folder') })).toThrow()
     expect(() => sqliteSagaLog({ file: join(folder, 'x.sqlite'), timeoutMs: 1 })).toThrow('timeoutMs')

@@ -18,7 +18,7 @@ async function logged(level: string, options: Parameters<typeof createNotesApp>[
   return { ...n, lines }
 }
 
-test('says what became of each command', async () => {
+test('logs the outcome or the refusal of each command at the level debug', async () => {
   const { app, run, lines } = await logged('debug')
   await app.submit(run, { key: 'a', value: 1 }, { id: 'one' })
   await app.submit(run, { key: 'a', value: 1 }, { id: 'one' })
@@ -34,7 +34,7 @@ test('says what became of each command', async () => {
   ])
 })
 
-test('says nothing of them at the level info, but tells the server of a dead letter', async () => {
+test('logs no line per command at the level info, but logs a dead letter', async () => {
   const { app, run, lines } = await logged('info', { retryBaseMs: 1, retryMaxMs: 1 })
   await app.submit(run, { key: 'a', value: 1 })
   expect(lines).toEqual([])
@@ -42,7 +42,7 @@ test('says nothing of them at the level info, but tells the server of a dead let
   expect(lines.at(-1)?.['msg']).toContain('was dead-lettered')
 })
 
-test('a key begins no line of its own, and gives a terminal no orders', () => {
+test('escapes line breaks and terminal control sequences in a logged key', () => {
   const written: string[] = []
   const stream = { write: (chunk: string) => void written.push(chunk) } as unknown as NodeJS.WritableStream
   createConsoleLog(createTerminal(false, { stdout: stream, stderr: stream, environment: {} }), 'debug').debug(
