@@ -24,11 +24,11 @@ function monitored(respond: (probe: Deferred<void>) => void = () => {}, hasRecen
   }
   const monitor = new ServerMonitor('a', send, lifetime)
   monitor.hasRecentWrite = hasRecentWrite
-  return { life: lifetime, monitor, probes }
+  return { lifetime, monitor, probes }
 }
 
 it('retries a suspect server in a single loop, and stops when closed', async () => {
-  const { life: lifetime, monitor, probes } = monitored((probe) => probe.reject(down))
+  const { lifetime, monitor, probes } = monitored((probe) => probe.reject(down))
   monitor.markSuspect()
   await pass(10_000)
   // The delay between two probes is 50 to 100 ms.
@@ -42,7 +42,7 @@ it('retries a suspect server in a single loop, and stops when closed', async () 
 })
 
 it('does not retry a probe that fails after close', async () => {
-  const { life: lifetime, monitor, probes } = monitored()
+  const { lifetime, monitor, probes } = monitored()
   monitor.markSuspect()
   lifetime.end()
   probes[0]?.reject(down)
@@ -58,6 +58,17 @@ it('ignores the success of a probe that began before the batch failed', async ()
   const checked = codeOf(monitor.check())
   await pass(2_000)
   expect([await checked, probes.length]).toEqual(['engine-unavailable', 2])
+})
+
+it('does not refuse a batch with the error of a probe that began before the batch failed', async () => {
+  const { monitor, probes } = monitored()
+  await pass(500)
+  probes[0]?.reject(new HeadraceError('engine-refused', 'Password refused.'))
+  await pass(0)
+  monitor.markSuspect()
+  const refusal = monitor.check().catch((error: unknown) => error)
+  await pass(2_000)
+  expect(await refusal).toMatchObject({ message: "Database 'a' does not respond. Try again later." })
 })
 
 it('sees a recovery while an earlier probe still hangs, and ignores the late failure of that probe', async () => {

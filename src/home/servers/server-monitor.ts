@@ -30,6 +30,8 @@ export class ServerMonitor implements ServerHealth {
   hasRecentWrite: ServerHealth['hasRecentWrite'] = null
   /** Non-null while the server is suspected to be down. Resolves when the first probe has finished or timed out. */
   #suspect: Promise<unknown> | null = null
+  /** The last transient error of a probe since the server became suspect. */
+  #cause: HeadraceError | null = null
 
   constructor(name: string, probeOnce: ServerHealth['probeOnce'], lifetime: Lifetime) {
     this.name = name
@@ -41,10 +43,12 @@ export class ServerMonitor implements ServerHealth {
     if (this.#suspect !== null) return
     const first = deferred<void>()
     this.#suspect = withTimeout(first.promise, firstProbeMsMax)
+    this.#cause = null
     this.mustWrite = true
     const shouldRetry = (error: unknown): boolean => {
       // A permanent error also shows that the server responds. The next batch gets the same error and handles it.
       if (!isRetryable(error) || error.code === 'epoch-outdated') return false
+      this.#cause = error
       first.resolve()
       return true
     }
@@ -61,8 +65,8 @@ export class ServerMonitor implements ServerHealth {
   async check(): Promise<void> {
     if (this.#suspect !== null) await this.#suspect
     if (this.#suspect === null) return
-    const cause = this.healthProbe.error ?? null
-    const message = HeadraceError.is(cause) ? cause.message : `Database '${this.name}' does not respond. Try again later.`
+    const cause = this.#cause
+    const message = cause?.message ?? `Database '${this.name}' does not respond. Try again later.`
     throw tagUnavailable(this.name, new HeadraceError('engine-unavailable', message, { cause }))
   }
 
