@@ -34,7 +34,7 @@ function compared(title: string, openingOf: (checkout: Checkout) => ContenderFac
     figures: [
       { name: `${title}: this build`, of: 'this' },
       { name: '… the other build', of: 'other' },
-      { name: '… this build over the other', ratio: ['this', 'other'] },
+      { name: '… this build relative to the other', ratio: ['this', 'other'] },
     ],
   })
 }

@@ -95,7 +95,7 @@ function hitRates(name: keyof typeof traces) {
       { name: `hit rate, ${name}`, of: 'headrace' },
       { name: `hit rate of lru-cache, ${name}`, of: 'headrace', take: 'lru' },
       {
-        name: `hit rate over lru-cache, ${name}, points`,
+        name: `hit rate minus that of lru-cache, ${name}, points`,
         of: 'headrace',
         take: 'points',
         unit: 'points',
@@ -167,7 +167,7 @@ function sharedHits(lanes: number) {
     },
     figures: [
       { name: `hit in Redis, ${lanes} at once`, of: 'headrace' },
-      { name: `hit in Redis over a plain GET, ${lanes} at once`, ratio: ['headrace', 'get'], goal: { atMost: 1.2 } },
+      { name: `hit in Redis relative to a plain GET, ${lanes} at once`, ratio: ['headrace', 'get'], goal: { atMost: 1.2 } },
     ],
   })
 }
@@ -248,8 +248,8 @@ function stopped() {
     figures: [
       // The goal is `storeTimeoutMs` (250 ms) plus a margin for late timers.
       { name: 'first miss with Redis stopped', of: 'headrace', goal: { atMost: 300 } },
-      { name: `first miss with Redis stopped, bentocache (${waitMsMax} is: gave up waiting)`, of: 'bentocache' },
-      { name: `first miss with Redis stopped, cacheable (${waitMsMax} is: gave up waiting)`, of: 'cacheable' },
+      { name: `first miss with Redis stopped, bentocache (${waitMsMax} means that the call timed out)`, of: 'bentocache' },
+      { name: `first miss with Redis stopped, cacheable (${waitMsMax} means that the call timed out)`, of: 'cacheable' },
     ],
   })
 }
@@ -288,7 +288,7 @@ function raises(readers: number, keys: number) {
   return comparison({
     unit: 'batches/s',
     contenders: { headrace: open },
-    figures: [{ name: `floors of ${keys} keys raised on ${readers} other nodes, one batch after the other`, of: 'headrace' }],
+    figures: [{ name: `version floors of ${keys} keys raised on ${readers} other nodes, one batch after the other`, of: 'headrace' }],
   })
 }
 
@@ -305,9 +305,9 @@ export default bench('cache', {
       },
       figures: [
         { name: 'hit in process through get()', of: 'headrace' },
-        { name: 'hit in process over bentocache', ratio: ['headrace', 'bentocache'], goal: { atLeast: 3 } },
-        { name: 'hit in process over cacheable', ratio: ['headrace', 'cacheable'], goal: { atLeast: 3 } },
-        { name: 'hit in process over cache-manager', ratio: ['headrace', 'cache-manager'] },
+        { name: 'hit in process relative to bentocache', ratio: ['headrace', 'bentocache'], goal: { atLeast: 3 } },
+        { name: 'hit in process relative to cacheable', ratio: ['headrace', 'cacheable'], goal: { atLeast: 3 } },
+        { name: 'hit in process relative to cache-manager', ratio: ['headrace', 'cache-manager'] },
       ],
     }),
     comparison({
@@ -326,7 +326,7 @@ export default bench('cache', {
       },
       figures: [
         { name: 'hit through getSync()', of: 'headrace' },
-        { name: 'getSync() over bare lru-cache', ratio: ['headrace', 'lru-cache'], goal: { atLeast: 0.5 } },
+        { name: 'getSync() relative to bare lru-cache', ratio: ['headrace', 'lru-cache'], goal: { atLeast: 0.5 } },
       ],
     }),
     hitRates('Zipf 0.99'),

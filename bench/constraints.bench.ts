@@ -94,9 +94,9 @@ const on = (name: string, engine: typeof onSqlite) =>
     },
     figures: [
       { name: `${name}, fast form, ${callers} callers`, of: 'fast' },
-      { name: `${name}, fast form, 3% duplicates over none`, ratio: ['fastBad', 'fast'], goal: { atLeast: 0.5 } },
+      { name: `${name}, fast form, 3% duplicates relative to no duplicates`, ratio: ['fastBad', 'fast'], goal: { atLeast: 0.5 } },
       { name: `${name}, plain form, ${callers} callers`, of: 'plain' },
-      { name: `${name}, plain form, 3% duplicates over none`, ratio: ['plainBad', 'plain'], goal: { atLeast: 0.8 } },
+      { name: `${name}, plain form, 3% duplicates relative to no duplicates`, ratio: ['plainBad', 'plain'], goal: { atLeast: 0.8 } },
     ],
   })
 

@@ -26,7 +26,7 @@ function figuresAgainstDecide(title: string, connections: 64 | 256): FigureOptio
   return [
     { name: `${title}, ${connections} connections: tables`, of: tables },
     { name: '… load/decide/save', of: decide },
-    { name: '… tables over load/decide/save', ratio: [tables, decide], goal: { atLeast: decideGoals[connections] } },
+    { name: '… tables relative to load/decide/save', ratio: [tables, decide], goal: { atLeast: decideGoals[connections] } },
   ]
 }
 
@@ -36,9 +36,9 @@ function ordersOnPostgres(title: string, products: number, poolGoals: typeof dec
   const figuresWith = (connections: 64 | 256) =>
     [
       ...figuresAgainstDecide(`PostgreSQL, ${title}`, connections),
-      { name: '… a pool, one transaction an order', of: `pool-${connections}` },
+      { name: '… a pool, one transaction per order', of: `pool-${connections}` },
       {
-        name: '… tables over the pool',
+        name: '… tables relative to the pool',
         ratio: [`tables-${connections}`, `pool-${connections}`],
         goal: { atLeast: poolGoals[connections] },
       },
@@ -94,7 +94,7 @@ const groups: Readonly<Record<string, Comparison>> = {
     figures: [
       { name: 'TPC-C NewOrder and Payment, one warehouse, 64 connections: tables', of: 'tables-64' },
       { name: '… a pool', of: 'pool-64' },
-      { name: '… tables over the pool', ratio: ['tables-64', 'pool-64'], goal: { atLeast: 3 } },
+      { name: '… tables relative to the pool', ratio: ['tables-64', 'pool-64'], goal: { atLeast: 3 } },
     ],
   }),
 }

@@ -59,8 +59,16 @@ function uncontended(callers: number) {
     }),
     figures: [
       { name: `uncontended, ${callers} at once`, of: 'headrace' },
-      { name: `uncontended, ${callers} at once, over redis-semaphore`, ratio: ['headrace', 'redis-semaphore'], goal: { atLeast: 0.9 } },
-      { name: `uncontended, ${callers} at once, over redlock-universal`, ratio: ['headrace', 'redlock-universal'], goal: { atLeast: 0.9 } },
+      {
+        name: `uncontended, ${callers} at once, relative to redis-semaphore`,
+        ratio: ['headrace', 'redis-semaphore'],
+        goal: { atLeast: 0.9 },
+      },
+      {
+        name: `uncontended, ${callers} at once, relative to redlock-universal`,
+        ratio: ['headrace', 'redlock-universal'],
+        goal: { atLeast: 0.9 },
+      },
     ],
   })
 }
@@ -105,10 +113,10 @@ function contended(callers: number, handOffs: number) {
     }),
     figures: [
       { name: `${callers} waiters`, of: 'headrace' },
-      { name: `${callers} waiters, over redis-semaphore`, ratio: ['headrace', 'redis-semaphore'], goal: { atLeast: 1 } },
-      { name: `${callers} waiters, over redlock-universal`, ratio: ['headrace', 'redlock-universal'], goal: { atLeast: 1 } },
+      { name: `${callers} waiters, relative to redis-semaphore`, ratio: ['headrace', 'redis-semaphore'], goal: { atLeast: 1 } },
+      { name: `${callers} waiters, relative to redlock-universal`, ratio: ['headrace', 'redlock-universal'], goal: { atLeast: 1 } },
       {
-        name: `${callers} waiters, longest wait over the median`,
+        name: `${callers} waiters, longest wait relative to the median`,
         of: 'headrace',
         take: 'longestOverMedian',
         unit: '×',

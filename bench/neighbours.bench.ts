@@ -52,14 +52,14 @@ function sideBySide(engine: keyof typeof engines, form: Shape['form']) {
     figures: [
       { name: `${engine}, ${form} form: the command alone`, of: 'moved' },
       { name: '… its longest wait', of: 'moved', take: 'longestMs', unit: 'ms' },
-      { name: 'the old endpoint alone', of: 'old' },
+      { name: 'the legacy endpoint alone', of: 'old' },
       { name: '… its longest wait', of: 'old', take: 'oldLongestMs', unit: 'ms' },
       { name: 'both: the command', of: 'both' },
       { name: '… its longest wait', of: 'both', take: 'longestMs', unit: 'ms' },
       { name: '… failed or refused', of: 'both', take: 'failures', unit: 'commands', goal: { atMost: 0 } },
-      { name: 'both: the old endpoint', of: 'both', take: 'oldRate' },
+      { name: 'both: the legacy endpoint', of: 'both', take: 'oldRate' },
       { name: '… its longest wait', of: 'both', take: 'oldLongestMs', unit: 'ms' },
-      { name: '… victims of deadlocks', of: 'both', take: 'oldFailures', unit: 'transactions' },
+      { name: '… deadlock victims', of: 'both', take: 'oldFailures', unit: 'transactions' },
     ],
   })
 }

@@ -97,24 +97,24 @@ export default bench('nodes', {
       contenders: { sendingOn: onGroup(sendingOn) },
       figures: [
         { name: 'orders sent to a standby, 64 connections', of: 'sendingOn' },
-        { name: '… of those sent to the owner', of: 'sendingOn', take: 'ofOwner', unit: '×' },
-        { name: '… CPU of the standby to send one on', of: 'sendingOn', take: 'standbyUs', unit: 'µs', goal: { atMost: 15 } },
-        { name: '… CPU that it costs the owner more', of: 'sendingOn', take: 'ownerMoreUs', unit: 'µs', goal: { atMost: 15 } },
-        { name: '… more time for one caller, p50', of: 'sendingOn', take: 'moreMs', unit: 'ms', goal: { atMost: 1 } },
+        { name: '… relative to orders sent to the owner', of: 'sendingOn', take: 'ofOwner', unit: '×' },
+        { name: '… CPU of the standby per forwarded order', of: 'sendingOn', take: 'standbyUs', unit: 'µs', goal: { atMost: 15 } },
+        { name: '… extra CPU of the owner per forwarded order', of: 'sendingOn', take: 'ownerMoreUs', unit: 'µs', goal: { atMost: 15 } },
+        { name: '… added latency for one caller, p50', of: 'sendingOn', take: 'moreMs', unit: 'ms', goal: { atMost: 1 } },
       ],
     }),
     comparison({
       unit: 'queries/s',
       contenders: { reading: onGroup(reading) },
       figures: [
-        { name: 'cached answers of a standby', of: 'reading' },
-        { name: '… of those of the owner', of: 'reading', take: 'ofOwner', unit: '×', goal: { atLeast: 0.5 } },
+        { name: 'cached queries on a standby', of: 'reading' },
+        { name: '… relative to the owner', of: 'reading', take: 'ofOwner', unit: '×', goal: { atLeast: 0.5 } },
       ],
     }),
     comparison({
       unit: 'ms',
       contenders: { handingOver: onGroup(handingOver) },
-      figures: [{ name: 'the owner hands over: the longest wait for an outcome', of: 'handingOver', goal: { atMost: 300 } }],
+      figures: [{ name: 'handover: the longest wait for an outcome', of: 'handingOver', goal: { atMost: 300 } }],
     }),
     comparison({
       unit: 'ms',

@@ -36,10 +36,10 @@ function compareWithBull(operation: 'publish' | 'consume'): Comparison {
     figures: [
       { name: `SQLite, ${operation}`, of: 'sqlite' },
       { name: `BullMQ, ${operation}`, of: 'bullmq' },
-      { name: `SQLite over BullMQ, ${operation}`, ratio: ['sqlite', 'bullmq'] },
-      { name: `PostgreSQL over BullMQ, ${operation}`, ratio: ['postgres', 'bullmq'] },
+      { name: `SQLite relative to BullMQ, ${operation}`, ratio: ['sqlite', 'bullmq'] },
+      { name: `PostgreSQL relative to BullMQ, ${operation}`, ratio: ['postgres', 'bullmq'] },
       ...(operation === 'publish'
-        ? [{ name: 'PostgreSQL over BullMQ in bulk, publish', ratio: ['postgres', 'bullmq in batches'] as const }]
+        ? [{ name: 'PostgreSQL relative to BullMQ in bulk, publish', ratio: ['postgres', 'bullmq in batches'] as const }]
         : []),
     ],
   })

@@ -46,8 +46,12 @@ function publishOnBroker(): Comparison {
     },
     figures: [
       { name: 'RabbitMQ, publish', of: 'headrace' },
-      { name: 'RabbitMQ, publish over the bare client, best window, same message', ratio: ['headrace', 'bare'], goal: { atLeast: 0.85 } },
-      { name: 'RabbitMQ, publish over the bare client, best window, only an id', ratio: ['headrace', 'least'] },
+      {
+        name: 'RabbitMQ, publish relative to the bare client, best window, same message',
+        ratio: ['headrace', 'bare'],
+        goal: { atLeast: 0.85 },
+      },
+      { name: 'RabbitMQ, publish relative to the bare client, best window, only an id', ratio: ['headrace', 'least'] },
     ],
   })
 }
@@ -64,8 +68,8 @@ function consumeOnBroker(): Comparison {
     },
     figures: [
       { name: 'RabbitMQ, consume', of: 'headrace' },
-      { name: 'RabbitMQ, consume over the bare client, each acknowledged', ratio: ['headrace', 'bare'], goal: { atLeast: 0.85 } },
-      { name: 'RabbitMQ, consume over the bare client, acknowledged in bulk', ratio: ['headrace', 'bulk'] },
+      { name: 'RabbitMQ, consume relative to the bare client, each acknowledged', ratio: ['headrace', 'bare'], goal: { atLeast: 0.85 } },
+      { name: 'RabbitMQ, consume relative to the bare client, acknowledged in bulk', ratio: ['headrace', 'bulk'] },
     ],
   })
 }
@@ -81,7 +85,7 @@ function onDatabase(operation: Operation): Comparison {
     onServer(server, async (url) => open(await newDatabase(url)), uses[operation](count))
   const figure = (other: 'pg-boss' | 'graphile-worker', form: '' | ' in batches', atLeast: number) =>
     ({
-      name: `PostgreSQL, ${operation} over ${other}${form === '' ? ', single jobs' : form}`,
+      name: `PostgreSQL, ${operation} relative to ${other}${form === '' ? ', single jobs' : form}`,
       ratio: ['headrace', `${other}${form}`],
       goal: { atLeast },
     }) as const

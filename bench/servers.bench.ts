@@ -166,20 +166,20 @@ export default bench('servers', {
       },
       figures: [
         { name: 'orders, 64 connections', of: 'orders' },
-        { name: '… over one transaction an order by hand', ratio: ['orders', 'hand'], goal: { atLeast: 15 } },
+        { name: '… relative to one hand-written transaction per order', ratio: ['orders', 'hand'], goal: { atLeast: 15 } },
         { name: '… with 256 connections', ratio: ['ordersMany', 'handMany'], goal: { atLeast: 25 } },
-        { name: '… over plain statements by hand, one after the other', ratio: ['orders', 'plain'] },
-        { name: '… over those, with 256 connections', ratio: ['ordersMany', 'plainMany'] },
+        { name: '… relative to plain statements by hand, one after the other', ratio: ['orders', 'plain'] },
+        { name: '… relative to plain statements by hand, 256 connections', ratio: ['ordersMany', 'plainMany'] },
         { name: 'CPU of an order in the owner, 64 connections', of: 'orders', take: 'ownerUs', unit: 'µs' },
         {
-          name: 'transfers, Zipf 1.5, over one transaction each with Drizzle',
+          name: 'transfers, Zipf 1.5, relative to one transaction each with Drizzle',
           ratio: ['transfers', 'handTransfers'],
           goal: { atLeast: 13 },
         },
         { name: 'one caller at a time, p50', of: 'alone', take: 'p50Ms', unit: 'ms' },
         { name: '… by hand', of: 'handAlone', take: 'p50Ms', unit: 'ms' },
-        { name: '… over by hand', ratio: ['alone', 'handAlone'], take: 'p50Ms', goal: { atMost: 2 } },
-        { name: '… over plain statements by hand', ratio: ['alone', 'plainAlone'], take: 'p50Ms' },
+        { name: '… relative to hand-written code', ratio: ['alone', 'handAlone'], take: 'p50Ms', goal: { atMost: 2 } },
+        { name: '… relative to plain statements by hand', ratio: ['alone', 'plainAlone'], take: 'p50Ms' },
       ],
     }),
     comparison({
@@ -187,13 +187,13 @@ export default bench('servers', {
       contenders: { apart, batches },
       figures: [
         { name: 'in process, 2,048 in flight', of: 'apart' },
-        { name: '… over batches of 512 by hand', ratio: ['apart', 'batches'], goal: { atLeast: 0.75 } },
+        { name: '… relative to batches of 512 by hand', ratio: ['apart', 'batches'], goal: { atLeast: 0.75 } },
       ],
     }),
     comparison({
       unit: 'orders/s',
       contenders: { usual: withOptions(''), roomy: withOptions('--max-semi-space-size=64') },
-      figures: [{ name: 'in process with --max-semi-space-size=64, over without', ratio: ['roomy', 'usual'] }],
+      figures: [{ name: 'in process with --max-semi-space-size=64, relative to the default', ratio: ['roomy', 'usual'] }],
     }),
     comparison({
       unit: '×',
@@ -201,7 +201,7 @@ export default bench('servers', {
       contenders: { forgetting },
       figures: [
         {
-          name: 'a million orders, each remembered for 10 s: the last tenth over the second tenth',
+          name: 'a million orders, each outcome retained for 10 s: the last tenth relative to the second tenth',
           of: 'forgetting',
           goal: { atLeast: 0.9 },
         },

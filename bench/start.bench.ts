@@ -113,10 +113,10 @@ export default bench('start', {
       figures: [
         { name: 'first command, this build', of: 'build' },
         { name: 'first command, 0.3.0', of: 'release' },
-        { name: 'first command, this build over 0.3.0', ratio: ['build', 'release'], goal: { atMost: 0.5 } },
+        { name: 'first command, this build relative to 0.3.0', ratio: ['build', 'release'], goal: { atMost: 0.5 } },
         { name: 'ready, this build', of: 'build', take: 'readyMs' },
         { name: 'ready, 0.3.0', of: 'release', take: 'readyMs' },
-        { name: 'ready, this build over 0.3.0', ratio: ['build', 'release'], take: 'readyMs', goal: { atMost: 0.5 } },
+        { name: 'ready, this build relative to 0.3.0', ratio: ['build', 'release'], take: 'readyMs', goal: { atMost: 0.5 } },
       ],
     }),
   ],

@@ -100,7 +100,7 @@ function oneDatabase(engine: string, name: Name, plain: (url: string, connection
     figures: [
       { name: `one ${engine}, through the coordinator`, of: 'headrace' },
       { name: `one ${engine}, plain driver`, of: 'plain' },
-      { name: `one ${engine}, over the plain driver`, ratio: ['headrace', 'plain'], goal: { atLeast: 0.85 } },
+      { name: `one ${engine}, relative to the plain driver`, ratio: ['headrace', 'plain'], goal: { atLeast: 0.85 } },
     ],
   })
 }
@@ -118,9 +118,9 @@ function twoDatabases() {
     figures: [
       { name: 'PostgreSQL and MariaDB, through the coordinator', of: 'headrace' },
       { name: '… two phases by hand, with the decision on disk', of: 'logged' },
-      { name: '… two phases by hand, no decision kept', of: 'unlogged' },
-      { name: 'over two phases by hand, with the decision', ratio: ['headrace', 'logged'], goal: { atLeast: 1 } },
-      { name: 'over two phases by hand, no decision kept', ratio: ['headrace', 'unlogged'], goal: { atLeast: 1 } },
+      { name: '… two phases by hand, no decision stored', of: 'unlogged' },
+      { name: 'relative to two phases by hand, with the decision', ratio: ['headrace', 'logged'], goal: { atLeast: 1 } },
+      { name: 'relative to two phases by hand, no decision stored', ratio: ['headrace', 'unlogged'], goal: { atLeast: 1 } },
     ],
   })
 }

@@ -4,7 +4,7 @@ on:
   push:
     branches: [main]
   pull_request:
-  workflow_call: # by publish.yml
+  workflow_call: # called by publish.yml
 
 permissions:
   contents: read
@@ -19,7 +19,7 @@ jobs:
     container:
       # Debian, because .ci/run installs the engines from its packages.
       image: node:${{ matrix.node }}-bookworm
-      # Tests mount disks of their own. Loop devices that the kernel makes meanwhile are seen only in its own /dev.
+      # Tests mount their own disks. Loop devices created after the container starts appear only in the /dev of the host.
       options: --privileged --volume /dev:/dev
     timeout-minutes: 55
     strategy:

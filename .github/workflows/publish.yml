@@ -1,5 +1,5 @@
-# Publishes the version that a tag names. CONTRIBUTING.md, "Release", says what
-# npm must know of this file before.
+# Publishes the tagged version. CONTRIBUTING.md, "Release", explains how to
+# configure npm to trust this workflow first.
 name: publish
 
 on:
@@ -27,7 +27,7 @@ jobs:
     needs: version
     uses: ./.github/workflows/test-all.yml
 
-  # Code of development packages runs here, so this job has no right to publish.
+  # This job runs code from development dependencies, so it has no permission to publish.
   pack:
     needs: version
     runs-on: ubuntu-latest
@@ -41,9 +41,9 @@ jobs:
           node-version: 24
           package-manager-cache: false # other workflows can write to a cache
       - run: npm ci --ignore-scripts
-      # npm refuses a provenance whose repository is not the one of package.json.
+      # npm rejects a provenance statement whose repository differs from the repository in package.json.
       - run: npm pkg set repository.type=git "repository.url=git+https://github.com/$GITHUB_REPOSITORY.git"
-      # Projects of `headrace new` then depend on this version, and not on a packed copy.
+      # With this flag, projects created by `headrace new` depend on this version instead of a local tarball.
       - run: npm pkg set --json published=true
       - run: npm pack
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
@@ -55,24 +55,24 @@ jobs:
     outputs:
       artifact: ${{ steps.upload.outputs.artifact-id }}
 
-  # No code of the repository or of a package runs here.
+  # This job runs no code from the repository or its dependencies.
   publish:
     needs: [test, test-all, pack]
     runs-on: ubuntu-latest
     timeout-minutes: 15
     permissions:
-      id-token: write # who publishes, for npm and for the provenance
+      id-token: write # identifies the publisher to npm and in the provenance statement
     steps:
       - uses: actions/setup-node@249970729cb0ef3589644e2896645e5dc5ba9c38 # v6.5.0
         with:
-          node-version: 24 # its npm can publish without a token
+          node-version: 24 # includes an npm version that can publish without a token
           registry-url: https://registry.npmjs.org
           package-manager-cache: false
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
-          # Not by its name, under which the job of the tests could put another file.
+          # Download by id, because a test job could upload a different file under the same name.
           artifact-ids: ${{ needs.pack.outputs.artifact }}
-          # In a folder of its own, where npm reads no .npmrc.
+          # Use a separate folder, so that npm reads no .npmrc from the artifact.
           path: packed
-      # The flag outranks a registry that the packed package.json may name.
+      # --registry overrides any registry that the packed package.json specifies.
       - run: npm publish "./packed/headrace-${GITHUB_REF_NAME#v}.tgz" --provenance --ignore-scripts --registry https://registry.npmjs.org

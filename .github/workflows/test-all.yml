@@ -5,7 +5,7 @@ on:
   schedule:
     - cron: '17 2 * * *'
   workflow_dispatch:
-  workflow_call: # by publish.yml
+  workflow_call: # called by publish.yml
 
 permissions:
   contents: read
@@ -27,7 +27,7 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
-      # It installs the newer engines.
+      # The tests use micromamba to install newer versions of the engines.
       - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
         with:
           init-shell: none

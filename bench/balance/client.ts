@@ -55,7 +55,7 @@ export const clients = comparison({
   },
   figures: [
     { name: `orders of headrace/client, ${callers} callers`, of: 'client' },
-    { name: '… of those of a plain fetch', ratio: ['client', 'fetch'], goal: { atLeast: 1 } },
-    { name: '… of those of a fetch that ends in time', ratio: ['client', 'fetchInTime'] },
+    { name: '… relative to a plain fetch', ratio: ['client', 'fetch'], goal: { atLeast: 1 } },
+    { name: '… relative to a fetch with a timeout', ratio: ['client', 'fetchInTime'] },
   ],
 })

@@ -104,17 +104,17 @@ export const overloads = [
     unit: 'commands/s',
     contenders: { overload },
     figures: [
-      { name: 'accepted of 5 times what can be written', of: 'overload' },
-      { name: '… of the peak', of: 'overload', take: 'ofPeak', unit: '×', goal: { atLeast: 0.9 } },
-      { name: '… their p99, of that at 70% load', of: 'overload', take: 'ofCalmP99', unit: '×', goal: { atMost: 2 } },
+      { name: 'accepted rate at 5 times the write capacity', of: 'overload' },
+      { name: '… relative to the peak rate', of: 'overload', take: 'ofPeak', unit: '×', goal: { atLeast: 0.9 } },
+      { name: '… p99, relative to 70% load', of: 'overload', take: 'ofCalmP99', unit: '×', goal: { atMost: 2 } },
       {
-        name: '… of tenants beside a greedy one, of their fair share',
+        name: '… rate of other tenants next to a greedy tenant, relative to their fair share',
         of: 'overload',
         take: 'ofFairShare',
         unit: '×',
         goal: { atLeast: 0.9 },
       },
-      { name: '… until all is as before', of: 'overload', take: 'recoveryMs', unit: 'ms', goal: { atMost: 2_000 } },
+      { name: '… recovery time after the overload', of: 'overload', take: 'recoveryMs', unit: 'ms', goal: { atMost: 2_000 } },
     ],
   }),
   comparison({
@@ -122,7 +122,7 @@ export const overloads = [
     contenders: { refusal, answer: plainRoute },
     figures: [
       { name: 'refusals, 64 connections', of: 'refusal' },
-      { name: '… CPU of one, of that of a route that only answers', ratio: ['refusal', 'answer'], take: 'edgeUs', goal: { atMost: 1.3 } },
+      { name: '… CPU per refusal, relative to an empty route', ratio: ['refusal', 'answer'], take: 'edgeUs', goal: { atMost: 1.3 } },
     ],
   }),
 ]

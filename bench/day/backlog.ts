@@ -102,12 +102,12 @@ export function waiting(): Comparison[] {
       unit: 'commands/s',
       contenders: { backlogs: withBlocked(server, blockedKeys), empty: withBlocked(server, 0) },
       figures: [
-        { name: `${engine}, beside backlogs`, of: 'backlogs' },
-        { name: `${engine}, beside backlogs over an empty home`, ratio: ['backlogs', 'empty'], goal: { atLeast: 0.9 } },
-        { name: `${engine}, a status beside backlogs`, of: 'backlogs', take: 'statusMs', unit: 'ms', goal: { atMost: 5 } },
-        { name: `${engine}, a status of an empty home`, of: 'empty', take: 'statusMs', unit: 'ms' },
-        { name: `${engine}, a start with backlogs`, of: 'backlogs', take: 'startMs', unit: 'ms', goal: { atMost: 5_000 } },
-        { name: `${engine}, a start of an empty home`, of: 'empty', take: 'startMs', unit: 'ms' },
+        { name: `${engine}, rate with backlogs`, of: 'backlogs' },
+        { name: `${engine}, rate with backlogs relative to an empty home`, ratio: ['backlogs', 'empty'], goal: { atLeast: 0.9 } },
+        { name: `${engine}, status request with backlogs`, of: 'backlogs', take: 'statusMs', unit: 'ms', goal: { atMost: 5 } },
+        { name: `${engine}, status request with an empty home`, of: 'empty', take: 'statusMs', unit: 'ms' },
+        { name: `${engine}, startup with backlogs`, of: 'backlogs', take: 'startMs', unit: 'ms', goal: { atMost: 5_000 } },
+        { name: `${engine}, startup with an empty home`, of: 'empty', take: 'startMs', unit: 'ms' },
       ],
     }),
   )

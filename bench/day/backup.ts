@@ -105,14 +105,14 @@ export function backupComparison({ home }: BackupOptions): Comparison {
     rounds: 3,
     contenders: { alone, backup: copying(byBackup), cp: copying(byCp) },
     figures: [
-      { name: 'a backup beside 1,000 writes a second, checked and summed', of: 'backup' },
-      { name: '… over cp and sync of the same file', ratio: ['backup', 'cp'] },
-      { name: '… p99 of callers, over that without a backup', ratio: ['backup', 'alone'], take: 'p99Ms', goal: { atMost: 2 } },
+      { name: 'a backup during 1,000 writes per second, with verification and checksums', of: 'backup' },
+      { name: '… relative to cp and sync of the same file', ratio: ['backup', 'cp'] },
+      { name: '… p99 of callers, relative to no backup', ratio: ['backup', 'alone'], take: 'p99Ms', goal: { atMost: 2 } },
       { name: '… the same for cp and sync', ratio: ['cp', 'alone'], take: 'p99Ms' },
       { name: '… the same for a backup, in its median five seconds', ratio: ['backup', 'alone'], take: 'usualP99Ms' },
       { name: '… p99 without a backup', of: 'alone', take: 'p99Ms', unit: 'ms' },
       { name: '… the longest wait of a caller', of: 'backup', take: 'longestMs', unit: 'ms' },
-      { name: '… memory of its process, at most', of: 'backup', take: 'memoryMiB', unit: 'MiB' },
+      { name: '… peak memory of the backup process', of: 'backup', take: 'memoryMiB', unit: 'MiB' },
     ],
   })
 }

@@ -55,12 +55,12 @@ export function indexAlone(): Comparison {
     contenders: Object.fromEntries(Object.entries(sizes).map(([name, size]) => [name, ofSize(size)])),
     figures: [
       ...Object.keys(sizes).flatMap((of) => [
-        { name: `index of ${of} ids, to look a new one up`, of },
-        { name: '… to add it', of, take: 'addUs' },
+        { name: `index of ${of} ids, lookup of a new id`, of },
+        { name: '… adding the id', of, take: 'addUs' },
       ]),
-      { name: '… to add 1,000, at worst', of: largest, take: 'longestMs', unit: 'ms' },
-      { name: '… new ids that cost a look at the disk', of: largest, take: 'mistakes', unit: '%' },
-      { name: '… memory for an id', of: largest, take: 'bytes', unit: 'bytes', goal: { atMost: 6 } },
+      { name: '… adding 1,000 ids, worst case', of: largest, take: 'longestMs', unit: 'ms' },
+      { name: '… new ids that need a disk lookup', of: largest, take: 'mistakes', unit: '%' },
+      { name: '… memory per id', of: largest, take: 'bytes', unit: 'bytes', goal: { atMost: 6 } },
     ],
   })
 }

@@ -169,10 +169,10 @@ function rates(
       .map(nameOf)
       .flatMap((of) => [
         { name: `${engine}, ${of}`, of },
-        ...(of === 'empty' ? [] : [{ name: '… over an empty home', ratio: [of, 'empty'] as const, goal: { atLeast: 0.9 } }]),
-        { name: '… CPU of the owner for an order', of, take: 'ownerUs', unit: 'µs' },
+        ...(of === 'empty' ? [] : [{ name: '… relative to an empty home', ratio: [of, 'empty'] as const, goal: { atLeast: 0.9 } }]),
+        { name: '… CPU of the owner per order', of, take: 'ownerUs', unit: 'µs' },
         { name: '… memory of the owner', of, take: 'memoryMiB', unit: 'MiB' },
-        { name: '… the same at its peak', of, take: 'peakMiB', unit: 'MiB' },
+        { name: '… peak memory of the owner', of, take: 'peakMiB', unit: 'MiB' },
         { ...more, of },
       ]),
   })
@@ -183,12 +183,12 @@ const goal = { atMost: 5_000 }
 export function onSqlite(): Comparison[] {
   const sizes = [0, 1e6, 50e6]
   const figures = sizes.map(nameOf).flatMap((of) => [
-    { name: `SQLite, ${of}, a start after a kill`, of, goal },
-    { name: '… with nothing of the file cached', of, take: 'coldMs', goal },
+    { name: `SQLite, ${of}, startup after a kill`, of, goal },
+    { name: '… with a cold page cache', of, take: 'coldMs', goal },
   ])
-  const disk = { name: '… disk for an outcome', of: nameOf(50e6), take: 'diskBytes', unit: 'bytes' }
+  const disk = { name: '… disk space per outcome', of: nameOf(50e6), take: 'diskBytes', unit: 'bytes' }
   return [
-    rates('SQLite', fileWith, sizes, { name: '… written for an order, log and file', take: 'diskBytes', unit: 'bytes' }),
+    rates('SQLite', fileWith, sizes, { name: '… bytes written per order, WAL and database file', take: 'diskBytes', unit: 'bytes' }),
     comparison({ unit: 'ms', rounds: 3, contenders: contendersOf(sizes, startsInFile), figures: [...figures, disk] }),
   ]
 }
@@ -197,18 +197,18 @@ export function onSqlite(): Comparison[] {
 export function onPostgres(): Comparison[] {
   const sizes = [0, 1e6, 30e6]
   const figures = sizes.map(nameOf).flatMap((of) => [
-    { name: `PostgreSQL, ${of}, a start`, of, goal },
-    { name: '… from a kill of the owner to an answer of the next', of, take: 'takeOverMs', goal },
-    { name: '… orders in its first second', of, take: 'meanwhile', unit: 'orders/s' },
-    { name: '… from then until it has read the ids, a second at least', of, take: 'readMs' },
-    { name: '… log for an outcome, of the 50,000 after a checkpoint', of, take: 'logBytes', unit: 'bytes' },
+    { name: `PostgreSQL, ${of}, startup`, of, goal },
+    { name: '… from killing the owner to the first response of the new owner', of, take: 'takeOverMs', goal },
+    { name: '… orders in the first second of the new owner', of, take: 'meanwhile', unit: 'orders/s' },
+    { name: '… from then until the new owner has loaded the ids (at least one second)', of, take: 'readMs' },
+    { name: '… WAL per outcome, for the 50,000 outcomes after a checkpoint', of, take: 'logBytes', unit: 'bytes' },
   ])
   const disk = [
-    { name: '… disk for an outcome', of: nameOf(30e6), take: 'diskBytes', unit: 'bytes' },
-    { name: '… of that, the index', of: nameOf(30e6), take: 'indexBytes', unit: 'bytes' },
+    { name: '… disk space per outcome', of: nameOf(30e6), take: 'diskBytes', unit: 'bytes' },
+    { name: '… index space per outcome', of: nameOf(30e6), take: 'indexBytes', unit: 'bytes' },
   ]
   return [
-    rates('PostgreSQL', serverWith, sizes, { name: '… until the owner had read the ids', take: 'readMs', unit: 'ms' }),
+    rates('PostgreSQL', serverWith, sizes, { name: '… time until the owner has loaded the ids', take: 'readMs', unit: 'ms' }),
     comparison({ unit: 'ms', rounds: 3, contenders: contendersOf(sizes, startsOnServer), figures: [...figures, ...disk] }),
   ]
 }
@@ -233,8 +233,8 @@ export function cleanUp(): Comparison {
     unit: 'orders/s',
     contenders: { expired: withRetention(1_000), none: withRetention(86_400_000) },
     figures: [
-      { name: 'SQLite, while 50 million expired ids are forgotten', of: 'expired' },
-      { name: '… over the same home while none expires', ratio: ['expired', 'none'] },
+      { name: 'SQLite, while 50 million expired ids are deleted', of: 'expired' },
+      { name: '… relative to the same home while no ids expire', ratio: ['expired', 'none'] },
       { name: '… p99', ratio: ['expired', 'none'], take: 'p99Ms' },
     ],
   })

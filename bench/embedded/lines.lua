@@ -1,4 +1,4 @@
--- POST to ROUTE with LINES orders in each request, each under a new id; SEED keeps rounds apart.
+-- Sends POST requests to ROUTE with LINES orders each. Every order has a new id. SEED makes the ids unique across rounds.
 local n, seed, route, lines = 0, os.getenv("SEED"), os.getenv("ROUTE"), tonumber(os.getenv("LINES"))
 local headers = { ["Content-Type"] = "application/x-ndjson" }
 

@@ -1,4 +1,4 @@
--- POST to ROUTE with a new Idempotency-Key each, or GET a query; SEED keeps rounds apart.
+-- Sends POST requests to ROUTE, each with a new Idempotency-Key, or GET requests if ROUTE is a query. SEED makes the keys unique across rounds.
 local n, seed, route = 0, os.getenv("SEED"), os.getenv("ROUTE")
 local headers = { ["Content-Type"] = "application/json" }
 local accounts, sums, total = 100000, {}, 0
@@ -10,7 +10,7 @@ if transfers then
   end
 end
 
--- Of all accounts, by Zipf's law with exponent 1.5.
+-- Picks a random account from a Zipf distribution with exponent 1.5.
 local function account()
   local wanted, low, high = math.random() * total, 1, accounts
   while low < high do

@@ -70,10 +70,14 @@ export function kafkaComparisons(): Comparison[] {
       contenders: { kafka: throughKafka, http: overHttp, hand: alone('byHand', 8_000) },
       figures: [
         { name: 'Kafka, orders', of: 'kafka' },
-        { name: 'Kafka, orders over HTTP beside it, 256 connections', of: 'http' },
+        { name: 'Kafka, orders via HTTP for comparison, 256 connections', of: 'http' },
         { name: 'Kafka, a consumer by hand', of: 'hand' },
-        { name: 'Kafka, orders over those by HTTP, 256 connections', ratio: ['kafka', 'http'], goal: { atLeast: 0.7 } },
-        { name: 'Kafka, orders over a consumer by hand, one transaction a message', ratio: ['kafka', 'hand'], goal: { atLeast: 10 } },
+        { name: 'Kafka, orders relative to orders via HTTP, 256 connections', ratio: ['kafka', 'http'], goal: { atLeast: 0.7 } },
+        {
+          name: 'Kafka, orders relative to a consumer by hand, one transaction per message',
+          ratio: ['kafka', 'hand'],
+          goal: { atLeast: 10 },
+        },
       ],
     }),
     comparison({
@@ -81,9 +85,13 @@ export function kafkaComparisons(): Comparison[] {
       rounds: 7,
       contenders: { headrace: alone('relay', 100_000), bare: alone('bareClient', 100_000), outbox: alone('outbox', 100_000) },
       figures: [
-        { name: 'Kafka, events out', of: 'headrace' },
-        { name: 'Kafka, events out over the bare client, in transactions', ratio: ['headrace', 'bare'], goal: { atLeast: 0.8 } },
-        { name: 'Kafka, events out over the same client with an outbox by hand', ratio: ['headrace', 'outbox'] },
+        { name: 'Kafka, published events', of: 'headrace' },
+        {
+          name: 'Kafka, published events relative to the bare client, in transactions',
+          ratio: ['headrace', 'bare'],
+          goal: { atLeast: 0.8 },
+        },
+        { name: 'Kafka, published events relative to the same client with an outbox by hand', ratio: ['headrace', 'outbox'] },
       ],
     }),
   ]

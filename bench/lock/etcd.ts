@@ -105,7 +105,7 @@ export function onEtcd(callers: number) {
     contenders: { headrace: opening(headrace), bare: opening(bare) },
     figures: [
       { name: `etcd, ${callers} at once`, of: 'headrace' },
-      { name: `etcd, ${callers} at once, time over that of the bare calls`, ratio: ['bare', 'headrace'], goal: { atMost: 1.3 } },
+      { name: `etcd, ${callers} at once, time relative to the bare calls`, ratio: ['bare', 'headrace'], goal: { atMost: 1.3 } },
     ],
   })
 }

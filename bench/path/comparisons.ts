@@ -80,8 +80,8 @@ function hotRow(where: string, across: boolean) {
       { name: `hot row, ${where}`, of: 'headrace' },
       { name: `… ${across ? 'two phases' : 'one transaction'} per order by hand, ${connections} connections`, of: 'single' },
       { name: `… batches of ${batchCommands} by hand`, of: 'batches' },
-      { name: '… over single orders by hand', ratio: ['headrace', 'single'], goal: { atLeast: 40 } },
-      { name: '… over batches by hand', ratio: ['headrace', 'batches'], goal: { atLeast: across ? 0.7 : 0.75 } },
+      { name: '… relative to single orders by hand', ratio: ['headrace', 'single'], goal: { atLeast: 40 } },
+      { name: '… relative to batches by hand', ratio: ['headrace', 'batches'], goal: { atLeast: across ? 0.7 : 0.75 } },
     ],
   })
 }
@@ -93,7 +93,7 @@ function manyKeys(where: string, across: boolean) {
     figures: [
       { name: `100,000 keys, ${where}`, of: 'headrace' },
       { name: `… by hand, ${connections} connections`, of: 'single' },
-      { name: '… over single orders by hand', ratio: ['headrace', 'single'], goal: { atLeast: 8 } },
+      { name: '… relative to single orders by hand', ratio: ['headrace', 'single'], goal: { atLeast: 8 } },
     ],
   })
 }

@@ -81,17 +81,26 @@ export function backlogs(): Comparison[] {
       unit: 'messages/s',
       contenders: { beside: withBacklog(server, million), alone: withBacklog(server, 0) },
       figures: [
-        { name: 'PostgreSQL, a topic beside a million', of: 'beside' },
-        { name: 'PostgreSQL, a topic beside a million over alone, rate', ratio: ['beside', 'alone'], goal: { atLeast: 0.9 } },
-        { name: 'PostgreSQL, a topic beside a million over alone, p50', ratio: ['beside', 'alone'], take: 'p50Ms', goal: { atMost: 2 } },
+        { name: 'PostgreSQL, a topic next to a backlog of a million', of: 'beside' },
+        {
+          name: 'PostgreSQL, a topic next to a backlog of a million, relative to no backlog, rate',
+          ratio: ['beside', 'alone'],
+          goal: { atLeast: 0.9 },
+        },
+        {
+          name: 'PostgreSQL, a topic next to a backlog of a million, relative to no backlog, p50',
+          ratio: ['beside', 'alone'],
+          take: 'p50Ms',
+          goal: { atMost: 2 },
+        },
       ],
     }),
     comparison({
       unit: 'messages/s',
       contenders: { million: draining(server, million), few: draining(server, few) },
       figures: [
-        { name: 'PostgreSQL, a million drain', of: 'million' },
-        { name: 'PostgreSQL, a million drain over a small backlog', ratio: ['million', 'few'], goal: { atLeast: 0.8 } },
+        { name: 'PostgreSQL, draining a million messages', of: 'million' },
+        { name: 'PostgreSQL, draining a million messages relative to a small backlog', ratio: ['million', 'few'], goal: { atLeast: 0.8 } },
       ],
     }),
   ]

@@ -134,8 +134,8 @@ export function endToEnd() {
       { name: 'message to row, exactly once, PostgreSQL, 10,000 keys', of: 'PostgreSQL, 10,000 keys' },
       { name: 'message to row, exactly once, RabbitMQ, one key', of: 'RabbitMQ, one key' },
       { name: 'message to row, exactly once, RabbitMQ, 10,000 keys', of: 'RabbitMQ, 10,000 keys' },
-      { name: 'message to row, PostgreSQL over BullMQ (at least once)', ratio: ['PostgreSQL, 10,000 keys', 'bullmq'] },
-      { name: 'message to row, RabbitMQ over BullMQ (at least once)', ratio: ['RabbitMQ, 10,000 keys', 'bullmq'] },
+      { name: 'message to row, PostgreSQL relative to BullMQ (at least once)', ratio: ['PostgreSQL, 10,000 keys', 'bullmq'] },
+      { name: 'message to row, RabbitMQ relative to BullMQ (at least once)', ratio: ['RabbitMQ, 10,000 keys', 'bullmq'] },
     ],
   })
 }

@@ -104,7 +104,7 @@ function engine(name: string, messages: number, open: (url: string, directory: s
     figures: [
       { name: `${name}, healthy keys while one in 100 fails`, of: 'one key in 100 fails' },
       {
-        name: `${name}, healthy keys while one in 100 fails, over none that fails`,
+        name: `${name}, healthy keys while one in 100 fails, relative to no failing keys`,
         ratio: ['one key in 100 fails', 'none fails'],
         goal: { atLeast: 0.95 },
       },

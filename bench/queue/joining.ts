@@ -72,14 +72,14 @@ function onEngine(name: string, open: (directory: string, url: string) => Promis
     contenders: { joining: joining(open, staggerMs, server), together: joining(open, 0, server) },
     figures: [
       {
-        name: `${name}, the last of eight consumers has its share after`,
+        name: `${name}, time until all eight consumers have their shares`,
         of: 'joining',
         take: 'sharedMs',
         unit: 'ms',
         goal: { atMost: 3_000 },
       },
       {
-        name: `${name}, eight that start one after the other over eight together`,
+        name: `${name}, eight consumers that start one by one, relative to eight that start together`,
         ratio: ['joining', 'together'],
         goal: { atLeast: 0.95 },
       },

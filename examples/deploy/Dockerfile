@@ -1,17 +1,17 @@
-# An app of Headrace, with package.json, package-lock.json and app.ts beside this
-# file and its .dockerignore.
+# Builds a Headrace app. Put package.json, package-lock.json and app.ts in the same
+# folder as this file and its .dockerignore.
 FROM node:22-slim
 ENV NODE_ENV=production
 WORKDIR /app
-# With the packed file of Headrace, where the app depends on one.
+# Also copy the Headrace tarball, if the app depends on one.
 COPY package.json package-lock.json *.tgz ./
 RUN npm ci
 COPY . .
-# Where SQLite databases live. With PostgreSQL as home nothing is kept here.
+# The folder for SQLite databases. If home is PostgreSQL, nothing is stored here.
 RUN mkdir -p data && chown node data && chmod 700 data
 USER node
-# From outside, and with time for balancers to notice a node that leaves.
+# Listen on all interfaces, and give load balancers time to notice that a node is shutting down.
 ENV HEADRACE_HOST=0.0.0.0 HEADRACE_DRAIN_DELAY_MS=10000
 EXPOSE 8080
-# Not by npx, which would keep the signal to stop for itself.
+# Do not use npx, which would not forward the stop signal.
 CMD ["node_modules/.bin/headrace", "start", "app.ts", "--json"]

@@ -1,6 +1,6 @@
 # An Application Load Balancer and a Network Load Balancer in front of the nodes.
-# Take the one that you need, and register the nodes in its target group: by hand,
-# by an Auto Scaling group, or by a service of ECS.
+# Keep the one that you need, and register the nodes in its target group: manually,
+# or through an Auto Scaling group or an ECS service.
 #   aws cloudformation deploy --template-file aws.yaml --stack-name shop --parameter-overrides …
 AWSTemplateFormatVersion: "2010-09-09"
 Parameters:
@@ -9,7 +9,7 @@ Parameters:
   SecurityGroup: { Type: "AWS::EC2::SecurityGroup::Id" }
   Certificate: { Type: String, Description: ARN of a certificate of ACM }
 Resources:
-  # HTTP: every request goes to the node with the fewest at work.
+  # HTTP: each request goes to the node with the fewest requests in flight.
   Application:
     Type: AWS::ElasticLoadBalancingV2::LoadBalancer
     Properties:
@@ -27,7 +27,7 @@ Resources:
       Protocol: HTTP
       Port: 8080
       HealthCheckPath: /readyz
-      # The shortest that there is: a node must take requests for 10 s after it said that it leaves.
+      # The lowest values that AWS allows. A node must still accept requests for 10 s after /readyz starts to fail.
       HealthCheckIntervalSeconds: 5
       HealthCheckTimeoutSeconds: 2
       HealthyThresholdCount: 2

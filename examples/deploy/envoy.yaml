@@ -1,5 +1,5 @@
-# Envoy in front of all nodes that the name `nodes` leads to, such as a headless
-# Service of Kubernetes (clusterIP: None):  envoy -c envoy.yaml
+# Envoy in front of all nodes that the DNS name `nodes` resolves to, such as a headless
+# Kubernetes Service (clusterIP: None):  envoy -c envoy.yaml
 static_resources:
   listeners:
     - name: http
@@ -10,9 +10,9 @@ static_resources:
               typed_config:
                 "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
                 stat_prefix: headrace
-                # Tells the nodes who is calling, in X-Forwarded-For.
+                # Passes the client address to the nodes in X-Forwarded-For.
                 use_remote_address: true
-                # Bulk requests and event streams go on for long.
+                # Bulk requests and event streams are long-lived.
                 stream_idle_timeout: 130s
                 route_config:
                   virtual_hosts:
@@ -23,7 +23,7 @@ static_resources:
                           route:
                             cluster: headrace
                             timeout: 0s
-                            # A request without an answer goes to another node. An id is applied once, whichever node it comes to.
+                            # Retry on another node if there is no response. A command id is applied only once, whichever node receives it.
                             retry_policy:
                               retry_on: connect-failure,refused-stream,reset
                               num_retries: 3

@@ -9,7 +9,7 @@ spec:
   replicas: 3
   selector:
     matchLabels: { app: shop }
-  # A new node is ready before an old one leaves.
+  # An old node stops only after a new node is ready.
   strategy:
     type: RollingUpdate
     rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
@@ -17,7 +17,7 @@ spec:
     metadata:
       labels: { app: shop }
     spec:
-      # HEADRACE_DRAIN_DELAY_MS of the Dockerfile, and then time for what is in flight.
+      # Covers HEADRACE_DRAIN_DELAY_MS from the Dockerfile, plus time to finish in-flight requests.
       terminationGracePeriodSeconds: 75
       initContainers:
         - name: migrate
@@ -36,13 +36,13 @@ spec:
           ports:
             - { name: http, containerPort: 8080 }
             - { name: operations, containerPort: 9090 }
-          # Takes the node out of the Service while it cannot take commands, and when it leaves.
+          # Removes the node from the Service while it cannot accept commands or is shutting down.
           readinessProbe:
             httpGet: { path: /readyz, port: operations }
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 1
-          # Starts the container anew when its process hangs. It never asks for the database.
+          # Restarts the container if its process hangs. This probe never queries the database.
           livenessProbe:
             httpGet: { path: /livez, port: operations }
             periodSeconds: 10
@@ -57,7 +57,7 @@ spec:
   ports:
     - { name: http, port: 80, targetPort: http }
 ---
-# Maintenance of machines takes one node at a time.
+# Cluster maintenance evicts at most one Headrace node at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -1003,8 +1003,8 @@ describe('bad input', () => {
     ['empty', ''],
     ['too long', 'x'.repeat(513)],
     ['too long in UTF-8', 'ü'.repeat(257)],
-    ['half a pair', 'a\ud800b'],
-    ['half a pair at the end', 'a\udc00'],
+    ['half a surrogate pair', 'a\ud800b'],
+    ['half a surrogate pair at the end', 'a\udc00'],
     ['a number', 7 as unknown as string],
     ['null', null as unknown as string],
   ])('refuses a key that is %s', async (_, key) => {

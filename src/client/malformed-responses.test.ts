@@ -80,15 +80,18 @@ describe('a command is resent with the same id', () => {
   test.each<[string, Handler]>([
     ['a broken connection', (request) => request.socket.destroy()],
     [
-      'half an answer',
+      'a truncated response',
       (request, response) => response.writeHead(200, { 'content-length': '500' }).write('{"id":', () => request.socket.destroy()),
     ],
-    ['half an answer without a length', (request, response) => response.writeHead(200).write('{"id":', () => request.socket.destroy())],
+    [
+      'a truncated response without a length',
+      (request, response) => response.writeHead(200).write('{"id":', () => request.socket.destroy()),
+    ],
     ['the error page of a gateway', (_request, response) => response.writeHead(502).end('<html>Bad gateway</html>')],
     ['JSON of a gateway that looks like an outcome', refuse(500, { status: 'failed', message: 'upstream reset' })],
     ['the outcome of another command', refuse(200, { id: 'other', status: 'committed' })],
-    ['the answer that nobody knows', refuse(503, { code: 'outcome-unknown' })],
-    ['a page that is no answer', (_request, response) => response.end('<html>')],
+    ['an outcome-unknown response', refuse(503, { code: 'outcome-unknown' })],
+    ['an HTML page instead of a response', (_request, response) => response.end('<html>')],
   ])('after %s', async (_what, fail) => {
     const ids: unknown[] = []
     const url = await serve((request, response, number) => {
@@ -139,7 +142,7 @@ describe('the error of a failed call says whether anything was written', () => {
   test.each<[string, Handler]>([
     ['hangs', () => undefined],
     ['breaks the connection', (request) => request.socket.destroy()],
-    ['has an error that it does not explain', refuse(500, { code: 'internal' })],
+    ['returns an error without details', refuse(500, { code: 'internal' })],
   ])('the outcome is unknown if the node %s', async (_what, handler) => {
     useSteppedClock(4)
     const error = await errorOf(send(await serve(handler), { timeoutMs: 400 }))
@@ -299,7 +302,7 @@ describe('a call to a wrong address fails early, with the address or the cause i
   const page = '<!doctype html><title>Our shop</title>'
 
   test.each<[string, Handler, string]>([
-    ['answers everything with a page', (_request, response) => response.end(page), 'answer-unreadable'],
+    ['responds to every request with an HTML page', (_request, response) => response.end(page), 'answer-unreadable'],
     ['does not know the route', (_request, response) => response.writeHead(404).end(page), 'refused'],
   ])('when the server %s', async (_what, handler, code) => {
     const url = await serve(handler)

@@ -37,7 +37,7 @@ test.each<[number, string, Fetch | undefined]>([
   [301, 'the platform', undefined],
   [308, 'the platform', undefined],
   [302, 'React Native', asReactNative],
-  [307, 'a user, which does not follow', manual],
+  [307, 'a user, which does not follow redirects', manual],
 ])('a %i redirect to another origin is reported with the correct URL, using the fetch of %s', async (status, _fetchName, fetch) => {
   const right = await serve(node)
   const message = expect.stringContaining(`Use ${right} as the url.`)

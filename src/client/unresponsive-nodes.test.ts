@@ -111,7 +111,7 @@ test('a refusal of the first attempt does not fail the call while the second att
 
 test.each([
   ['refuses it as well', 'input-invalid'],
-  ['stays silent', 'outcome-unknown'],
+  ['does not respond', 'outcome-unknown'],
 ])('a call that the second node refuses fails with the right code if the first node %s', async (_, code) => {
   const { attempts, ends, send } = setUpClient()
   send()

@@ -12,10 +12,10 @@ const missing = serverMissing('postgres')
 /** The error codes after which a command may or may not have been applied. */
 const inDoubt: ReadonlySet<string> = new Set(['outcome-unknown', 'storage-failed'])
 
-async function sceneOf(role: 'owns home' | 'stands by'): Promise<Scenario> {
+async function sceneOf(role: 'owns home' | 'is a standby'): Promise<Scenario> {
   const url = await createDatabase()
   const client = await connectClient(url)
-  if (role === 'stands by') await startApp(countingApp(url, { nodeName: 'other' }))
+  if (role === 'is a standby') await startApp(countingApp(url, { nodeName: 'other' }))
   let ids = 0
   return {
     port: Number(new URL(url).port),
@@ -51,7 +51,9 @@ async function sceneOf(role: 'owns home' | 'stands by'): Promise<Scenario> {
 }
 
 describe.skipIf(missing !== null)(`a node${skipSuffix(missing)}`, () => {
-  const cases = (['owns home', 'stands by'] as const).flatMap((role) => (['close', 'cut'] as const).map((fault) => [role, fault] as const))
+  const cases = (['owns home', 'is a standby'] as const).flatMap((role) =>
+    (['close', 'cut'] as const).map((fault) => [role, fault] as const),
+  )
   test.each(sampled(cases, 1))('that %s survives the fault %s at every step', { timeout: 1_800_000 }, async (role, fault) => {
     await injectAtEveryStep(fault, await sceneOf(role))
   })

@@ -173,7 +173,7 @@ const quick = cases.filter((each) => !isSlow(each))
 
 for (const { engine, play: scenario, strike: fault } of [...sampled(quick, 4), ...sampled(cases.filter(isSlow), 1)])
   it.skipIf(engine.skipReason !== null)(
-    titleOf(engine, `${scenario.name} bears '${fault}' at every step`),
+    titleOf(engine, `${scenario.name} survives '${fault}' at every step`),
     () => injectFault(engine, scenario, fault),
     600_000,
   )

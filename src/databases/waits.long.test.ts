@@ -30,7 +30,7 @@ async function proxyTo({ port = 0 }: TestDatabase): Promise<TcpProxy> {
 }
 
 for (const engine of engines)
-  describe.skipIf(engine.skipReason !== null)(titleOf(engine, 'a branch that waits for its turn'), () => {
+  describe.skipIf(engine.skipReason !== null)(titleOf(engine, 'a branch that waits in the queue'), () => {
     it('is aborted by its signal', async () => {
       const participant = await (await engine.createDatabase()).open({ limitMs, branchesMax: 1 })
       const caller = new AbortController()

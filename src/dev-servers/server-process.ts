@@ -132,7 +132,7 @@ class ServerProcess implements Server {
 
   async start(): Promise<void> {
     if (this.#directory === '') this.#directory = await this.#newDirectory()
-    if (!existsSync(this.#directory)) throw new Error(`${this.#spec.name} was stopped for good`)
+    if (!existsSync(this.#directory)) throw new Error(`${this.#spec.name} was stopped permanently`)
     const { program, args } = this.#spec.command(this.#directory, this.port)
     this.#output = ''
     const child = spawn(program, args, {

@@ -63,8 +63,8 @@ describe('an app without the home option', () => {
   })
 
   test.for([
-    ['its home is no database of it any more', ['a'], ['a', 'b'], ['b', 'c'], /belongs to another home/],
-    ['home.sqlite is that of another app', ['a', 'b'], ['a', 'b'], ['c', 'd'], /home of another app \(its databases: a, b\)/],
+    ['its home is no longer one of its databases', ['a'], ['a', 'b'], ['b', 'c'], /belongs to another home/],
+    ['home.sqlite belongs to another app', ['a', 'b'], ['a', 'b'], ['c', 'd'], /home of another app \(its databases: a, b\)/],
   ] as const)('fails to start when %s', async ([, first, second, then, message]) => {
     const dataDir = newFolder()
     for (const files of [first, second]) await send(dataDir, files, 'one')

@@ -146,7 +146,7 @@ const scenes: Record<string, (place: Place, port: number) => Promise<Subject>> =
     )(place, port),
 
   /** Leaves the batch open, as a handler that hangs would. */
-  async 'a batch that nobody ends'(place, port) {
+  async 'a batch that is never finished'(place, port) {
     const home = await openHome(place.options(port))
     let open: Promise<{ abort(): Promise<void> }> | null = null
     return {
@@ -159,7 +159,7 @@ const scenes: Record<string, (place: Place, port: number) => Promise<Subject>> =
     }
   },
 
-  'a command to keep': writing(
+  'a command to persist': writing(
     (home, position) => home.append([entryOf(position)]),
     async (home, id) => [(await home.waitingAmong([id])).has(id)],
   ),
@@ -225,7 +225,7 @@ describe.each([
 const missing = serverMissing('postgres')
 
 describe.skipIf(missing !== null)(`home in PostgreSQL${skipSuffix(missing)}`, () => {
-  const names = [...Object.keys(scenes), 'a sign of life']
+  const names = [...Object.keys(scenes), 'a heartbeat']
   // The faults in which the server stops responding take seconds at each step.
   const cases = [...sampled(casesOf(names, 'close', 'cut'), 2), ...sampled(casesOf(names, 'silence', 'silence-and-close'), 0)]
   test.each(cases)('%s survives the fault %s at every step', long, async (name, fault) => {

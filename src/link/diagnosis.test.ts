@@ -17,14 +17,14 @@ const examined = (app: App): DiagnosedNode => forward(() => app.link).operations
 const problems = async (node: DiagnosedNode): Promise<Finding[]> =>
   (await diagnose(node)).findings.filter(({ remedy }) => remedy !== undefined)
 const poisoned = { does: ({ value }: { value: number }) => (value === 13 ? 'throw' : 'accept'), onDeadLetter: 'block' } as const
-const patiently = { timeout: 20_000 }
+const pollOptions = { timeout: 20_000 }
 
 async function blockedByDeadLetter(dataDir = temporaryFolder()): Promise<App> {
   const { app } = createNotesApp({ ...poisoned, retries: 0, dataDir })
   await startForTest(app)
   await sendCommand(app, 'note.run', { key: 'a', value: 13 }).outcome
   await sendCommand(app, 'note.run', { key: 'a', value: 1 }).persisted()
-  await expect.poll(() => app.deadLetters.blockedKeys(), patiently).toMatchObject([{ parked: 1 }])
+  await expect.poll(() => app.deadLetters.blockedKeys(), pollOptions).toMatchObject([{ parked: 1 }])
   return app
 }
 
@@ -45,14 +45,14 @@ test('reports the dead letter that blocks a key and its error, also after a rest
   const app = await startForTest(createNotesApp({ ...poisoned, dataDir }).app)
   expect(await problems(examined(app))).toMatchObject(expected)
   await app.deadLetters.drop(1)
-  await expect.poll(() => diagnose(examined(app)), patiently).toMatchObject({ ok: true, errors: 0, warnings: 0, unknown: 0 })
+  await expect.poll(() => diagnose(examined(app)), pollOptions).toMatchObject({ ok: true, errors: 0, warnings: 0, unknown: 0 })
 })
 
 test('reports the error of commands that are being retried in one finding for all affected keys', async () => {
   const app = await startForTest(createNotesApp({ ...poisoned, retries: 1_000, retryBaseMs: 5_000 }).app)
   for (const key of ['a', 'b', 'c', 'd']) sendCommand(app, 'note.run', { key, value: 13 })
   await expect
-    .poll(() => problems(examined(app)), patiently)
+    .poll(() => problems(examined(app)), pollOptions)
     .toMatchObject([
       { check: 'blocked-keys', found: expect.stringMatching(/"a", "b", "c" and 1 more.*being retried.*note 13 is poisoned/) },
     ])
@@ -89,10 +89,10 @@ test('reports that events are waiting for an unavailable queue, until the queue 
   )
   await app.submit(place, 1)
   await expect
-    .poll(() => problems(examined(app)), patiently)
+    .poll(() => problems(examined(app)), pollOptions)
     .toMatchObject([{ check: 'events', level: 'error', found: expect.stringMatching(/'placed'.*The broker is away.*1 event/) }])
   isUnavailable = false
-  await expect.poll(() => problems(examined(app)), patiently).toEqual([])
+  await expect.poll(() => problems(examined(app)), pollOptions).toEqual([])
 })
 
 test('reports the tenant that sends the most commands when commands are refused', async () => {
@@ -128,12 +128,12 @@ test('reports a SQLite file that another process has locked, and a transaction t
   const confirmed = sendCommand(doubting, 'item.put', {}).outcome
 
   const first = async (app: App): Promise<string> => (await problems(examined(app))).map(({ check, found }) => `${check} ${found}`)[0] ?? ''
-  await expect.poll(() => first(held), patiently).toMatch(/^home Another process has locked one of the app's SQLite files/)
-  await expect.poll(() => first(doubting), patiently).toMatch(/^in-doubt 1 transaction .*'wallet'/)
+  await expect.poll(() => first(held), pollOptions).toMatch(/^home Another process has locked one of the app's SQLite files/)
+  await expect.poll(() => first(doubting), pollOptions).toMatch(/^in-doubt 1 transaction .*'wallet'/)
   other.exec('rollback')
   remote.fault = () => null
   await Promise.all([outcome, confirmed])
-  for (const app of [held, doubting]) await expect.poll(() => first(app), patiently).toBe('')
+  for (const app of [held, doubting]) await expect.poll(() => first(app), pollOptions).toBe('')
 })
 
 test('reports what an owner of an earlier release can provide, but never reports it as healthy', async () => {

@@ -33,8 +33,8 @@ async function linked() {
 }
 
 test.each([
-  ['one large answer', [70 * mebibyte]],
-  ['many answers of one moment', Array.from({ length: 700 }, (_, n) => 100_000 + n)],
+  ['one large response', [70 * mebibyte]],
+  ['many simultaneous responses', Array.from({ length: 700 }, (_, n) => 100_000 + n)],
 ])('an edge that keeps reading stays connected while it receives %s', async (_name, sizes) => {
   const { seen, bytesOf } = await linked()
   expect(await Promise.all(sizes.map(bytesOf))).toEqual(sizes)

@@ -70,7 +70,7 @@ const engines: Record<string, { readonly server?: 'redis' | 'postgres' | 'etcd';
 const calls: Record<string, (locks: Locks, key: string, signal: AbortSignal) => Promise<unknown>> = {
   'takes two keys, extends and releases them': (locks, key, signal) =>
     locks.using([key, `${key}:2`], (lease) => lease.extend(), { signal }),
-  'tries a key': async (locks, key, signal) => (await locks.tryAcquire(key, { signal }))?.release(),
+  'tries to acquire a key': async (locks, key, signal) => (await locks.tryAcquire(key, { signal }))?.release(),
   'hands a key to a waiter': async (locks, key, signal) => {
     const lease = await locks.acquire(key, { signal })
     const stop = listen('headrace:lock', ({ event }) => {

@@ -370,7 +370,7 @@ describe('holding a lock', () => {
     },
   )
 
-  it.each(['has failed', 'is on its way'])(
+  it.each(['has failed', 'is in flight'])(
     'assumes that the extension which confirms a grant may take effect after a longer one, if it %s',
     async (fate) => {
       const { clock, open } = world()

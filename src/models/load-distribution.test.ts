@@ -17,7 +17,7 @@ describe('the predicted load per node', () => {
   it.each([
     ['single requests', 3, Array.from({ length: 300 }, () => 1)],
     ['a few connections', 4, Array.from({ length: 10 }, () => 30)],
-    ['keys of which one is hot', 3, [200, ...Array.from({ length: 100 }, () => 1)]],
+    ['keys that include one hot key', 3, [200, ...Array.from({ length: 100 }, () => 1)]],
   ])('is the total divided by the number of nodes, with the simulated deviation for %s', (_name, nodes, pieces) => {
     const { mean, deviation } = spreadOf(pieces, nodes)
     const seen = drawn(nodes, pieces)

@@ -167,7 +167,7 @@ describe('a backlog that does not fit in memory', () => {
 
   it.each([
     ['memory was full', tiny, 40],
-    ['one of them was answered 202', {}, 5],
+    ['one of the commands got a 202 response', {}, 5],
   ])('preserves the order of a key if the owner dies after %s, and the callers resend', async (_, limits, count) => {
     const n = createNotesApp(limits)
     await startForTest(n.app)

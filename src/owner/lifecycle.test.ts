@@ -124,7 +124,7 @@ describe('a database', () => {
       'create table if not exists p (id integer primary key); create table if not exists c (id integer primary key, p integer references p (id) deferrable initially deferred)',
       'constraint-deferred',
     ],
-    ['a schema that is no SQL', 'create tabel t (a)', 'sql-failed'],
+    ['a schema that is not valid SQL', 'create tabel t (a)', 'sql-failed'],
   ])('with %s is refused at startup, and the error names the database', async (_what, schema, code) => {
     const dataDir = temporaryFolder()
     const refused = await errorOf(defineApp({ name: 'a', commands: [using(sqlite('store', { schema }))], home, dataDir }).start())

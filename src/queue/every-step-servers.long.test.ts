@@ -82,7 +82,7 @@ const shape = { partitions: 1 }
 /** Consumer options with a short lease. On PostgreSQL, a lease must expire if its release does not reach the server. */
 const consuming = { leaseTtlMs: 600, shareEveryMs: 50, retryBaseMs: 10, retryMaxMs: 50, drainTimeoutMs: 1_000, retries: 100 }
 const poll = <T>(read: () => T | Promise<T>) => expect.poll(read, { interval: 10, timeout: 20_000 })
-const patiently = <T>(call: () => Promise<T>): Promise<T> =>
+const withRetry = <T>(call: () => Promise<T>): Promise<T> =>
   retry(call, { shouldRetry: (error, attempts) => isRetryable(error) && attempts < 100, signal: undefined, baseMs: 10, maxMs: 100 })
 const hasNoConsumer = async (admin: TopicAdmin): Promise<boolean> => (await admin.counts()).every(({ leases }) => leases === 0)
 
@@ -236,7 +236,7 @@ for (const engine of engines) {
             const limits = { publishTimeoutMs: timeoutMs * 2, retryBaseMs: 10, retryMaxMs: 50 }
             const queue = createQueue({ engine: engine.open(through, timeoutMs), onError: () => {}, ...limits })
             await aside(() => admin.purge())
-            if (scene.connects !== true) await patiently(() => queue.declare(topic, shape))
+            if (scene.connects !== true) await withRetry(() => queue.declare(topic, shape))
             const play = await aside(() => scene.begin({ queue, direct, admin, topic, id: randomUUID(), timeoutMs }))
             return {
               // On a busy machine, a call can time out even though no fault was injected.

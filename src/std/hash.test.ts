@@ -7,7 +7,7 @@ const shapes: Readonly<Record<string, (index: number) => string>> = {
   'a prefix and numbers': (index) => `sku-${index}`,
   'numbers with leading zeros': (index) => String(index).padStart(12, '0'),
   'two parts': (index) => `tenant-${index % 7}/order-${Math.floor(index / 7)}`,
-  'characters beyond ASCII': (index) => String.fromCharCode(0x4e00 + (index % 20_000), 0x4e00 + Math.floor(index / 20_000)),
+  'non-ASCII characters': (index) => String.fromCharCode(0x4e00 + (index % 20_000), 0x4e00 + Math.floor(index / 20_000)),
 }
 
 /** Generates arbitrary JavaScript strings, including unpaired surrogates and NUL characters. */

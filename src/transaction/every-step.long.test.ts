@@ -73,7 +73,7 @@ const cases = sampledCases((faultCase) =>
     .map((role) => ({ ...faultCase, role })),
 )
 for (const { engine, role, fault } of cases) {
-  const name = `a coordinator bears '${fault}' at every step, with ${engine} ${role}${skipSuffix(engine)}`
+  const name = `a coordinator survives '${fault}' at every step, with ${engine} ${role}${skipSuffix(engine)}`
   test.skipIf(skipSuffix(engine) !== '')(name, { timeout: 900_000 }, async () => {
     await injectAtEveryStep(fault, await sceneOf(engine, role))
   })

@@ -69,7 +69,7 @@ const breakFile = (part: Part) => async (stack: MonitoredStack) => {
 
 const problemCases: readonly ProblemCase[] = [
   {
-    name: 'a node that is killed, until another takes its place',
+    name: 'a node that is killed, until another node replaces it',
     expectedAlert: /^HeadraceNodeDown: The node node-3 /,
     setting: three,
     begin: async (stack) => {
@@ -84,7 +84,7 @@ const problemCases: readonly ProblemCase[] = [
     begin: async ({ first }) => freeze(processesOf(first)),
   },
   {
-    name: 'a node whose edge alone is frozen',
+    name: 'a node in which only the edge is frozen',
     expectedAlert: /^HeadraceNodeDown: The node node-2 /,
     setting: two,
     begin: async ({ last }) => freeze([last.node.child.pid as number]),
@@ -102,7 +102,7 @@ const problemCases: readonly ProblemCase[] = [
     begin: breakFile('reader'),
   },
   {
-    name: 'an app file that a node cannot read after it was stopped in order',
+    name: 'an app file that a node cannot read after a graceful shutdown',
     expectedAlert: /^HeadraceNodeDown: The node node-2 /,
     setting: two,
     begin: async (stack) => {
@@ -129,7 +129,7 @@ const problemCases: readonly ProblemCase[] = [
     },
   },
   {
-    name: 'the only node, which is dead',
+    name: 'a crash of the only node',
     expectedAlert: /^HeadraceNoOwner: No node of counters /,
     begin: async (stack) => {
       await stack.first.node.stop('SIGKILL')
@@ -137,7 +137,7 @@ const problemCases: readonly ProblemCase[] = [
     },
   },
   {
-    name: 'a PostgreSQL that is gone',
+    name: 'a PostgreSQL server that is down',
     expectedAlert: /^HeadraceDatabaseAway/,
     setting: two,
     begin: async ({ postgres }) => {
@@ -146,7 +146,7 @@ const problemCases: readonly ProblemCase[] = [
     },
   },
   {
-    name: 'a PostgreSQL that is silent',
+    name: 'a PostgreSQL server that does not respond',
     expectedAlert: /^HeadraceDatabaseAway/,
     setting: two,
     begin: async ({ postgres }) => {
@@ -155,7 +155,7 @@ const problemCases: readonly ProblemCase[] = [
     },
   },
   {
-    name: 'a PostgreSQL without a connection left',
+    name: 'a PostgreSQL server that is out of connections',
     expectedAlert: /^HeadraceDatabaseConnections/,
     setting: two,
     begin: async (stack) => {
@@ -180,7 +180,7 @@ const problemCases: readonly ProblemCase[] = [
     },
   },
   {
-    name: 'an edge without a connection left',
+    name: 'an edge that is out of connections',
     expectedAlert: /^HeadraceHttpConnections/,
     setting: () => ({ flags: ['--connections-max', '20', '--headers-timeout-ms', '30000'] }),
     begin: async ({ first }) => {
@@ -202,7 +202,7 @@ const problemCases: readonly ProblemCase[] = [
   { name: 'a slow disk', expectedAlert: /^HeadraceDiskSlow/, skipReason: whyNoStrace, begin: (stack) => delaySyncs(stack, 700) },
   { name: 'a disk that hangs', expectedAlert: /^HeadraceDiskSlow/, skipReason: whyNoStrace, begin: (stack) => delaySyncs(stack, 600_000) },
   {
-    name: 'a held row',
+    name: 'a locked row',
     expectedAlert: /^HeadraceRowHeld: .* a row of counter\.$/,
     setting: two,
     begin: async (stack) => {
@@ -223,7 +223,7 @@ const problemCases: readonly ProblemCase[] = [
     },
   },
   {
-    name: 'a flood',
+    name: 'a flood of commands',
     expectedAlert: /^HeadraceFlood: .* from the tenant gr"eedy\.$/,
     setting: () => ({ flags: ['--in-flight-max', '2'] }),
     begin: async (stack) => {
@@ -232,12 +232,12 @@ const problemCases: readonly ProblemCase[] = [
     },
   },
   {
-    name: 'a tenant over its rate',
+    name: 'a tenant that exceeds its rate limit',
     expectedAlert: /^HeadraceRateLimited: .* from the tenant gr"eedy\.$/,
     begin: async (stack) => stack.keepSending('limited', { name: '' }, 10, 'gr"eedy'),
   },
   {
-    name: 'a topic that nobody reads',
+    name: 'a topic without a consumer',
     expectedAlert: /^HeadraceTopicUnread: Messages of the topic counted /,
     setting: () => ({ hasEvents: true }),
     begin: async (stack) => {
@@ -250,7 +250,7 @@ const problemCases: readonly ProblemCase[] = [
     },
   },
   {
-    name: 'a dead letter that blocks its key, over a change of the owner',
+    name: 'a dead letter that blocks its key across a change of owner',
     expectedAlert: /^HeadraceDeadLetters/,
     setting: () => ({ nodes: 2, times: 2 }),
     begin: async (stack) => {
@@ -269,23 +269,24 @@ const problemCases: readonly ProblemCase[] = [
 ]
 
 const missing = serverMissing('prometheus') ?? serverMissing('postgres')
-const patiently = { timeout: 90_000, interval: 250 }
+const pollOptions = { timeout: 90_000, interval: 250 }
 
 describe.skipIf(missing !== null)(`Prometheus${skipSuffix(missing)}`, () => {
   for (const { name, expectedAlert, setting, skipReason, begin } of sampled(problemCases, 1)) {
     const why = skipReason?.() ?? null
-    const promise = expectedAlert === null ? `rings nothing for ${name}` : `rings once for ${name}, and stops when that is over`
-    test.skipIf(why !== null)(promise + skipSuffix(why), { timeout: 600_000 }, async () => {
+    const title =
+      expectedAlert === null ? `fires no alert for ${name}` : `fires one alert for ${name}, and resolves the alert when the problem ends`
+    test.skipIf(why !== null)(title + skipSuffix(why), { timeout: 600_000 }, async () => {
       const stack = await MonitoredStack.open(setting?.() ?? {})
 
       const end = await begin(stack)
       const expected = expectedAlert === null ? [] : [expect.stringMatching(expectedAlert)]
-      await expect.poll(() => stack.firing(), patiently).toEqual(expected)
+      await expect.poll(() => stack.firing(), pollOptions).toEqual(expected)
       // Wait long enough that alerts for secondary symptoms would also fire.
       await pause(stack.scaledMs(expectedAlert === null ? 60 : 35))
       expect(await stack.firing()).toEqual(expected)
       await end()
-      await expect.poll(() => stack.firing(), patiently).toEqual([])
+      await expect.poll(() => stack.firing(), pollOptions).toEqual([])
 
       expect(await stack.firedAlerts()).toEqual(expectedAlert === null ? [] : [/\w+/.exec(expectedAlert.source)?.[0]])
     })

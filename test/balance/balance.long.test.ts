@@ -16,7 +16,7 @@ import { startTestBalancer, describeBalancer, urls } from './balancer-suite.ts'
 
 describeBalancer('haproxy')
 
-describe.skipIf(serverMissing('haproxy') !== null)(['a HAProxy that runs', serverMissing('haproxy') ?? []].flat().join('; '), () => {
+describe.skipIf(serverMissing('haproxy') !== null)(['a running HAProxy', serverMissing('haproxy') ?? []].flat().join('; '), () => {
   async function haproxy(nodes: FakeCluster, level = 'admin'): Promise<{ server: Server; socket: string }> {
     const text = await configurationOf(
       { program: 'haproxy', nodes: [], running: { socket: 'SOCKET' } },
@@ -99,7 +99,7 @@ describe.skipIf(serverMissing('haproxy') !== null)(['a HAProxy that runs', serve
   })
 })
 
-describe.skipIf(serverMissing('nginx') !== null)(['an nginx that runs', serverMissing('nginx') ?? []].flat().join('; '), () => {
+describe.skipIf(serverMissing('nginx') !== null)(['a running nginx', serverMissing('nginx') ?? []].flat().join('; '), () => {
   /** Starts nginx. The configuration also includes the file `more`, which a test can use to break the configuration. */
   async function nginx(nodes: FakeCluster, includes = true): Promise<{ server: Server; include: string; config: string; more: string }> {
     const folder = temporaryFolder()

@@ -20,7 +20,7 @@ async function group(options: GroupOptions = {}): Promise<Group> {
 type Fault = (of: Group) => Promise<unknown>
 
 /** The faults, by name. Each fault hits the node that currently owns home, or home's database server. */
-const wrongs = {
+const ownerFaults = {
   'the process that applies commands is killed': async (of) => {
     const owner = await of.owner()
     for (const pid of partsOf(owner.node.child.pid as number, 'owner')) process.kill(pid, 'SIGKILL')
@@ -34,7 +34,7 @@ const wrongs = {
     await expect.poll(async () => (await of.owner()).name).not.toBe(owner.name)
     await of.restart(owner)
   },
-  'the node is stopped for longer than others wait, and goes on': async (of) => {
+  'the node is paused for longer than the heartbeat timeout, and then resumes': async (of) => {
     const owner = await of.owner()
     const processes = of.processesOf(owner)
     for (const pid of processes) process.kill(pid, 'SIGSTOP')
@@ -49,19 +49,19 @@ const wrongs = {
     owner.home.heal()
     await pause(1_000)
   },
-  'nothing of the node reaches home, though its connections stand': async (of) => {
+  'no traffic from the node reaches home, although its connections stay open': async (of) => {
     const owner = await of.owner()
     owner.home.hold()
     await pause(4_000)
     owner.home.heal()
     await pause(1_000)
   },
-  'the server of home is killed': async (of) => {
+  "home's database server is killed": async (of) => {
     await of.server.kill()
     await of.server.restart()
     await pause(1_000)
   },
-  'the server of home and the node are killed': async (of) => {
+  "home's database server and the node are killed": async (of) => {
     const owner = await of.owner()
     const ended = owner.node.ended
     await of.server.kill()
@@ -70,7 +70,7 @@ const wrongs = {
     await of.server.restart()
     await of.restart(owner)
   },
-  'the node ends in order': async (of) => {
+  'the node shuts down gracefully': async (of) => {
     const owner = await of.owner()
     owner.node.child.kill('SIGTERM')
     await once(owner.node.child, 'exit')
@@ -78,9 +78,9 @@ const wrongs = {
   },
 } satisfies Record<string, Fault>
 
-const inSequence: readonly (keyof typeof wrongs)[] = [
+const inSequence: readonly (keyof typeof ownerFaults)[] = [
   'the whole node is killed',
-  'the node is stopped for longer than others wait, and goes on',
+  'the node is paused for longer than the heartbeat timeout, and then resumes',
   'the node is cut off from home',
 ]
 
@@ -88,7 +88,7 @@ const inSequence: readonly (keyof typeof wrongs)[] = [
  * Each fault with and without a command queue. The faults in `inSequence` appear only with a queue, because the first
  * test already covers them without a queue.
  */
-const otherCases = (Object.keys(wrongs) as (keyof typeof wrongs)[]).flatMap((what) =>
+const otherCases = (Object.keys(ownerFaults) as (keyof typeof ownerFaults)[]).flatMap((what) =>
   (inSequence.includes(what) ? [true] : [false, true]).map((hasQueue) => ({ what, hasQueue })),
 )
 
@@ -99,7 +99,7 @@ describe.skipIf(missing !== null)(
     it('one owner is killed, the next is frozen, and the next is cut off from home', async () => {
       const nodes = await group()
       const written = await nodes.write(async () => {
-        for (const what of inSequence) await wrongs[what](nodes)
+        for (const what of inSequence) await ownerFaults[what](nodes)
       })
       expect(await nodes.faults(written)).toEqual([])
     })
@@ -110,7 +110,7 @@ describe.skipIf(missing !== null)(
         `${hasQueue ? 'their commands come through RabbitMQ, and ' : ''}${what}${skipSuffix(noBroker)}`,
         async () => {
           const nodes = await group(hasQueue ? { queue: await newVirtualHost() } : {})
-          const written = await nodes.write(() => wrongs[what](nodes))
+          const written = await nodes.write(() => ownerFaults[what](nodes))
           expect(await nodes.faults(written)).toEqual([])
         },
       )

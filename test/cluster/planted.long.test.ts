@@ -19,11 +19,11 @@ interface Fault {
 
 const faults: readonly Fault[] = [
   {
-    fault: 'a node answers from its cache without asking what is old',
+    fault: 'a node serves cached results without checking for invalidations',
     finding: /^key-\d: \d+ after \d+$/,
   },
   {
-    fault: 'a batch does not tell other nodes what it made old',
+    fault: 'a batch does not report its invalidated keys to other nodes',
     finding: /^key-\d: \d+ after \d+$/,
   },
 ]

@@ -44,17 +44,17 @@ const serverFaults = {
     await pause(random.int(800))
     await server.restart()
   },
-  'stopped and started again': async (server, _url, random, engine) => {
+  'stopped and restarted': async (server, _url, random, engine) => {
     await server.kill(engine === 'postgres' ? 'SIGINT' : 'SIGTERM')
     await pause(random.int(800))
     await server.restart()
   },
-  'stopped in its tracks for a while': async (server, _url, random) => {
+  'frozen temporarily': async (server, _url, random) => {
     server.pause()
     await pause(random.between(1_000, 3_000))
     server.resume()
   },
-  'told to end every connection': async (_server, url, _random, engine) => {
+  'made to terminate every connection': async (_server, url, _random, engine) => {
     if (engine === 'postgres') {
       await readServer(
         url,
@@ -74,7 +74,7 @@ const serverFaults = {
 type FaultName = keyof typeof serverFaults
 const faultNames = Object.keys(serverFaults) as FaultName[]
 
-const frozen: FaultName = 'stopped in its tracks for a while'
+const frozen: FaultName = 'frozen temporarily'
 const otherFaults = sampled(
   [
     ...faultNames.filter((fault) => fault !== frozen).map((fault) => ({ fault, isHome: false })),
@@ -186,7 +186,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
       await servers.postgres.kill('SIGKILL')
       await pause(12_000)
       await servers.postgres.restart()
-      await expectProgress(places, load, process, 'home was away')
+      await expectProgress(places, load, process, 'home was unavailable')
     }
     // Enqueue no commands, so that none are waiting in home. A request for the outcome of such a command would fail while home is
     // unavailable.
@@ -216,7 +216,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
       } finally {
         await servers.mariadb.restart()
       }
-      await expectProgress(places, load, process, 'mariadb was away for long')
+      await expectProgress(places, load, process, 'mariadb had a long outage')
     }
     const result = await runScenario({
       dataDir: temporaryFolder(onTestFinished),

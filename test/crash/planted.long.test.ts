@@ -28,13 +28,13 @@ interface Fault {
 
 const faults: readonly Fault[] = [
   {
-    fault: 'an outcome is told before home has committed',
+    fault: 'an outcome is sent before home has committed',
     shape: direct,
     crashAt: { name: 'commit.before-decision', visit: 3 },
     finding: /^1 acknowledged is durable: .* was answered, and the process left nothing of it/,
   },
   {
-    fault: 'a command is said to be safe before home keeps it',
+    fault: 'a command is acknowledged before home persists it',
     // Send more commands than fit in memory, so that they can reach the disk only by being appended to the queue in home.
     shape: { senders: 40, commandsPerSender: 3, enqueued: 1, poisoned: 0 },
     limits: { HEADRACE_MEMORY_COMMANDS_MAX: 16, HEADRACE_BATCH_COMMANDS_MAX: 4 },
@@ -54,13 +54,13 @@ const faults: readonly Fault[] = [
     finding: /^2 once, all or none: the node does not start again: data-diverged/,
   },
   {
-    fault: 'the redo is not applied at the start',
+    fault: 'the redo log is not applied at startup',
     shape: direct,
     crashAt: { name: 'commit.after-decision', visit: 3 },
     finding: /^2 once, all or none: /,
   },
   {
-    fault: 'outcomes are stored in a commit of their own',
+    fault: 'outcomes are stored in a separate commit',
     shape: direct,
     crashAt: { name: 'commit.after-files', visit: 2 },
     finding: /^2 once, all or none: .* took effect (\d+ times|and has no outcome)/,
@@ -106,7 +106,7 @@ function buy(id: string): Submission {
 
 describe('the tests detect two concurrent owners when', () => {
   test('the owner lock is ignored', async () => {
-    const dist = planted('the lock of the owner is ignored', onTestFinished)
+    const dist = planted('the owner lock is ignored', onTestFinished)
     const dataDir = temporaryFolder(onTestFinished)
     const first = await AppProcess.ready({ dataDir, dist })
     onTestFinished(async () => void (await first.kill()))

@@ -10,14 +10,14 @@ const earlyMs = 30
 
 export const crashFaults = {
   // Bugs for one node with SQLite files, used by test/crash/planted.long.test.ts.
-  'an outcome is told before home has committed': [
+  'an outcome is sent before home has committed': [
     [
       'owner/batch/batch.js',
       'const committed = await batch.commit(logRecord === null ? record : { ...record, ...logRecord.record });',
       `const committed = { version: 1, visible: null }; setTimeout(() => batch.commit(record), ${earlyMs});`,
     ],
   ],
-  'a command is said to be safe before home keeps it': [
+  'a command is acknowledged before home persists it': [
     [
       'owner/loop.js',
       'const known = await this.#append(chunk);',
@@ -35,8 +35,8 @@ export const crashFaults = {
     ['home/sqlite/commits.js', "crashPoint('commit.before-decision');", "secondaries.commit(); crashPoint('commit.before-decision');"],
     ['home/sqlite/redo/secondary-files.js', 'secondary.file.commit();', 'if (secondary.file.inTransaction) secondary.file.commit();'],
   ],
-  'the redo is not applied at the start': [['home/sqlite/start.js', 'await secondary.redo(missing);', ';']],
-  'outcomes are stored in a commit of their own': [
+  'the redo log is not applied at startup': [['home/sqlite/start.js', 'await secondary.redo(missing);', ';']],
+  'outcomes are stored in a separate commit': [
     [
       'home/sqlite/commits.js',
       'this.#records.commit(record, this.openMs);',
@@ -48,7 +48,7 @@ export const crashFaults = {
       "crashPoint('commit.after-files'); setTimeout(() => this.write(() => this.#records.outcomes.insert(record.outcomes, this.openMs)), 0);",
     ],
   ],
-  'the lock of the owner is ignored': [['connections/sqlite/file-lock.js', "database.exec('begin exclusive');", "database.exec('begin');"]],
+  'the owner lock is ignored': [['connections/sqlite/file-lock.js', "database.exec('begin exclusive');", "database.exec('begin');"]],
   'the epoch is not checked': [['home/sqlite/file-marker.js', 'where one = 1 and epoch = ? and batch = ?', 'where one = 1 and ? + ? > 0']],
   'home commits without fsync': [['home/sqlite/file.js', "synchronous: 'full'", "synchronous: 'off'"]],
 
@@ -61,28 +61,30 @@ export const crashFaults = {
     ],
   ],
   'home commits without the decision': [['home/servers/two-phase-batch.js', '[decision, ...this.#hooks', '[...this.#hooks']],
-  'branches are committed before it is decided': [
+  'branches are committed before the decision': [
     [
       'transaction/coordinator/global-transaction.js',
       'const decided = await this.#decide(plan, deciding);',
       'const early = await this.#finish(plan); const decided = await this.#decide(plan, deciding);',
     ],
   ],
-  'recovery takes what is not decided for committed': [
+  'recovery treats undecided transactions as committed': [
     [
       'transaction/coordinator/recovery.js',
       'return this.#tryCall(log.name, pass, () => log.decideAbort(gid, names));',
       "return { gid, verdict: 'commit', participants: names, decidedAt: 0 };",
     ],
   ],
-  'markers are never dropped': [
+  'commit markers are never deleted': [
     [
       'transaction/coordinator/decision-cleaner.js',
       'this.#deleteFrom(decisionDeleted, othersOf, unavailable)',
       'this.#deleteFrom(decisionDeleted, () => [], unavailable)',
     ],
   ],
-  'a start does not raise the epochs': [['home/servers/recovery.js', 'withRetry(() => participant.raiseEpochs([epoch], true))', 'epoch']],
+  'the epochs are not raised at startup': [
+    ['home/servers/recovery.js', 'withRetry(() => participant.raiseEpochs([epoch], true))', 'epoch'],
+  ],
 
   // Bugs for commands that arrive through a queue, used by test/crash/queue.long.test.ts.
   'a message is acknowledged before its commit': [
@@ -96,10 +98,10 @@ export const crashFaults = {
   ],
 
   // Bugs for several nodes, used by test/cluster/planted.long.test.ts.
-  'a node answers from its cache without asking what is old': [
+  'a node serves cached results without checking for invalidations': [
     ['cluster/cache-freshness.js', 'return this.isOwnershipCertain && isSameServer ?', 'return this !== null ?'],
   ],
-  'a batch does not tell other nodes what it made old': [
+  'a batch does not report its invalidated keys to other nodes': [
     ['home/postgres/home.js', 'if (record.stale.length > 0)', 'if (record.stale.length < 0)'],
   ],
 } satisfies Record<string, readonly Edit[]>

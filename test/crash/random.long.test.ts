@@ -38,7 +38,7 @@ test('no command is lost, duplicated or partially applied when a node is killed 
       assertInvariants(ended)
       deaths += ended.ends.filter(({ signal }) => signal === 'SIGKILL').length
     } catch (error) {
-      throw new Error(`${error instanceof Error ? error.message : String(error)}\nTell the story again with: ${again}`, { cause: error })
+      throw new Error(`${error instanceof Error ? error.message : String(error)}\nTo repeat: ${again}`, { cause: error })
     }
   }
   expect(deaths).toBeGreaterThan(stories)

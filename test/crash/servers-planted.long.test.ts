@@ -30,22 +30,22 @@ const faults: readonly Fault[] = [
     finding: /^2 once, all or none: .* is committed, and has no effect in 'orders'/,
   },
   {
-    fault: 'branches are committed before it is decided',
+    fault: 'branches are committed before the decision',
     crashAt: { name: 'transaction.before-decision', visit: 2 },
     finding: /^2 once, all or none: .* took effect (\d+ times|and has no outcome)/,
   },
   {
-    fault: 'recovery takes what is not decided for committed',
+    fault: 'recovery treats undecided transactions as committed',
     crashAt: { name: 'transaction.before-decision', visit: 2 },
     finding: /^2 once, all or none: .* took effect (\d+ times|and has no outcome)/,
   },
   {
-    fault: 'markers are never dropped',
+    fault: 'commit markers are never deleted',
     crashAt: { name: 'transaction.before-decision', visit: 2 },
     finding: /^8 in doubt ends by itself: .* keeps \d+ markers of the process that stopped gently/,
   },
   {
-    fault: 'a start does not raise the epochs',
+    fault: 'the epochs are not raised at startup',
     crashAt: { name: 'acknowledge.before', visit: 1000 },
     finding: /^4 only the owner commits: /,
   },

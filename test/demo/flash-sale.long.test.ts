@@ -56,15 +56,15 @@ describe('headrace demo flash-sale', () => {
   it.each(
     sampled(
       [
-        ['forgets to charge some orders', 'wallets.add(', 'if (position % 50 !== 0) wallets.add(', 'halfWritten'],
+        ['does not charge some orders', 'wallets.add(', 'if (position % 50 !== 0) wallets.add(', 'halfWritten'],
         [
           'writes an order twice',
           'orders.insert(',
           'for (let left = position % 50 === 0 ? 2 : 1; left > 0; left--) orders.insert(',
           'duplicated',
         ],
-        ['forgets an order row', 'orders.insert(', 'if (position % 50 !== 0) orders.insert(', 'lost'],
-        ['sells what it has not', 'if (item.remaining < quantity) return', 'if (item.remaining < quantity - 1) return', 'oversold'],
+        ['omits an order row', 'orders.insert(', 'if (position % 50 !== 0) orders.insert(', 'lost'],
+        ['sells more than its stock', 'if (item.remaining < quantity) return', 'if (item.remaining < quantity - 1) return', 'oversold'],
       ],
       1,
     ),

@@ -74,7 +74,7 @@ describe.each(Object.entries(pages))('%s', (page, variables) => {
     expect(compiled.get(page)?.errors).toEqual([])
   })
 
-  test.skipIf(missing.length > 0)(['runs, and prints what it says', ...missing].join('; '), async () => {
+  test.skipIf(missing.length > 0)(['runs, and prints the documented output', ...missing].join('; '), async () => {
     const { folder, programs } = compiled.get(page) as CompiledPage
     const environment: Record<string, string> = {}
     for (const [name, kind] of Object.entries(variables)) environment[name] = await addressOf(kind, folder)

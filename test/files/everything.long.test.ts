@@ -131,7 +131,7 @@ describe('every file and folder that Headrace creates', () => {
 })
 
 describe('the operator', () => {
-  it.runIf(isRoot)(asRoot('is told to run a command as the user who owns the files'), () => {
+  it.runIf(isRoot)(asRoot('is advised to run a command as the user who owns the files'), () => {
     const data = temporaryFolder()
     // The program switches to the other user only after its import, because that user may be unable to read the package's folder.
     const program = `const { requireReadableData } = await import(${JSON.stringify(new URL('../../dist/cli/shell/file-permissions.js', import.meta.url).href)})

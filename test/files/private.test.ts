@@ -83,8 +83,8 @@ describe('a startup on files that an earlier version left readable to other user
   })
 
   it.each([
-    ['holds something else', (data: string) => writeFileSync(join(data, 'logo.png'), '')],
-    ['holds a file that is shared', (data: string) => chmodSync(join(data, 'stock.sqlite'), 0o664)],
+    ['contains an unrelated file', (data: string) => writeFileSync(join(data, 'logo.png'), '')],
+    ['contains a shared file', (data: string) => chmodSync(join(data, 'stock.sqlite'), 0o664)],
   ])('does not change the mode of a default data directory that %s', async (_, change) => {
     const data = await leftOpen(join(inNewFolder(), 'data'))
     change(data)
@@ -211,7 +211,7 @@ describe('a SQLite file that is passed to a queue or a lock', () => {
   })
 })
 
-describe.runIf(isRoot)(asRoot('beside other users'), () => {
+describe.runIf(isRoot)(asRoot('with other users on the machine'), () => {
   const ownersIn = (folder: string): number[] => [...new Set(Object.keys(modesIn(folder)).map((name) => statSync(join(folder, name)).uid))]
 
   it("root can back up and restore a user's data, and that user can start the app on the restored data", async () => {

@@ -42,7 +42,7 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   'A client claims to be someone else.': [
     {
       file: 'test/http/identify.test.ts',
-      name: 'an app in a process of its own > receives the same identity for a command, a bulk line and a query, whatever the client claims',
+      name: 'an app in a separate process > receives the same identity for a command, a bulk line and a query, whatever the client claims',
     },
   ],
   'The authentication check hangs, or terminates its process.': [
@@ -76,7 +76,7 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   'A dead letter is redriven days later, and its client has resent the command in the meantime.': [
     {
       file: 'src/home/sqlite/home.test.ts',
-      name: 'dead letters in home (one SQLite file) > whose id was applied since are only dropped by a redrive, and one that failed again is tried',
+      name: 'dead letters in home (one SQLite file) > are only dropped by a redrive if their id has since been applied, and are retried if it failed again',
     },
   ],
   'Another program keeps a row locked for a long time.': [
@@ -106,7 +106,7 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
     },
     {
       file: 'src/owner/failures/attribution.long.test.ts',
-      name: 'PostgreSQL is home > a command that takes more locks than there are fails alone',
+      name: 'PostgreSQL is home > a command that acquires more locks than the server allows fails alone',
       needs: ['postgres'],
     },
     {
@@ -137,7 +137,7 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   'A handler loops forever, terminates its process, or exhausts the memory.': [
     {
       file: 'test/process/faults.long.test.ts',
-      name: 'a command that crashes the owner process > because it never gives the thread back becomes a dead letter, and all other commands are committed',
+      name: 'a command that crashes the owner process > because it blocks the event loop forever becomes a dead letter, and all other commands are committed',
     },
     {
       file: 'test/process/faults.long.test.ts',
@@ -157,13 +157,13 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   'A schema or a `key` function loops forever.': [
     {
       file: 'test/process/faults.long.test.ts',
-      name: 'a command that crashes the owner process > during its input validation, which never ends, is refused with handler-failed, and all other commands are committed',
+      name: 'a command that crashes the owner process > during its input validation, which loops forever, is refused with handler-failed, and all other commands are committed',
     },
   ],
   'A query hangs.': [
     {
       file: 'test/process/faults.long.test.ts',
-      name: 'a query that blocks the reader > for ever gets an error response, while commands continue and later queries succeed',
+      name: 'a query that blocks the reader > forever gets an error response, while commands continue and later queries succeed',
     },
     {
       file: 'test/process/identify.long.test.ts',
@@ -180,7 +180,7 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   'One tenant sends as many commands as it can.': [
     {
       file: 'test/process/overload.long.test.ts',
-      name: 'a greedy tenant is refused, the others are served, and what is answered is true',
+      name: 'a greedy tenant is refused, other tenants are served, and the responses match the stored data',
       needs: ['postgres'],
     },
   ],
@@ -252,7 +252,7 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
     },
     {
       file: 'test/crash/outages.long.test.ts',
-      name: 'a database on a server > stopped in its tracks for a while: no command is lost, duplicated or partially applied, and nothing stays in doubt',
+      name: 'a database on a server > frozen temporarily: no command is lost, duplicated or partially applied, and nothing stays in doubt',
       needs: ['postgres', 'mariadb'],
     },
     {

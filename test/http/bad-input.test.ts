@@ -28,15 +28,15 @@ describe('a body', () => {
     ['that is not JSON', '{"sku":', 400, 'body-not-json'],
     ['that is empty', '', 400, 'body-missing'],
     ['with a number that would become null', '{"sku":1e400}', 400, 'body-not-json'],
-    ['of another shape', '{"sku":7}', 400, 'input-invalid'],
-    ['of another type', '[]', 400, 'input-invalid'],
+    ['with the wrong shape', '{"sku":7}', 400, 'input-invalid'],
+    ['of the wrong type', '[]', 400, 'input-invalid'],
     ['that is null', 'null', 400, 'input-invalid'],
     ['with __proto__', '{"sku":"a","__proto__":{"quantity":1}}', 400, 'body-forbidden-key'],
     ['with constructor.prototype', '{"sku":"a","constructor":{"prototype":{"quantity":1}}}', 400, 'body-forbidden-key'],
     ['that is too deep', `{"sku":${'['.repeat(40)}${']'.repeat(40)}}`, 400, 'body-too-deep'],
     ['of a megabyte of brackets', '['.repeat(1024 * 1024 - 1), 400, 'body-too-deep'],
     ['that is too large', `"${'x'.repeat(1024 * 1024)}"`, 413, 'body-too-large'],
-    ['larger than an input may be', `{"sku":"${'x'.repeat(300_000)}"}`, 413, 'body-too-large'],
+    ['that exceeds the input size limit', `{"sku":"${'x'.repeat(300_000)}"}`, 413, 'body-too-large'],
   ] as const)('%s is refused', async (_what, body, status, code) => {
     const { url, app } = await startShop()
     expectProblem(await post(`${url}/commands/stock.buy`, body, key), status, code)
@@ -171,18 +171,18 @@ describe('malformed HTTP', () => {
   test.each([
     ['nonsense', 'hello\r\n\r\n', 400, 'request-malformed'],
     [
-      'a body of two lengths',
+      'a body with two lengths',
       'POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 5\r\ncontent-length: 6\r\n\r\nhello',
       400,
       'request-malformed',
     ],
     [
-      'a chunk size that is none',
+      'an invalid chunk size',
       `${postHead('/commands/stock.buy', { 'transfer-encoding': 'chunked', 'content-type': 'application/json' })}zz\r\n`,
       400,
       'request-malformed',
     ],
-    ['header fields past the limit', `GET / HTTP/1.1\r\nhost: a\r\nx: ${'y'.repeat(20_000)}\r\n\r\n`, 431, 'headers-too-large'],
+    ['header fields that exceed the limit', `GET / HTTP/1.1\r\nhost: a\r\nx: ${'y'.repeat(20_000)}\r\n\r\n`, 431, 'headers-too-large'],
     ['a request without a host', 'GET /livez HTTP/1.1\r\n\r\n', 400, 'request-malformed'],
   ] as const)('%s gets an error response, and the connection is closed', async (_what, text, status, code) => {
     const { url } = await startShop()

@@ -77,7 +77,7 @@ describe('an invalid line', () => {
     ['that is not JSON', '{"id":"x","input":', 'body-not-json', undefined],
     ['with a number that would become null', '{"id":"x","input":1e400}', 'body-not-json', 'x'],
     ['of a zero byte', '\u0000', 'body-not-json', undefined],
-    ['that is no object', '[1]', 'parameter-invalid', undefined],
+    ['that is not an object', '[1]', 'parameter-invalid', undefined],
     ['without an id', '{"input":{"sku":"a"}}', 'id-missing', undefined],
     ['with an id that is none', '{"id":"a b","input":{"sku":"a"}}', 'id-invalid', undefined],
     ['with a number for an id', '{"id":7,"input":{"sku":"a"}}', 'id-invalid', undefined],

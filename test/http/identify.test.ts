@@ -85,12 +85,12 @@ function notes(identify: Partial<IdentifyOptions> = {}, limits: AppOptions = {})
  * link, as with `headrace start`.
  */
 const places = {
-  'an app in the process of the server': async (app: App): Promise<string> => {
+  'an app in the server process': async (app: App): Promise<string> => {
     const server = await serve(app, { port: 0, logLevel: 'silent' })
     afterTest(() => server.close())
     return server.url
   },
-  'an app in a process of its own': async (app: App): Promise<string> => {
+  'an app in a separate process': async (app: App): Promise<string> => {
     const { url, open } = await edgeOf(app)
     await open()
     return url
@@ -236,7 +236,7 @@ describe('an edge whose app is in another process', () => {
       return check(request)
     }
     const app = notes({ check: counting }, { dataDir: temporaryFolder(), identityMs })
-    return { url: await places['an app in a process of its own'](app), calls }
+    return { url: await places['an app in a separate process'](app), calls }
   }
 
   test('returns 503 not-ready after statusTimeoutMs while the app is unreachable', async () => {

@@ -54,7 +54,7 @@ async function notesOf(node: Node): Promise<number> {
 describe('a command that crashes the owner process', () => {
   test.each([
     ['exits', 'exit', 'save'],
-    ['never gives the thread back', 'loop', 'load'],
+    ['blocks the event loop forever', 'loop', 'load'],
     // V8 aborts the process when it runs out of memory, so this case also covers termination by a signal.
     ['exhausts the memory', 'memory', 'save'],
   ])('because it %s becomes a dead letter, and all other commands are committed', async (_what, fault, at) => {
@@ -70,7 +70,7 @@ describe('a command that crashes the owner process', () => {
 
   test.each([
     ['exits', 'exit'],
-    ['never ends', 'loop'],
+    ['loops forever', 'loop'],
   ])(
     'during its input validation, which %s, is refused with handler-failed, and all other commands are committed',
     async (_what, fault) => {
@@ -210,8 +210,8 @@ test('a query that computes within its own timeout is not killed because a concu
 
 describe('a query that blocks the reader', () => {
   test.each([
-    ['for ever', 'loop'],
-    ['and ends its process', 'exit'],
+    ['forever', 'loop'],
+    ['and terminates its process', 'exit'],
   ])('%s gets an error response, while commands continue and later queries succeed', async (_what, fault) => {
     const node = await start()
     expect(await notesOf(node)).toBe(0)

@@ -21,7 +21,7 @@ const small = Array.from({ length: 9 }, (_, index) => `small-${index}`)
 const ofEachSmall = 100
 
 const missing = serverMissing('postgres')
-const name = `a greedy tenant is refused, the others are served, and what is answered is true${skipSuffix(missing)}`
+const name = `a greedy tenant is refused, other tenants are served, and the responses match the stored data${skipSuffix(missing)}`
 
 test.skipIf(missing !== null)(name, { timeout: 600_000 }, async ({ onTestFinished }) => {
   const url = await newDatabase('postgres')

@@ -14,7 +14,7 @@ const app = fileURLToPath(new URL('postgres-app.mjs', import.meta.url))
 const schema = 'create table if not exists note (id text primary key, n bigint not null)'
 
 const missing = serverMissing('postgres')
-const name = `a container that starts on an empty disk goes on where the last one stopped, or was killed${skipSuffix(missing)}`
+const name = `a container that starts on an empty disk continues where the previous container stopped or was killed${skipSuffix(missing)}`
 
 test.skipIf(missing !== null)(name, async ({ onTestFinished }) => {
   const url = await newDatabase('postgres')

@@ -20,7 +20,7 @@ const send = (name: string, id: string, input: object = {}): ReturnType<typeof p
 
 test.each([
   ['the schema of another command', 'checked', 500],
-  ['a handler that has ended', 'leaves', 200],
+  ['a handler that has already returned', 'leaves', 200],
 ])('a command does not fail because of an unhandled rejection from %s', async (_source, other, status) => {
   for (const round of ['first', 'second', 'third'].map((name) => `${name}-${other}`)) {
     const left = other === 'leaves' ? await send(other, round, { round }) : null

@@ -4,7 +4,7 @@ import type { World } from './world.ts'
 export const components = {
   none: 'nothing',
   queue: 'commands come through a queue',
-  events: 'commands emit events, and programs hear them',
+  events: 'commands emit events, and programs consume them',
   sagas: 'coordinators of sagas, and their services',
 } as const
 

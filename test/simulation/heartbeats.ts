@@ -41,7 +41,7 @@ export function watchHeartbeats(parent: Process, child: Process, { deadline }: H
     if (!child.alive) return
     hung = deadline.isLate(Math.min(world.now - polledAt, 2 * pollMs))
     polledAt = world.now
-    if (hung) child.kill('its signs are late')
+    if (hung) child.kill('its heartbeats are late')
     else world.schedule(pollMs, parent, poll)
   }
   world.schedule(pollMs, parent, poll)

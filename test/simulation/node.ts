@@ -204,7 +204,7 @@ export class Node {
       app.flush?.()
     })
     onNotice(owner, ({ level, message }) => {
-      this.#world.log(`${owner.name} says: ${message}`)
+      this.#world.log(`${owner.name} reports: ${message}`)
       if (level === 'error') void app.status().then(({ state }) => (state === 'failed' ? owner.kill('it must not go on') : undefined))
     })
     this.#world.log(`${owner.name} has started`)
@@ -223,7 +223,7 @@ export class Node {
     const { edge, owner } = this
     const world = this.#world
     if (!edge?.alive || this.#stopping) return
-    world.log(`${this.name} is told to stop`)
+    world.log(`${this.name} receives a stop request`)
     this.#stopping = true
     const killTimer = world.schedule(shutdownMsMax, edge, () => owner?.kill('it did not stop in time'))
     if (owner?.alive)

@@ -283,7 +283,7 @@ export class Process {
   resume(): void {
     if (!this.stopped) return
     this.stopped = false
-    this.world.log(`${this.name} goes on`)
+    this.world.log(`${this.name} resumes`)
     const timersFirst = this.random.chance(0.5)
     const { deferredEvents } = this
     this.deferredEvents = []

@@ -65,7 +65,7 @@ const noon = '2026-01-01T12:00:00.000Z'
 function casesOn(engine: Engine): Record<string, EdgeCase> {
   const of = byEngine(engine)
   const everywhere: Record<string, EdgeCase> = {
-    "takes 1 and '1' for one key": { statements: simple, steps: [count(1), count('1'), count(1n)], outcomes: [0, 1, 2] },
+    "treats 1 and '1' as the same key": { statements: simple, steps: [count(1), count('1'), count(1n)], outcomes: [0, 1, 2] },
     'ignores the case of a key if its column does': {
       statements: [
         ...of([], ['create extension if not exists citext'], []),
@@ -74,7 +74,7 @@ function casesOn(engine: Engine): Record<string, EdgeCase> {
       steps: [count('ann'), count('Ann'), count('ann')],
       outcomes: [0, 1, 2],
     },
-    'takes equal dates for one key': {
+    'treats equal dates as the same key': {
       statements: tableA(`id ${of('text', 'timestamptz', 'datetime')} primary key not null, n integer`),
       steps: [insert({ id: new Date(noon), n: 0 }), count(new Date(noon)), count(new Date(noon))],
       outcomes: [null, 0, 1],
@@ -93,7 +93,7 @@ function casesOn(engine: Engine): Record<string, EdgeCase> {
       steps: [count(1), count(1), async ({ b }) => accept([await b.get(1), await b.get(2)]), set(1, { n: 1 })],
       outcomes: [0, 1, [{ id: 1 }, { id: 2 }], 'violation'],
     },
-    'misses a child that a cascade has deleted': {
+    'does not find a child that a cascade has deleted': {
       statements: family('on delete cascade'),
       steps: [remove(1), async ({ b }) => accept(await b.get(1))],
       outcomes: [null, null],
@@ -103,7 +103,7 @@ function casesOn(engine: Engine): Record<string, EdgeCase> {
       steps: [insert({ id: 2, a: 1 }, 'b'), inTurn(insert({ id: 3 }), insert({ id: 3, a: 3 }, 'b'))],
       outcomes: [null, null],
     },
-    'refuses a child whose parent comes with a later command': {
+    'refuses a child whose parent is inserted by a later command': {
       statements: family(),
       steps: [insert({ id: 3 }), insert({ id: 2, a: 4 }, 'b'), insert({ id: 4 })],
       outcomes: [null, 'violation', null],
@@ -158,7 +158,7 @@ function casesOn(engine: Engine): Record<string, EdgeCase> {
       outcomes: [0, 'violation'],
       values: [0, 0],
     },
-    'gives the defaults to a row that is deleted and inserted again': {
+    'applies the defaults to a row that is deleted and inserted again': {
       statements: tableA('id integer primary key, n integer default 7', '(1, 0)'),
       steps: [remove(1), insert({ id: 1 }), read(1)],
       outcomes: [null, null, 7],
@@ -170,7 +170,7 @@ function casesOn(engine: Engine): Record<string, EdgeCase> {
       outcomes: ['violation', null],
     },
     'ignores an error of an outdated run': { statements: simple, steps: [insert({ id: 3, n: 4 }), read(3)], outcomes: [null, 4] },
-    'fails only the command whose key is no integer': {
+    'fails only the command whose key is not an integer': {
       statements: simple,
       steps: [count(1), count('x'), count(2)],
       outcomes: [0, expect.stringMatching(of(/^handler-failed/, /^sql-failed/, /^sql-failed/)), 0],

@@ -36,10 +36,10 @@ export function configuration(settings: BalancerSettings, endpoint: Endpoint, so
     (firstFreeSlot > slotsMax ? '' : `  server-template ${prefix} ${firstFreeSlot}-${slotsMax} ${unusedAddress} disabled${suffix}\n`)
   return `global
   stats socket ${socket} mode 600 level admin
-  # A second program on the port is refused, and does not take half of the requests.
+  # A second process cannot bind this port, so it cannot take half of the requests.
   noreuseport
   hard-stop-after 30s
-  # Header fields as large and as many as the nodes take.
+  # Accept headers as large and as numerous as the nodes accept.
   tune.bufsize ${headerBufferBytes(settings)}
   tune.http.maxhdr 1024
 ${process.getuid?.() === 0 ? '  uid 65534\n  gid 65534\n' : ''}
@@ -55,22 +55,22 @@ backend ${name}
   mode http
   timeout connect 1s
   timeout server 130s
-  # Longer than the second after which a node says that it cannot tell.
+  # Longer than the 1 s that a node waits for its own status before it responds to /readyz.
   timeout check 1500ms
 ${balanceDirectives(algorithm)}
   http-reuse always
-  # Who is calling, for the nodes.
+  # Pass the client address to the nodes.
   option forwardfor
-  # A request without an answer goes to another node. An id is applied once, whichever node it comes to.
+  # Retry on another node if there is no response. A command id is applied only once, whichever node receives it.
   option redispatch 1
   retries 3
   retry-on conn-failure empty-response
   option httpchk GET /readyz
-  # A node that wants no more requests finishes those that it has. Only from one that does not answer they are taken away.
+  # A node that is not ready finishes its in-flight requests. Connections are closed only if the node does not respond.
   http-check expect status 200 error-status L7OKC
   default-server check inter 1s fastinter 250ms fall 2 rise 1 on-marked-down shutdown-sessions
-  # The nodes, and places for those that join.
-${slots('n', '')}  # The same ones again, for when all checks fail: a node that is only slow still answers.
+  # The nodes, and spare slots for nodes that join later.
+${slots('n', '')}  # The same nodes as backups, used if all health checks fail. A node that is only slow can still respond.
   option allbackups
 ${slots(backupPrefix, ' no-check backup')}`
 }

@@ -15,7 +15,7 @@ export function upstream({ name, algorithm }: BalancerSettings, targets: readonl
       : `map $http_${header.toLowerCase().replaceAll('-', '_')} $${name}_key {\n  default $http_${header.toLowerCase().replaceAll('-', '_')};\n  "" $request_id;\n}\n\n`
   const method = header === null ? (algorithm === 'least-connections' ? '  least_conn;\n' : '') : `  hash $${name}_key consistent;\n`
   const servers = targets.map((target) => `  server ${formatAddress(target)} weight=${target.weight} max_fails=1 fail_timeout=1s;\n`)
-  return `# Written by headrace balance: it writes this file anew when the nodes change.
+  return `# Written by headrace balance, which rewrites this file when the nodes change.
 ${key}upstream ${name} {
   zone ${name} 256k;
 ${method}${servers.join('') || '  server 127.0.0.1:1 down;\n'}  keepalive 64;
@@ -41,7 +41,7 @@ export function server(settings: BalancerSettings, endpoint: Endpoint, include: 
   const reloadCheck =
     include === null
       ? ''
-      : `    # Connections end before nginx closes them, when it is about to load this anew.
+      : `    # Shortly before a reload, close each connection after its response, so that the reload does not close it unexpectedly.
     open_file_cache off;
     if (-f ${reloadMarkerPath(include)}) { return 418; }
 `
@@ -54,24 +54,24 @@ export function server(settings: BalancerSettings, endpoint: Endpoint, include: 
   return `server {
   listen ${formatAddress(endpoint)};
   client_max_body_size 0;
-  # Header fields as large as the nodes take, and with any name.
+  # Accept headers as large as the nodes accept, and with any name.
   large_client_header_buffers 2 ${headerBufferBytes(settings) / 1024}k;
   ignore_invalid_headers off;
   proxy_buffer_size 16k;
   proxy_buffers 4 16k;
-  # These must fit the ones above, whatever the section around says.
+  # These sizes must match the buffers above, so they are not inherited from the enclosing block.
   proxy_busy_buffers_size 32k;
   proxy_temp_file_write_size 32k;
   proxy_max_temp_file_size 0;
   proxy_http_version 1.1;
   proxy_set_header Connection "";
   proxy_set_header Host $http_host;
-  # Who is calling, for the nodes.
+  # Pass the client address to the nodes.
   proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
   proxy_buffering off;
   proxy_connect_timeout 1s;
   proxy_read_timeout 75s;
-  # A request without an answer goes to another node. An id is applied once, whichever node it comes to.
+  # Retry on another node if there is no response. A command id is applied only once, whichever node receives it.
   proxy_next_upstream error timeout non_idempotent;
   location / {
 ${reloadCheck}    proxy_pass http://${name};

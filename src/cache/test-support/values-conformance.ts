@@ -174,15 +174,15 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
         const steps: Record<string, (key: string) => Promise<unknown>> = {
           'a lease': (key) => lease(key, { leaseMs: 100 }),
           'an extension': async (key) => other.store.extend(key, await lease(key), 100),
-          'a lease given back': async (key) => other.store.release(key, await lease(key)),
-          'a value that ends sooner': async (key) =>
+          'a released lease': async (key) => other.store.release(key, await lease(key)),
+          'a value that expires sooner': async (key) =>
             other.fill(key, await lease(key), 5, 'five', { ...retention, freshMs: 100, keepMs: 100 }),
-          'a value below it': async (key) => other.fill(key, await lease(key), 4, 'four', retention),
+          'a value with a lower version': async (key) => other.fill(key, await lease(key), 4, 'four', retention),
           'an invalidation without a version': (key) => other.cut(key, keepMs),
         }
         const raises: Record<string, (key: string) => Promise<unknown>> = {
           'an invalidation': (key) => one.raise(key, 5, keepMs),
-          'a lease that knows it': (key) => one.lease(key, { ...retention, floor: 5, leaseMs: 1 }),
+          'a lease with that version floor': (key) => one.lease(key, { ...retention, floor: 5, leaseMs: 1 }),
           'a value that is set': (key) => one.fill(key, null, 5, 'five', { ...retention, raise: true, freshMs: 1, keepMs: 1 }),
         }
         for (const [what, raise] of Object.entries(raises)) {
@@ -206,10 +206,10 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
       'retains a value for keepMs, whatever operation follows on its key',
       withTwoClients(async (one, other) => {
         const steps: Record<string, (key: string) => Promise<unknown>> = {
-          'a raise': (key) => other.raise(key, 6),
+          'a raised version floor': (key) => other.raise(key, 6),
           'a lease': (key) => other.lease(key, { refresh: true, leaseMs: 100 }),
           'an extension': async (key) => other.store.extend(key, await other.lease(key, { refresh: true }), 100),
-          'a lease given back': async (key) => other.store.release(key, await other.lease(key, { refresh: true })),
+          'a released lease': async (key) => other.store.release(key, await other.lease(key, { refresh: true })),
         }
         for (const [what, step] of Object.entries(steps)) {
           const key = newKey()

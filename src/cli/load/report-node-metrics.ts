@@ -32,7 +32,7 @@ export function printCache(terminal: Terminal, statistics: CacheStatistics, cach
     const facts = [
       keys === null ? '' : `${formatCount(keys)} different keys`,
       ttlMs === null ? '' : `kept for ${formatDuration(ttlMs)}`,
-      capacity === null ? '' : `room for ${formatCount(capacity)}`,
+      capacity === null ? '' : `capacity ${formatCount(capacity)}`,
       cache === null ? '' : `${formatCount(cache.entries)} cached now (${formatBytes(cache.bytes)})`,
       measured.evictions === 0 ? '' : `${formatCount(measured.evictions)} evicted`,
     ]

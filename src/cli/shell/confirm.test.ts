@@ -37,8 +37,8 @@ describe('an irreversible action', () => {
 
   it.each([
     ['with --json', { json: true }, true],
-    ['when nobody sees the question', { tty: false }, true],
-    ['when nobody can answer', {}, false],
+    ['when the prompt is not visible', { tty: false }, true],
+    ['when the input is not interactive', {}, false],
   ])('is refused %s', async (_, streams, isInputTty) => {
     const { terminal } = terminalOf(streams)
     await expect(confirmAction(terminal, { action: 'Undo it', yes: undefined }, typed('y\n', isInputTty))).rejects.toThrow('Undo it')

@@ -52,7 +52,7 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
   it.each<[string, () => NetServer, string]>([
     ['HTTP/1', () => createServer(), 'engine-unavailable'],
     ['HTTP/2', () => createHttp2Server((_, response) => response.writeHead(404).end('Not found')), 'engine-failed'],
-    ['HTTP/2 that answers everything', () => createHttp2Server((_, response) => response.end('<html></html>')), 'engine-failed'],
+    ['HTTP/2 that responds to every request', () => createHttp2Server((_, response) => response.end('<html></html>')), 'engine-failed'],
   ])('advises correcting the URL if the URL points to a server for %s', async (_, create, code) => {
     const other = create().listen(0, '127.0.0.1')
     onTestFinished(() => {

@@ -99,7 +99,7 @@ const notSentError = (message: string): HeadraceError =>
 const closed = { reason: 'closed', error: () => notSentError('The connection to etcd is closed.') }
 
 /** Stops an attempt if its call finished through another attempt while this attempt was waiting for its channel. */
-const callEndedError = new Error('The call is over.')
+const callEndedError = new Error('The call has ended.')
 
 export class EtcdConnection {
   readonly prefix: string

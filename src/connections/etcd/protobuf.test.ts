@@ -73,7 +73,7 @@ describe(`the gRPC wire format (HEADRACE_SEED=${seed})`, () => {
 
   it.each([
     ['a field that is longer than its message', '0a0561'],
-    ['a number without an end', '0880'],
+    ['an unterminated number', '0880'],
     ['a number of eleven bytes', `08${'80'.repeat(10)}01`],
   ])('refuses %s', (_, hex) => {
     expect(() => new Message(Buffer.from(hex, 'hex'))).toThrow(/cannot be read/)

@@ -156,7 +156,7 @@ begin
 perform pg_advisory_xact_lock(${tables.lock});
 headrace_found := (${schemasFor(tables, base)})[1];
 if headrace_found is not null and not ${hasTables(tables, base)} then ${raise(`The database has ${name} in the schema %. Run ${scriptName}('%'), and do not specify another schema.`, 'headrace_found', 'headrace_found')} end if;
-if ${hasDomain(tables)} then ${raise(`The database had ${name} in another schema. Set headraceSchema to that schema. If the tables were deleted for good, run: DROP DOMAIN public.${table};`)} end if;
+if ${hasDomain(tables)} then ${raise(`The database had ${name} in another schema. Set headraceSchema to that schema. If the tables were permanently deleted, run: DROP DOMAIN public.${table};`)} end if;
 ${script}end $guarded$;
 `
 }

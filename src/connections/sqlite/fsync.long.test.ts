@@ -31,7 +31,7 @@ afterAll(async () => {
 describe.skipIf(noStrace !== null)(`nothing is written to a SQLite file after a failed fsync${skipSuffix(noStrace)}`, () => {
   // The numbers skip the first fsyncs, which happen while the file is opened. The database file itself is synced only at a WAL checkpoint.
   describe.each([
-    ['of its log', '-wal', 9],
+    ['of the write-ahead log', '-wal', 9],
     ['of a checkpoint', '', 3],
   ])('%s', (_, ending, n) => {
     it.each(['queue', 'locks', 'saga log', 'transactions', 'participant'])('when the writer is the %s', async (user) => {

@@ -8,16 +8,16 @@ const store = new MemoryStore('shop', tables)
 
 /** The names of the conformance tests that are skipped, because the in-memory database has neither SQL nor Headrace's tables. */
 const notPromised = new Set([
-  'says which tables are missing, and how to make them',
-  'finds nothing wrong with a database that is set up, and can be set up twice',
+  'reports which tables are missing and how to create them',
+  'reports no problem for a database that is set up, and allows the setup to run twice',
   'keeps the branches of two participants of one database apart',
-  'insert, update, add, upsert and delete sets of rows, and count them',
+  'insert, update, add, upsert and delete sets of rows, and return the row count',
   'find rows by sets of values, each value once',
-  'take keys of several columns',
-  'keep integers beyond 2^53 to the last unit',
-  'run what a query builder has made, with its values in their places',
-  'bind values and never paste them',
-  'refuse what they cannot do as it is asked, and nothing of it happens',
+  'accept composite keys',
+  'preserve integers beyond 2^53 exactly',
+  'run a query from a query builder with its values bound in order',
+  'bind values as parameters and never interpolate them',
+  'refuse invalid calls without changing anything',
 ])
 const runner = Object.assign(
   (name: string, run: () => Promise<void>): void => {

@@ -46,15 +46,15 @@ describe('a MySQL handle', () => {
 
   it.each<[string, string, unknown, string]>([
     ['a name with capitals', 'Wallet', { url }, 'option-invalid'],
-    ['no way to connect', 'wallet', {}, 'option-invalid'],
-    ['an option that there is not', 'wallet', { url, poolmax: 1 }, 'option-unknown'],
-    ['a url of something else', 'wallet', { url: `postgres://u:${secret}@h/d` }, 'option-invalid'],
-    ['a url that is none', 'wallet', { url: secret }, 'option-invalid'],
-    ['a url without a database', 'wallet', { url: `mysql://u:${secret}@h:1` }, 'option-invalid'],
-    ['a pool of nothing', 'wallet', { url, poolMax: 0 }, 'option-invalid'],
-    ['a time that is a text', 'wallet', { url, statementTimeoutMs: '5s' }, 'option-invalid'],
+    ['no connection settings', 'wallet', {}, 'option-invalid'],
+    ['an unknown option', 'wallet', { url, poolmax: 1 }, 'option-unknown'],
+    ['a URL with another scheme', 'wallet', { url: `postgres://u:${secret}@h/d` }, 'option-invalid'],
+    ['an invalid URL', 'wallet', { url: secret }, 'option-invalid'],
+    ['a URL without a database', 'wallet', { url: `mysql://u:${secret}@h:1` }, 'option-invalid'],
+    ['a pool size of zero', 'wallet', { url, poolMax: 0 }, 'option-invalid'],
+    ['a timeout that is a string', 'wallet', { url, statementTimeoutMs: '5s' }, 'option-invalid'],
     ['an empty schema', 'wallet', { url, schema: '' }, 'option-invalid'],
-    ['a pool that is none', 'wallet', { pool: {} }, 'option-invalid'],
+    ['an invalid pool', 'wallet', { pool: {} }, 'option-invalid'],
   ])('rejects %s, and the error does not contain the password', (_what, name, options, code) => {
     try {
       mysql(name, options as MysqlOptions)

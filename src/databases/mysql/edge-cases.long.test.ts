@@ -278,7 +278,7 @@ describe.skipIf(missing !== null)(`the pitfalls of MariaDB${missing === null ? '
   })
 
   it.each<[string, (branch: Branch) => Promise<unknown>, unknown]>([
-    ['a verb', ({ database }) => database.insertMany('item', [{ id: newId(), n: 1 }]), { code: 'engine-unavailable' }],
+    ['a database method', ({ database }) => database.insertMany('item', [{ id: newId(), n: 1 }]), { code: 'engine-unavailable' }],
     ['the raw client', ({ client }) => (client as mysql2.PoolConnection).query("insert into item values ('raw', 1)"), { errno: 1290 }],
   ])('a connection is discarded after %s found the server read-only, because there may be a new primary', async (_, write, error) => {
     await admin.query(`create user if not exists plain@'%', plain@localhost; grant select, insert on test.* to plain@'%', plain@localhost`)
@@ -496,7 +496,7 @@ describe.skipIf(missing !== null)(`the pitfalls of MariaDB${missing === null ? '
         await branch.abort()
         return errorCode
       },
-      'after a failure of its own': async (other, gid) => {
+      'after one of its statements has failed': async (other, gid) => {
         const branch = await begin(other, gid)
         await codeOf(branch.database.insertMany('no table', [{ id: newId(), n: 1 }]))
         const errorCode = await codeOf(branch.database.insertMany('item', [{ id: newId(), n: 1 }]))

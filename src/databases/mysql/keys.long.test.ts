@@ -60,7 +60,7 @@ const columns: readonly ColumnUnderTest[] = [
 ]
 
 describe.skipIf(missing !== null)(`MariaDB${missing === null ? '' : ` (skipped: ${missing})`}`, () => {
-  keyConformance('as it is installed', {
+  keyConformance('with the default server settings', {
     columns,
     async open(tables) {
       const schema = tables.map(({ create }) => create).join(';')

@@ -107,7 +107,7 @@ async function committed<T>(participant: Participant, run: (database: Database) 
 }
 
 describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skipped: ${missing})`}`, () => {
-  keyConformance('as it is installed', {
+  keyConformance('with the default server settings', {
     columns,
     open: async (tables) =>
       migrated({ url: await newDatabase('postgres'), schema: [types, ...tables.map(({ create }) => create)].join(';') }),

@@ -48,7 +48,8 @@ export function systemTablesSql({ name, text, integer, flag, now, options, marke
   primary key (name)
 )${options};
 
--- The marker of a branch: written by the branch itself, or as not committed by whoever refuses it for good.
+-- The commit marker of each transaction branch. The branch writes its own marker.
+-- Another session can insert the marker first, as not committed, which permanently prevents the branch from committing.
 create table if not exists headrace_branch (
   gid ${name(60)} not null,
   participant ${name(32)} not null,
@@ -57,7 +58,7 @@ create table if not exists headrace_branch (
   constraint headrace_branch_key primary key (gid, participant)
 )${options};
 
--- The decision about a transaction over several databases: whoever inserts it first decides.
+-- The commit or abort decision of each transaction that spans several databases. The first insert wins.
 create table if not exists headrace_decision (
   gid ${name(60)} not null,
   verdict ${name(6)} not null,
@@ -66,7 +67,7 @@ create table if not exists headrace_decision (
   constraint headrace_decision_key primary key (gid)
 )${options};
 
--- The highest epoch seen of each partition: an older owner is refused.
+-- The highest owner epoch seen for each partition. An owner with a lower epoch is rejected.
 create table if not exists headrace_epoch (
   deployment ${name(200)} not null,
   part ${integer} not null,

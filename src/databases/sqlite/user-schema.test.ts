@@ -58,8 +58,8 @@ describe('the migration steps of a schema', () => {
 
   test.for([
     ['that fails', 'insert into item (id, n) values (1, 1); select missing', /no such column/],
-    ['that commits in its middle', 'create table more (id text primary key); commit; begin', /leave BEGIN and COMMIT out/],
-    ['that leaves rows which refer to nothing', "insert into part values ('x', 'nowhere')", /Step 2 .*'part'/],
+    ['that commits midway', 'create table more (id text primary key); commit; begin', /leave BEGIN and COMMIT out/],
+    ['that leaves rows with dangling references', "insert into part values ('x', 'nowhere')", /Step 2 .*'part'/],
   ] as const)('roll back a step %s, and resume at that step once it is corrected', async ([, bad, expectedMessage]) => {
     const dataDir = newFolder()
     await expect(open(dataDir, [first, bad], ['left'])).rejects.toMatchObject({
@@ -84,8 +84,8 @@ describe('the migration steps of a schema', () => {
   })
 
   test.for([
-    ['one was changed after it was applied', [first, `${second} check (price > 0)`], /Step 2 .* was changed/],
-    ['the file has more: a newer version of the app has used it', [first], /2 migration steps .* defines 1/],
+    ['a step was changed after it was applied', [first, `${second} check (price > 0)`], /Step 2 .* was changed/],
+    ['a newer version of the app has applied more steps to the file', [first], /2 migration steps .* defines 1/],
   ] as const)('are refused when %s, and no file is changed', async ([, steps, expectedMessage]) => {
     const dataDir = newFolder()
     const home = await open(dataDir, [first, second])

@@ -35,7 +35,7 @@ export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, 
 
   describe(`the database methods (${engine})`, () => {
     inTransaction(
-      'insert, update, add, upsert and delete sets of rows, and count them',
+      'insert, update, add, upsert and delete sets of rows, and return the row count',
       async (database) => {
         assert.equal(await database.insertMany('item', [item('a', 1), item('b', 2, 'two'), item('c', 3)]), 3)
         assert.equal(await database.insertMany('item', [item('a', 9), item('d', 4)], { onConflict: 'ignore' }), 1)
@@ -79,7 +79,7 @@ export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, 
       assert.deepEqual(await database.selectIn('item', 'note', [null]), [])
     })
 
-    inTransaction('take keys of several columns', async (database) => {
+    inTransaction('accept composite keys', async (database) => {
       await database.upsertMany(
         'pair',
         ['a', 'b'],
@@ -111,7 +111,7 @@ export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, 
       )
     })
 
-    inTransaction('do nothing for no rows', async (database) => {
+    inTransaction('do nothing for an empty set of rows', async (database) => {
       assert.deepEqual(
         await Promise.all([
           database.insertMany('item', []),
@@ -125,7 +125,7 @@ export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, 
       )
     })
 
-    inTransaction('keep integers beyond 2^53 to the last unit', async (database) => {
+    inTransaction('preserve integers beyond 2^53 exactly', async (database) => {
       const big = 2n ** 60n + 1n
       await database.sql`insert into item (id, n) values ('a', ${big})`
       assert.deepEqual(
@@ -143,7 +143,7 @@ export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, 
       )
     })
 
-    inTransaction('run what a query builder has made, with its values in their places', async (database) => {
+    inTransaction('run a query from a query builder with its values bound in order', async (database) => {
       await database.insertMany('item', [item('a', 1, '$1 ?'), item('b', 2), item('c', 3)])
       const ids = async (query: Parameters<Database['run']>[0]): Promise<unknown[]> => (await database.run(query)).map(({ id }) => id)
       assert.deepEqual(await ids({ sql: `select id from item where note = '$1 ?' and n < $2 and n >= $1`, parameters: [1, 2] }), ['a'])
@@ -152,7 +152,7 @@ export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, 
       assert.equal(await codeOf(database.run({ sql: 'select id from item where n = ?', params: [1, 2] })), 'statement-refused')
     })
 
-    inTransaction('bind values and never paste them', async (database) => {
+    inTransaction('bind values as parameters and never interpolate them', async (database) => {
       const hostile = "'); drop table item; -- 日本 🦜"
       await database.insertMany('item', [item('a', 1, hostile)])
       assert.deepEqual(
@@ -161,7 +161,7 @@ export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, 
       )
     })
 
-    onDatabase('refuse what they cannot do as it is asked, and nothing of it happens', async ({ begin, reader }) => {
+    onDatabase('refuse invalid calls without changing anything', async ({ begin, reader }) => {
       const cases: ((database: Database) => Promise<unknown>)[] = [
         (database) => database.insertMany('item', [item('a', 1), { id: 'b', n: 1 }]),
         (database) => database.insertMany('item', [{ id: 'a', n: undefined as never, note: null }]),
@@ -187,7 +187,7 @@ export function databaseConformance({ describe }: Pick<TestRunner, 'describe'>, 
       assert.deepEqual(await rows(reader), [])
     })
 
-    onDatabase('of a reader only read, and see only what is committed', async ({ begin, reader }) => {
+    onDatabase('of a reader refuse writes and see only committed data', async ({ begin, reader }) => {
       assert.equal(await codeOf(reader.sql`insert into item (id, n) values ('a', 1)`), 'statement-refused')
       const transaction = await begin()
       await transaction.database.insertMany('item', [item('a', 1)])

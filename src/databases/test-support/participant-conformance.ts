@@ -108,7 +108,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
   }
 
   describe(`the participant ${engine}: a branch`, () => {
-    guarantee('is true at once and with its marker when it commits', [], async (open) => {
+    guarantee('makes its changes and its commit marker visible atomically when it commits', [], async (open) => {
       const [one, other] = [await open(), await open()]
       const [gid, id] = [newGid(), newId()]
       const branch = await begin(one, gid)
@@ -133,7 +133,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.deepEqual(await state(), [null, null])
     })
 
-    guarantee('is forgotten beside a branch that another has prepared', ['concurrency'], async (open) => {
+    guarantee('can have its commit marker deleted while another participant has a prepared branch', ['concurrency'], async (open) => {
       const [one, other] = [await open(), await open()]
       const gids = Array.from({ length: 24 }, () => newGid())
       for (const gid of gids) await one.settle(gid)
@@ -148,7 +148,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       for (const gid of gids) assert.equal(await one.marker(gid), null)
     })
 
-    guarantee('leaves nothing when it is aborted, and refuses calls afterwards', [], async (open) => {
+    guarantee('leaves no changes when it is aborted, and refuses later calls', [], async (open) => {
       const one = await open()
       const [gid, id] = [newGid(), newId()]
       const branch = await begin(one, gid)
@@ -163,7 +163,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.throws(() => branch.client, { code: 'transaction-closed' })
     })
 
-    guarantee('leaves nothing when it is given up while a call is on its way, whatever the call', [], async (open) => {
+    guarantee('leaves no changes when it is aborted while any kind of call is in flight', [], async (open) => {
       const one = await open()
       const [existing, added] = [newId(), newId()]
       await commitOne(one, newGid(), existing)
@@ -191,7 +191,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
-    guarantee('lends its client for as long as it is open', [], async (open) => {
+    guarantee('exposes its client only while it is open', [], async (open) => {
       const one = await open()
       for (const end of ['abort', 'commit'] as const) {
         const [first, late] = [newId(), newId()]
@@ -217,7 +217,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
-    guarantee('keeps its client when the app gives it back, and shares it with nobody', ['releaseClient'], async (open) => {
+    guarantee('keeps exclusive use of its client even if the app releases the client', ['releaseClient'], async (open) => {
       const one = await open()
       for (const end of ['abort', 'commit'] as const) {
         const [first, second, other] = [newId(), newId(), newId()]
@@ -235,7 +235,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
-    guarantee('takes nothing through its client once its commit is on its way', ['proxy'], async (open) => {
+    guarantee('refuses statements through its client once its commit is in flight', ['proxy'], async (open) => {
       const [one, other] = [await open({ proxied: true }), await open()]
       const [first, late] = [newId(), newId()]
       const branch = await begin(one, newGid())
@@ -252,7 +252,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.deepEqual([await amountOf(other, first), await amountOf(other, late)], [1, null])
     })
 
-    guarantee('is rescued by no savepoint from after a failure', [], async (open) => {
+    guarantee('cannot be rescued by a savepoint that was created after a failure', [], async (open) => {
       const one = await open()
       const [id, next] = [newId(), newId()]
       const branch = await begin(one, newGid())
@@ -266,7 +266,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.deepEqual([await amountOf(one, id), await amountOf(one, next)], [null, null])
     })
 
-    guarantee('undoes what came after its savepoint, and only that', [], async (open) => {
+    guarantee('rolls back only the changes made after its savepoint', [], async (open) => {
       const one = await open()
       const [a, b, c] = [newId(), newId(), newId()]
       const branch = await begin(one, newGid())
@@ -281,7 +281,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.deepEqual([await amountOf(one, a), await amountOf(one, b), await amountOf(one, c)], [1, null, 1])
     })
 
-    guarantee('goes back to its savepoint more than once', [], async (open) => {
+    guarantee('can roll back to its savepoint more than once', [], async (open) => {
       const one = await open()
       const [a, b, c] = [newId(), newId(), newId()]
       const branch = await begin(one, newGid())
@@ -296,7 +296,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.deepEqual([await amountOf(one, a), await amountOf(one, b), await amountOf(one, c)], [null, null, 1])
     })
 
-    guarantee('does not go back to a savepoint that was rolled back and released', [], async (open) => {
+    guarantee('does not roll back to a savepoint that was already rolled back and released', [], async (open) => {
       const branch = await begin(await open(), newGid())
       await branch.savepoint()
       await branch.rollbackToSavepoint()
@@ -306,7 +306,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.notEqual(code, 'nothing')
     })
 
-    guarantee('takes the error of a statement as a vote to abort', [], async (open) => {
+    guarantee('treats a statement error as a vote to abort', [], async (open) => {
       for (const end of ['commit', 'prepare'] as const) {
         const one = await open()
         if (end === 'prepare' && !one.canPrepare) continue
@@ -322,7 +322,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
-    guarantee('is held to the failure of a call that nobody awaited', [], async (open) => {
+    guarantee('fails if a call that was not awaited fails', [], async (open) => {
       const one = await open()
       const [gid, id] = [newGid(), newId()]
       const branch = await begin(one, gid)
@@ -333,7 +333,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await amountOf(one, id), null)
     })
 
-    guarantee('goes on after the error of a statement when the savepoint before it is rolled back', [], async (open) => {
+    guarantee('continues after a statement error if it rolls back to an earlier savepoint', [], async (open) => {
       const one = await open()
       const [id, next] = [newId(), newId()]
       const branch = await begin(one, newGid())
@@ -346,7 +346,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.deepEqual([await amountOf(one, id), await amountOf(one, next)], [1, 3])
     })
 
-    guarantee('writes rows back as they were read, also with a column that was added meanwhile', ['alter'], async (open) => {
+    guarantee('writes rows back as they were read, even if a column was added in the meantime', ['alter'], async (open) => {
       const one = await open()
       const [id, added] = [newId(), `added_${nameCounter++}`]
       const write = (run: (branch: Branch) => Promise<unknown>): Promise<void> => commitWithRetry(one, run)
@@ -370,7 +370,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
-    guarantee('takes columns as they are now, whatever type they had before', ['alter'], async (open) => {
+    guarantee('uses the current type of a column after the type has changed', ['alter'], async (open) => {
       const one = await open()
       const table = `moved_${nameCounter++}`
       const codes = async (): Promise<unknown[]> =>
@@ -399,7 +399,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
-    guarantee('knows whether it wrote', [], async (open) => {
+    guarantee('reports whether it has written anything', [], async (open) => {
       const one = await open()
       const reading = await begin(one, newGid())
       assert.equal(reading.wrote, false)
@@ -417,7 +417,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await amountOf(one, id), 5)
     })
 
-    guarantee('cannot take a gid that is taken, and changes nothing then', [], async (open) => {
+    guarantee('cannot reuse a gid, and changes nothing if it tries', [], async (open) => {
       const one = await open()
       const [gid, id] = [newGid(), newId()]
       await commitOne(one, gid, newId())
@@ -431,7 +431,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
-    guarantee('refuses a gid that is not of the alphabet', [], async (open) => {
+    guarantee('refuses a gid with invalid characters', [], async (open) => {
       const one = await open()
       for (const gid of ['', 'A', "a'; drop table item; --", 'é', 'a'.repeat(61)]) {
         const code = await codeOf(begin(one, gid).then((branch) => branch.abort()))
@@ -439,7 +439,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
-    guarantee('ends a statement that takes too long, and takes that as a vote to abort', ['concurrency'], async (open) => {
+    guarantee('cancels a statement that times out, and treats the timeout as a vote to abort', ['concurrency'], async (open) => {
       const one = await open()
       const id = newId()
       await commitOne(one, newGid(), id)
@@ -453,21 +453,25 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await amountOf(one, id), 2)
     })
 
-    guarantee('waits for a row that another transaction holds no longer than it is told to', ['concurrency'], async (open) => {
-      const one = await open()
-      const id = newId()
-      await commitOne(one, newGid(), id)
-      const holder = await begin(one, newGid())
-      await holder.database.addMany('item', 'id', [{ id, n: 1 }])
-      const waiter = await begin(one, newGid(), { lockTimeoutMs: 50 })
-      assert.equal(await codeOf(waiter.database.addMany('item', 'id', [{ id, n: 1 }])), 'row-locked')
-      assert.notEqual(await codeOf(waiter.commit()), 'nothing')
-      await waiter.abort()
-      await holder.commit()
-      assert.equal(await amountOf(one, id), 2)
-    })
+    guarantee(
+      'waits for a row that another transaction has locked no longer than the configured timeout',
+      ['concurrency'],
+      async (open) => {
+        const one = await open()
+        const id = newId()
+        await commitOne(one, newGid(), id)
+        const holder = await begin(one, newGid())
+        await holder.database.addMany('item', 'id', [{ id, n: 1 }])
+        const waiter = await begin(one, newGid(), { lockTimeoutMs: 50 })
+        assert.equal(await codeOf(waiter.database.addMany('item', 'id', [{ id, n: 1 }])), 'row-locked')
+        assert.notEqual(await codeOf(waiter.commit()), 'nothing')
+        await waiter.abort()
+        await holder.commit()
+        assert.equal(await amountOf(one, id), 2)
+      },
+    )
 
-    guarantee('ends the statement under way when its signal says so', ['concurrency'], async (open) => {
+    guarantee('cancels the running statement when its signal is aborted', ['concurrency'], async (open) => {
       const one = await open()
       const id = newId()
       await commitOne(one, newGid(), id)
@@ -486,7 +490,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await amountOf(one, id), 2)
     })
 
-    guarantee('can be given up while its commit waits for a call that nobody awaited', ['concurrency'], async (open) => {
+    guarantee('can be aborted while its commit waits for a call that was not awaited', ['concurrency'], async (open) => {
       const one = await open()
       const id = newId()
       await commitOne(one, newGid(), id)
@@ -509,12 +513,12 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await amountOf(one, id), 2)
     })
 
-    guarantee('begins no more when its signal has been given', [], async (open) => {
+    guarantee('does not begin if its signal is already aborted', [], async (open) => {
       const one = await open()
       assert.equal(await codeOf(begin(one, newGid(), { signal: AbortSignal.abort() })), 'wait-aborted')
     })
 
-    guarantee('is refused by a participant that is closed', [], async (open) => {
+    guarantee('is refused by a closed participant', [], async (open) => {
       const one = await open()
       await one.close()
       await one.close()
@@ -523,7 +527,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await codeOf(one.reader.selectIn('item', 'id', ['x'])), 'engine-unavailable')
     })
 
-    guarantee('ends with its participant, also when that is closed while it begins', [], async (open) => {
+    guarantee('ends when its participant closes, even if the branch is still beginning', [], async (open) => {
       const other = await open()
       const id = newId()
       for (let passed = 0; passed < 5; passed++) {
@@ -535,7 +539,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
         const closed = performance.now()
         await one.close()
         const code = await errorCode
-        assert.ok(performance.now() - closed < statementTimeoutMs / 2, 'it was not told that its participant is closed')
+        assert.ok(performance.now() - closed < statementTimeoutMs / 2, 'the branch was not notified that its participant is closed')
         if (code !== 'nothing') continue
         const branch = await beginning
         assert.notEqual(await codeOf(branch.database.insertMany('item', [item(id, 1)])), 'nothing')
@@ -545,7 +549,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await amountOf(other, id), null)
     })
 
-    guarantee('says which tables are missing, and how to make them', ['missing tables'], async (open) => {
+    guarantee('reports which tables are missing and how to create them', ['missing tables'], async (open) => {
       const bare = await open({ tables: 'missing' })
       const code = await codeOf(
         (async () => {
@@ -566,7 +570,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       )
     })
 
-    guarantee('finds nothing wrong with a database that is set up, and can be set up twice', [], async (open) => {
+    guarantee('reports no problem for a database that is set up, and allows the setup to run twice', [], async (open) => {
       const one = await open()
       await one.migrate()
       const findings = await one.check()
@@ -580,7 +584,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
   })
 
   describe(`the participant ${engine}: prepare`, () => {
-    guarantee('changes nothing that others see, until anybody commits it', ['byHand'], async (open) => {
+    guarantee('keeps the changes invisible to other sessions until any participant commits the branch', ['byHand'], async (open) => {
       const [one, other] = [await open(), await open()]
       const [gid, id] = [newGid(), newId()]
       await prepareOne(one, gid, id)
@@ -598,7 +602,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await amountOf(one, id), 1)
     })
 
-    guarantee('is undone by anybody, again and again', ['byHand'], async (open) => {
+    guarantee('can be rolled back by any participant, repeatedly', ['byHand'], async (open) => {
       const [one, other] = [await open(), await open()]
       const [gid, id] = [newGid(), newId()]
       await prepareOne(one, gid, id)
@@ -610,7 +614,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       await commitOne(one, newGid(), id)
     })
 
-    guarantee('refuses calls on the branch afterwards', ['byHand'], async (open) => {
+    guarantee('refuses later calls on the branch', ['byHand'], async (open) => {
       const one = await open()
       const gid = newGid()
       const branch = await prepareOne(one, gid, newId())
@@ -638,7 +642,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       })
     }
 
-    guarantee('keeps a commit over kill -9 of the server', ['restart'], async (open) => {
+    guarantee('preserves a commit across kill -9 of the server', ['restart'], async (open) => {
       const one = await open()
       const [gid, id] = [newGid(), newId()]
       await commitOne(one, gid, id)
@@ -647,7 +651,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await one.marker(gid), 'committed')
     })
 
-    guarantee('finds its marker taken when it comes after the rollback', ['byHand', 'concurrency'], async (open) => {
+    guarantee('fails with gid-taken if it arrives after the rollback', ['byHand', 'concurrency'], async (open) => {
       const [one, other] = [await open(), await open()]
       const [gid, id] = [newGid(), newId()]
       const late = await begin(one, gid)
@@ -660,7 +664,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await other.marker(gid), 'aborted')
     })
 
-    guarantee('is ended one way, however many end it at once', ['byHand'], async (open) => {
+    guarantee('has one consistent result if many callers finish the branch concurrently', ['byHand'], async (open) => {
       const participants = [await open(), await open(), await open()]
       const [first] = participants as [Participant]
       for (const end of ['commitPrepared', 'rollbackPrepared'] as const) {
@@ -672,7 +676,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
-    guarantee('is listed under its prefix, and not under that of another', ['byHand'], async (open) => {
+    guarantee('lists the branch under its own prefix only', ['byHand'], async (open) => {
       const one = await open()
       const [mine, others] = [newGid(), `other_${newGid()}`]
       await prepareOne(one, mine, newId())
@@ -713,7 +717,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       await retry(() => right.rollbackPrepared(half))
     })
 
-    guarantee('reports a branch that a person undid although it was to be committed', ['byHand'], async (open) => {
+    guarantee('reports a branch that an operator rolled back although the decision was to commit', ['byHand'], async (open) => {
       const one = await open()
       const [gid, id] = [newGid(), newId()]
       await prepareOne(one, gid, id)
@@ -722,7 +726,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await amountOf(one, id), null)
     })
 
-    guarantee('reports a branch that a person committed although it was to be undone', ['byHand'], async (open) => {
+    guarantee('reports a branch that an operator committed although the decision was to abort', ['byHand'], async (open) => {
       const one = await open()
       const [gid, id] = [newGid(), newId()]
       await prepareOne(one, gid, id)
@@ -732,7 +736,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await one.marker(gid), 'committed')
     })
 
-    guarantee('is at ease with a person who ended it as decided', ['byHand'], async (open) => {
+    guarantee('accepts a branch that an operator finished in line with the decision', ['byHand'], async (open) => {
       const one = await open()
       for (const end of ['committed', 'aborted'] as const) {
         const gid = newGid()
@@ -743,21 +747,25 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
-    guarantee('says in good time that the server is away, and ends the branch when it is back', ['byHand', 'proxy'], async (open) => {
-      const one = await open({ proxied: true })
-      const [gid, id] = [newGid(), newId()]
-      await prepareOne(one, gid, id)
-      harness.proxy?.().cut()
-      const error = await errorOf(one.commitPrepared(gid))
-      assert.equal(error.retryable, true, error.message)
-      harness.proxy?.().heal()
-      await retry(() => one.commitPrepared(gid))
-      assert.equal(await amountOf(one, id), 1)
-    })
+    guarantee(
+      'reports promptly that the server is unavailable, and finishes the branch when the server is back',
+      ['byHand', 'proxy'],
+      async (open) => {
+        const one = await open({ proxied: true })
+        const [gid, id] = [newGid(), newId()]
+        await prepareOne(one, gid, id)
+        harness.proxy?.().cut()
+        const error = await errorOf(one.commitPrepared(gid))
+        assert.equal(error.retryable, true, error.message)
+        harness.proxy?.().heal()
+        await retry(() => one.commitPrepared(gid))
+        assert.equal(await amountOf(one, id), 1)
+      },
+    )
   })
 
   describe(`the participant ${engine}: a commit interrupted by a failure`, () => {
-    guarantee('is found committed when only its answer was lost', ['proxy'], async (open) => {
+    guarantee('is settled as committed if only its response was lost', ['proxy'], async (open) => {
       const [one, other] = [await open({ proxied: true }), await open()]
       const [gid, id] = [newGid(), newId()]
       const branch = await begin(one, gid)
@@ -772,7 +780,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await amountOf(other, id), 1)
     })
 
-    guarantee('is found aborted when it never arrived, and stays so', ['proxy'], async (open) => {
+    guarantee('is settled as aborted if it never arrived, and stays aborted', ['proxy'], async (open) => {
       const [one, other] = [await open({ proxied: true }), await open()]
       const [gid, id] = [newGid(), newId()]
       const branch = await begin(one, gid)
@@ -789,7 +797,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await other.marker(gid), 'aborted')
     })
 
-    guarantee('ends in a bounded time when the network swallows it', ['proxy'], async (open) => {
+    guarantee('ends in bounded time if the network drops its packets', ['proxy'], async (open) => {
       const one = await open({ proxied: true })
       const branch = await beginWithShortTimeout(one, ({ database }) => database.insertMany('item', [item(newId(), 1)]))
       harness.proxy?.().hold()
@@ -797,7 +805,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       harness.proxy?.().heal()
     })
 
-    guarantee('is settled by whoever asks first: a late commit is refused', ['concurrency'], async (open) => {
+    guarantee('is refused if it arrives after another participant has settled the branch as aborted', ['concurrency'], async (open) => {
       const [one, other] = [await open(), await open()]
       const [gid, id] = [newGid(), newId()]
       const late = await begin(one, gid)
@@ -809,7 +817,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await other.marker(gid), 'aborted')
     })
 
-    guarantee('is told committed, again and again, once it is', [], async (open) => {
+    guarantee('is reported as committed every time once it has committed', [], async (open) => {
       const one = await open()
       const gid = newGid()
       await commitOne(one, gid, newId())
@@ -818,7 +826,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await one.marker(newGid()), null)
     })
 
-    guarantee('of a branch whose connection broke before is no riddle: nothing of it is true', ['proxy'], async (open) => {
+    guarantee('is known to have changed nothing if the connection broke before the commit', ['proxy'], async (open) => {
       const one = await open({ proxied: true })
       const [gid, id] = [newGid(), newId()]
       const branch = await begin(one, gid)
@@ -830,7 +838,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       assert.equal(await retry(() => one.settle(gid)), 'aborted')
     })
 
-    guarantee('comes through a black hole in a statement in bounded time', ['proxy'], async (open) => {
+    guarantee('ends in bounded time if the network drops the packets of a statement', ['proxy'], async (open) => {
       const one = await open({ proxied: true })
       const branch = await beginWithShortTimeout(one, ({ database }) => database.selectIn('item', 'id', ['x']))
       harness.proxy?.().hold()
@@ -849,7 +857,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       ...overrides,
     })
 
-    guarantee('are made in the commit of home, and not without it', [], async (open) => {
+    guarantee('are recorded only together with the commit of home', [], async (open) => {
       const one = await open()
       if (!one.canDecide) return
       const [gid, id, none] = [newGid(), newId(), newGid()]
@@ -864,7 +872,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       await one.forget([gid])
     })
 
-    guarantee('are made once: whoever comes later follows', [], async (open) => {
+    guarantee('are recorded once, and later callers get the first decision', [], async (open) => {
       const [one, other] = [await open(), await open()]
       if (!one.canDecide) return
       const [gid, id] = [newGid(), newId()]
@@ -907,7 +915,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
-    guarantee('are listed by prefix, the oldest first, up to a number, and forgotten with their markers', [], async (open) => {
+    guarantee('are listed by prefix, oldest first and up to a limit, and are deleted with their markers', [], async (open) => {
       const one = await open()
       if (!one.canDecide) return
       const prefix = `${newGid()}_`
@@ -950,7 +958,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
   describe(`the participant ${engine}: epochs`, () => {
     const owned = (epoch: number, partition = 0, deployment = `d${run}${nameCounter}`): PartitionEpoch => ({ deployment, partition, epoch })
 
-    guarantee('let the owner write, and everybody above; never one below', [], async (open) => {
+    guarantee('allow writes with the current or a higher epoch, and never with a lower epoch', [], async (open) => {
       const one = await open()
       const deployment = newGid()
       for (const epoch of [5, 5, 7]) {
@@ -962,7 +970,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       await elsewhere.commit()
     })
 
-    guarantee('refuse a branch when one of many is too low, and then change none', [], async (open) => {
+    guarantee('refuse a branch if one of its epochs is too low, and then all stay unchanged', [], async (open) => {
       const one = await open()
       const deployment = newGid()
       await one.raiseEpochs([owned(9, 2, deployment)])
@@ -974,7 +982,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       await below.commit()
     })
 
-    guarantee('are raised once and for all, by anybody', [], async (open) => {
+    guarantee('can be raised by any participant, and never decrease', [], async (open) => {
       const [one, other] = [await open(), await open()]
       const deployment = newGid()
       await one.raiseEpochs([owned(4, 0, deployment), owned(4, 1, deployment)])
@@ -987,7 +995,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
     })
 
     guarantee(
-      'refuse an older owner that takes all others for dead, and leave the living one its branch',
+      'refuse an older owner that assumes all other owners are dead, and leave the branch of the live owner intact',
       ['concurrency'],
       async (open) => {
         const [living, copy] = [await open(), await open()]
@@ -1002,7 +1010,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       },
     )
 
-    guarantee('wait, when raised, for a branch that holds them', [], async (open) => {
+    guarantee('are raised only after a branch that holds them has ended', [], async (open) => {
       const [one, other] = [await open(), await open()]
       const deployment = newGid()
       const id = newId()

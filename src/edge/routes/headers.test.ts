@@ -53,14 +53,14 @@ describe('the Idempotency-Key header', () => {
     ['an empty value', '', 'id-invalid'],
     ['an empty string', '""', 'id-invalid'],
     ['a space', 'a b', 'id-invalid'],
-    ['two headers, which Node joins', 'a, b', 'id-invalid'],
-    ['an open quotation', '"a', 'id-invalid'],
-    ['an escape that means nothing', '"a\\n"', 'id-invalid'],
-    ['something behind the quotation', '"a";b=1', 'id-invalid'],
+    ['two headers, which Node.js joins', 'a, b', 'id-invalid'],
+    ['an unclosed quote', '"a', 'id-invalid'],
+    ['an invalid escape sequence', '"a\\n"', 'id-invalid'],
+    ['text after the closing quote', '"a";b=1', 'id-invalid'],
     ['129 characters', 'x'.repeat(129), 'id-invalid'],
     ['129 characters, quoted', `"${'x'.repeat(129)}"`, 'id-invalid'],
-    ['a character beyond ASCII', 'ü', 'id-invalid'],
-    ['a path that no URL can name', '..', 'id-invalid'],
+    ['a non-ASCII character', 'ü', 'id-invalid'],
+    ['a path that a URL cannot express', '..', 'id-invalid'],
   ])('is refused with %s', (_what, header, code) => {
     expect(codeOf(() => readIdempotencyKey(header))).toBe(code)
   })

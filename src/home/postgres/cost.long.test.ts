@@ -41,8 +41,8 @@ const calls: Record<string, readonly PipelineStatement[]> = {
   'commands that are not parked': [sql.waitingAfter(0, 10, 1e9)],
   'commands of due keys': [sql.parkedOf({ keys: ['long-1', 'long-9', 'short-19000', 'none'], keyLimit: 20, limit: 60, bytesMax: 1e9 })],
   'the oldest command': [sql.oldestCommand()],
-  'a try': [sql.commandsAt(some)],
-  'a list of letters': [sql.deadLetters(backlog / 2, 10), sql.deadLetterAt(7), sql.deadLetterBytes(some)],
+  'an attempt': [sql.commandsAt(some)],
+  'a list of dead letters': [sql.deadLetters(backlog / 2, 10), sql.deadLetterAt(7), sql.deadLetterBytes(some)],
   'a redrive': [
     sql.deadLettersAt(some),
     sql.blockingDeadLetters(['long-1', 'short-19000', 'none'], some),
@@ -53,7 +53,7 @@ const calls: Record<string, readonly PipelineStatement[]> = {
     }),
   ],
   'the relay': [sql.firstEvents(10, backlog / 2), sql.otherEvent(['t'], 100, 200), sql.eventsAt(some), sql.deleteEvents(some)],
-  'events that are set aside': [sql.deadEvents(0, 10)],
+  'dead events': [sql.deadEvents(0, 10)],
 }
 
 async function open() {

@@ -87,8 +87,8 @@ describe.skipIf(missing !== null)(`an owner that has been replaced${skipSuffix(m
 
 describe.skipIf(missing !== null)(`a commit whose message is lost${skipSuffix(missing)}`, () => {
   for (const [what, direction] of [
-    ['on the way back is known to be true', 'down'],
-    ['on the way there is known to be nothing', 'up'],
+    ['is resolved as committed if its response is lost', 'down'],
+    ['is resolved as not committed if its request is lost', 'up'],
   ] as const) {
     it(what, async () => {
       const at = await store()

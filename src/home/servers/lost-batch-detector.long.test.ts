@@ -20,7 +20,7 @@ async function queryNumbers(url: string, sql: string): Promise<number[]> {
   return rows.map(({ n }) => Number(n))
 }
 
-it.skipIf(serverMissing('postgres') !== null).each(['goes on', 'is idle', 'is started anew'])(
+it.skipIf(serverMissing('postgres') !== null).each(['continues', 'is idle', 'is restarted'])(
   'reports the time range in which the lost commands were committed, when the app %s',
   { timeout: 120_000 },
   async (afterwards) => {
@@ -68,15 +68,15 @@ it.skipIf(serverMissing('postgres') !== null).each(['goes on', 'is idle', 'is st
     await expect.poll(() => queryNumbers(standby.url, 'select pg_is_in_recovery()::int as n'), longer).toEqual([0])
     const replicated = steps
     await take(5)
-    if (afterwards !== 'is started anew') await dropped()
+    if (afterwards !== 'is restarted') await dropped()
     const times = await queryNumbers(primary.url, `select at_ms as n from step where n >= ${replicated} order by step.n`)
     expect(named()).toEqual([])
 
     await primary.kill()
-    if (afterwards === 'is started anew') await app.stop()
+    if (afterwards === 'is restarted') await app.stop()
     proxy.leadTo(standby.port)
-    if (afterwards === 'is started anew') app = await start()
-    if (afterwards === 'goes on') await expect.poll(() => take(1).then(() => 'answered', String), longer).toBe('answered')
+    if (afterwards === 'is restarted') app = await start()
+    if (afterwards === 'continues') await expect.poll(() => take(1).then(() => 'answered', String), longer).toBe('answered')
     await expect.poll(named, longer).toMatchObject([{ database: 'server' }])
     const [after, until] = ['lostAfter', 'lostUntil'].map((name) => Date.parse(String(named()[0]?.[name]))) as [number, number]
     expect(times.map((at) => at > after && at <= until)).toEqual([false, true, true, true, true, true])

@@ -119,7 +119,7 @@ test.each(['stopped', 'killed'])('reports lost batches once, even if later batch
   expect(named()).toMatchObject([{ database: 'a', lostFrom: replicated + 1, lostTo: last, lostAfter: expect.any(String) }])
 })
 
-test.each(['in peace', 'without its server', 'by a kill'])(
+test.each(['cleanly', 'without its server', 'by a kill'])(
   'reports a loss at the next start and at no later start, when the app has ended %s',
   async (end) => {
     const { remote, write, open, named, home, dataDir, replicated, failOver } = await withStandby()

@@ -52,7 +52,7 @@ describe('a start after a kill', () => {
 
   test.for([
     ['home', 'left', ''],
-    ['a file beside it', 'right', ''],
+    ['a secondary file', 'right', ''],
     ["the user's own file", 'right', 'create table own (id primary key); insert into own values (1)'],
   ] as const)('rolls back a half-written transaction in %s, from before the file was in WAL mode', async ([, name, before]) => {
     const dataDir = newFolder()
@@ -223,9 +223,9 @@ describe('a start fails, and changes nothing,', () => {
   type Path = (name: string) => string
   test.for<[what: string, code: string, says: RegExp, hurt: (path: Path) => void]>([
     ['two files are swapped', 'data-diverged', /is registered in home as/, (path) => swap(path('right'), path('third'))],
-    ['a file is cut to nothing', 'data-diverged', /although home lists it/, (path) => truncateSync(path('right'))],
-    ['home is cut to nothing', 'data-diverged', /belongs to another home/, (path) => truncateSync(path('left'))],
-    ['a file is cut in half', 'data-corrupt', /'right'/, (path) => truncateSync(path('right'), 8_192)],
+    ['a file is truncated to zero bytes', 'data-diverged', /although home lists it/, (path) => truncateSync(path('right'))],
+    ['home is truncated to zero bytes', 'data-diverged', /belongs to another home/, (path) => truncateSync(path('left'))],
+    ['a file is truncated to half its size', 'data-corrupt', /'right'/, (path) => truncateSync(path('right'), 8_192)],
     [
       'the header of a file is damaged',
       'data-corrupt',
@@ -312,7 +312,7 @@ describe('damage to the records in home', () => {
     ['whether a command is parked', 'update headrace_command set parked = 1'],
     ['the digest of a waiting command', "update headrace_command set entry = replace(entry, 'digest-5001', 'digest-5xxx')"],
     ['the position of home', 'update headrace_home set position = 7'],
-    ['the row of an outcome, which is gone', 'delete from headrace_outcome where n = (select max(n) - 3 from headrace_outcome)'],
+    ['the row of an outcome, which was deleted', 'delete from headrace_outcome where n = (select max(n) - 3 from headrace_outcome)'],
   ] as const)('is detected at startup: %s', async ([, sql]) => {
     const dataDir = await filled()
     tamper(dataDir, 'left', sql)
@@ -321,7 +321,7 @@ describe('damage to the records in home', () => {
 
   test.for([
     ['its id', "update headrace_outcome set outcomes = replace(outcomes, 'id-7\"', 'id-x\"')"],
-    ['its row, which is gone', 'delete from headrace_outcome where n = 1'],
+    ['its row, which was deleted', 'delete from headrace_outcome where n = 1'],
   ] as const)('is detected in an old outcome when its id is resent, so the command is not applied twice: %s', async ([, sql]) => {
     const dataDir = await filled()
     tamper(dataDir, 'left', sql)

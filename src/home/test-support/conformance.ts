@@ -49,7 +49,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
   const inEach = (...ids: string[]): string[][] => databases.map(() => ids)
 
   describe(`waiting commands in home (${engine})`, () => {
-    onStore('are kept in order of position, and over a restart', async (open) => {
+    onStore('are stored in order of position, and survive a restart', async (open) => {
       const home = await open()
       const entries = [1, 2, 3, 5, 9].map((position) =>
         entryOf(position, {
@@ -78,7 +78,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       })
     })
 
-    onStore('are read from a position on, up to a number and a size', async (open) => {
+    onStore('are read from a given position, up to a count limit and a size limit', async (open) => {
       const home = await open()
       await home.append(Array.from({ length: 20 }, (_, index) => entryOf(index + 1, { input: 'x'.repeat(10) })))
       assert.deepEqual(positionsOf(await home.read({ ...everything, after: 17 })), [18, 19, 20])
@@ -89,7 +89,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       assert.deepEqual(await home.read({ ...everything, after: 20 }), [])
     })
 
-    onStore('are not kept twice under one id, and home says what it knows of it', async (open) => {
+    onStore('are not stored twice under one id, and home returns the known state of that id', async (open) => {
       const home = await open()
       await home.append([entryOf(1, { id: 'a' })])
       await commitOf(home, { outcomes: [outcomeOf(entryOf(2, { id: 'b' }))] })
@@ -109,7 +109,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       assert.equal((await home.waitingAmong(['b'])).size, 0)
     })
 
-    onStore('give no position out twice, whatever became of the command', async (open) => {
+    onStore('never reuse a position, whatever happened to the command', async (open) => {
       const home = await open()
       assert.equal(home.firstPosition, 1)
       await home.append([entryOf(7)])
@@ -119,7 +119,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       assert.equal((await open()).firstPosition, 41)
     })
 
-    onStore('are all counted and known after a restart, however many and large', async (open) => {
+    onStore('are all counted and found after a restart, regardless of their number and size', async (open) => {
       const first = await open()
       await first.append(Array.from({ length: 1_001 }, (_, n) => entryOf(n + 1, { input: 'x'.repeat(n === 499 ? 20_000 : 1) })))
       await first.close()
@@ -130,7 +130,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       assert.deepEqual([...(await again.waitingAmong(['id-500', 'id-0', 'id-501'])).keys()].sort(), ['id-500', 'id-501'])
     })
 
-    onStore('keep their texts as they are', async (open) => {
+    onStore('preserve their strings exactly', async (open) => {
       const home = await open()
       const odd = entryOf(1, {
         key: 'it\'s / 日本 🦜\n"',
@@ -146,7 +146,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
   })
 
   describe(`a batch in home (${engine})`, () => {
-    onStore('is committed by one owner alone', async (open) => {
+    onStore('can be committed by only one owner', async (open) => {
       const first = await open()
       const batch = await first.begin(['left'], [])
       await batch.database('left').insertMany('item', [{ id: 'a', n: 1, note: null }])
@@ -158,7 +158,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       assert.equal(await codeOf(batch.commit(recordOf({ outcomes: [outcomeOf(entryOf(1))] }))), second === null ? 'nothing' : 'fenced')
     })
 
-    onStore('makes its record and the changes on all its databases true at once', async (open, store) => {
+    onStore('commits its record and the changes to all its databases atomically', async (open, store) => {
       const home = await open()
       await home.append([entryOf(1), entryOf(2)])
       const batch = await home.begin(databases, ['id-1'])
@@ -176,7 +176,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       await check(await open())
     })
 
-    onStore('that is aborted leaves nothing, and may be aborted again', async (open, store) => {
+    onStore('leaves no changes when it is aborted, and can be aborted again', async (open, store) => {
       const home = await open()
       await home.append([entryOf(1)])
       const batch = await home.begin(databases, [])
@@ -187,7 +187,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       assert.deepEqual(positionsOf(await home.read(everything)), [1])
     })
 
-    onStore('knows which of its ids are decided, and which wait', async (open) => {
+    onStore('reports which of its ids have an outcome and which are waiting', async (open) => {
       const home = await open()
       const outcome = outcomeOf(entryOf(1))
       await commitOf(home, { outcomes: [outcome] })
@@ -198,7 +198,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       await batch.abort()
     })
 
-    onStore('undoes what came after a savepoint, on all its databases, and nothing else', async (open, store) => {
+    onStore('rolls back only the changes made after a savepoint, in all its databases', async (open, store) => {
       const home = await open()
       const batch = await home.begin(databases, [])
       for (const [id, isReleased] of Object.entries({ a: true, b: false, c: true, d: false })) {
@@ -210,7 +210,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       assert.deepEqual(await idsIn(store), inEach('a', 'c'))
     })
 
-    onStore('with a call that failed cannot commit, even if nobody looked', async (open, store) => {
+    onStore('cannot commit after a failed call, even if the failure was ignored', async (open, store) => {
       const home = await open()
       const batch = await home.begin(databases, [])
       assert.equal(batch.failure, null)
@@ -221,7 +221,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       assert.deepEqual([await idsIn(store), (await home.outcomes(['id-1'])).size], [inEach(), 0])
     })
 
-    onStore('goes on after a failed call whose savepoint was rolled back', async (open, store) => {
+    onStore('continues after a failed call if it rolls back to an earlier savepoint', async (open, store) => {
       const home = await open()
       const batch = await home.begin(databases, [])
       await put(batch, 'a')
@@ -235,7 +235,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       assert.deepEqual(await idsIn(store), inEach('a', 'b'))
     })
 
-    onStore('refuses its handles after its end', async (open, store) => {
+    onStore('refuses calls on its handles after it has ended', async (open, store) => {
       const home = await open()
       for (const end of ['commit', 'abort'] as const) {
         const batch = await home.begin(databases, [])
@@ -248,7 +248,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       assert.deepEqual(await idsIn(store), inEach())
     })
 
-    onStore('has home to itself: another batch and other writes wait for its end', async (open) => {
+    onStore('has exclusive access to home, so other batches and writes wait until it ends', async (open) => {
       const home = await open()
       const first = await home.begin(['left'], [])
       const order: string[] = []
@@ -265,7 +265,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       assert.equal(order.length, 3)
     })
 
-    onStore('gives a version that grows with every commit that changed a database, over restarts too', async (open) => {
+    onStore('returns a version that increases with every commit that changed a database, even across restarts', async (open) => {
       const versions: number[] = []
       for (let n = 0; n < 4; n++) {
         const home = await open()
@@ -280,7 +280,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       )
     })
 
-    onStore('keeps the events of its commands, in order, until they are forgotten, over a restart too', async (open) => {
+    onStore('stores the events of its commands in order until they are deleted, even across a restart', async (open) => {
       const event = (name: string) => ({ topic: 'placed', key: 'a', id: name, headers: '{}', body: `"${name}"`, at: 1 })
       const first = await open()
       for (const names of [['one', 'two'], ['three']]) await commitOf(first, { events: names.map(event) })
@@ -314,7 +314,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       )
     })
 
-    onStore('passes events of some topics up to another event, or to the last one', async (open) => {
+    onStore('skips the events of given topics up to the next other event, or up to the last event', async (open) => {
       const home = await open()
       const event = (topic: string) => ({ topic, key: 'a', id: topic, headers: '{}', body: '1', at: 1 })
       await commitOf(home, { events: ['a', 'b', 'a', 'ab', 'a', 'a', 'a'].map(event) })
@@ -330,28 +330,25 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       assert.deepEqual(await Promise.all(passed.map(([after, spanMax]) => home.skipEvents(['a', 'b'], after, spanMax))), [3, 2, 3, 5, 7, 7])
     })
 
-    onStore(
-      'keeps the positions of a log, and its messages that are set aside, with the commit that has them and no other',
-      async (open) => {
-        const event = { topic: 'placed', key: 'k', id: 'e', headers: '{}', body: '1', at: 1 }
-        const deadEvent = { ...event, id: 'letter', refusal: { code: 'body-not-json', message: 'No.', diedAt: 2 } }
-        const first = await open()
-        assert.equal(await first.positions(), null)
-        await commitOf(first, { positions: 'old' })
-        await commitOf(first, { positions: '{"ü/0":"1"}', events: [event], setAside: [deadEvent] })
-        await commitOf(first, { events: [event] })
-        const { events, deadEvents } = await first.counts()
-        assert.deepEqual([events, deadEvents], [2, 1])
-        await first.close()
-        const second = await open()
-        assert.equal(await second.positions(), '{"ü/0":"1"}')
-        assert.deepEqual(await second.deadEvents({ after: 0, limit: 9 }), [
-          { position: 2, topic: 'placed', key: 'k', id: 'letter', ...deadEvent.refusal },
-        ])
-      },
-    )
+    onStore('stores the positions and the dead messages of a log atomically with the commit that contains them', async (open) => {
+      const event = { topic: 'placed', key: 'k', id: 'e', headers: '{}', body: '1', at: 1 }
+      const deadEvent = { ...event, id: 'letter', refusal: { code: 'body-not-json', message: 'No.', diedAt: 2 } }
+      const first = await open()
+      assert.equal(await first.positions(), null)
+      await commitOf(first, { positions: 'old' })
+      await commitOf(first, { positions: '{"ü/0":"1"}', events: [event], setAside: [deadEvent] })
+      await commitOf(first, { events: [event] })
+      const { events, deadEvents } = await first.counts()
+      assert.deepEqual([events, deadEvents], [2, 1])
+      await first.close()
+      const second = await open()
+      assert.equal(await second.positions(), '{"ü/0":"1"}')
+      assert.deepEqual(await second.deadEvents({ after: 0, limit: 9 }), [
+        { position: 2, topic: 'placed', key: 'k', id: 'letter', ...deadEvent.refusal },
+      ])
+    })
 
-    onStore('keeps events that are set aside in their places, over a restart too, until they wait again or are dropped', async (open) => {
+    onStore('keeps dead events in their positions, even across a restart, until they are redriven or dropped', async (open) => {
       const event = (id: string) => ({ topic: 'placed', key: ',"headers":', id, headers: '{}', body: '{"refusal":1}', at: 1 })
       const refusal = { code: 'message-too-large', message: 'It is "too" large.', diedAt: 2 }
       const counted = async (home: Home) => {
@@ -380,14 +377,14 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
   })
 
   describe(`parked commands in home (${engine})`, () => {
-    onStore('are read up to a number for each key', async (open) => {
+    onStore('are read up to a limit for each key', async (open) => {
       const home = await open()
       await commitOf(home, { position: 7, parked: [...'aaabcbb'].map((key, index) => entryOf(index + 1, { key })) })
       assert.deepEqual(positionsOf(await home.parked({ ...allOf('b', 'a'), keyLimit: 2 })), [1, 2, 4, 6])
       assert.deepEqual(positionsOf(await home.parked({ ...allOf('b', 'a'), keyLimit: 2, limit: 3 })), [1, 2, 4])
     })
 
-    onStore('wait under their own positions until they are done; then their key is free', async (open) => {
+    onStore('keep their original positions until they are done, and then their key is unblocked', async (open) => {
       const home = await open()
       await home.append([entryOf(1), entryOf(2), entryOf(3, { key: 'other' })])
       // Commands 1 and 2 were already stored in home. Command 4 existed only in memory.
@@ -415,7 +412,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       assert.deepEqual(await again.parked(allOf('k')), [])
     })
 
-    onStore('are suspects when their owner died with them: each try is on record before it runs', async (open) => {
+    onStore('become suspects if their owner died while running them, and each attempt is recorded before it runs', async (open) => {
       const home = await open()
       assert.deepEqual([home.interrupted, home.lastAttempted], [false, null])
       await home.append([entryOf(1), entryOf(2, { key: 'other' }), entryOf(3, { key: 'third', suspect: true })])

@@ -192,7 +192,7 @@ async function assertMatchesModel(home: Home, model: Model): Promise<void> {
 
 export function homeModel({ describe }: Pick<TestRunner, 'describe'>, engine: string, onStore: OnStore): void {
   describe(`home (${engine})`, () => {
-    onStore('does what a simple model does, whatever is asked in whatever order, over restarts', async (open) => {
+    onStore('behaves like a simple model for any sequence of calls, including restarts', async (open) => {
       const random = createRandom(seed)
       const model = new Model()
       try {

@@ -7,7 +7,7 @@ import { allOf, commitOf, deadLetterOf, entryOf, fill, type OnStore, outcomeOf, 
 
 export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, engine: string, onStore: OnStore): void {
   describe(`dead letters in home (${engine})`, () => {
-    onStore('are kept with all that is known of them, in order, over a restart', async (open) => {
+    onStore('are stored in order with all their details, and survive a restart', async (open) => {
       const home = await open()
       const deadLetters = [3, 1, 2].map((position) => deadLetterOf(entryOf(position, { caller: '{}' }), position === 2))
       await commitOf(home, {
@@ -29,7 +29,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       assert.equal((await again.counts()).dead, 3)
     })
 
-    onStore('come back by a redrive ahead of those they hold, and their outcome is forgotten', async (open) => {
+    onStore('are redriven ahead of the commands that they block, and their outcome is deleted', async (open) => {
       const home = await open()
       await commitOf(home, {
         position: 2,
@@ -50,7 +50,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       assert.equal((await again.outcomes(['id-1'])).get('id-1')?.status, 'rejected')
     })
 
-    onStore('come back together as far as they are wanted, each id once, and no key goes on that another one blocks', async (open) => {
+    onStore('are redriven together as selected, once per id, and a key stays blocked while another dead letter blocks it', async (open) => {
       const home = await open()
       const entries = ['a', 'b', 'a', 'b', 'a'].map((key, place) => entryOf(place + 1, { key, ...(place === 4 && { id: 'id-1' }) }))
       await commitOf(home, {
@@ -75,7 +75,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       assert.deepEqual([dead, parked], [1, 3])
     })
 
-    onStore('that are dropped keep their outcome, and let their key go when no other holds it', async (open) => {
+    onStore('keep their outcome when they are dropped, and unblock their key unless another dead letter blocks it', async (open) => {
       const home = await open()
       const deadLetters = [1, 2, 3].map((position) => deadLetterOf(entryOf(position), position !== 3))
       await commitOf(home, {
@@ -94,7 +94,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       assert.equal((await home.outcomes(['id-1', 'id-2', 'id-3'])).size, 3)
     })
 
-    onStore('whose id was applied since are only dropped by a redrive, and one that failed again is tried', async (open) => {
+    onStore('are only dropped by a redrive if their id has since been applied, and are retried if it failed again', async (open) => {
       const home = await open()
       // Store these dead letters without outcomes, as if their outcomes had expired.
       const deadLetters = [1, 2, 3, 4].map((position) => deadLetterOf(entryOf(position), true))
@@ -136,7 +136,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       assert.equal((await home.counts()).outcomes, 0)
     })
 
-    onStore('do not keep home from closing while outcomes are forgotten beside them', async (open) => {
+    onStore('do not prevent home from closing while expired outcomes are being deleted', async (open) => {
       const entries = Array.from({ length: 600 }, (_, index) => entryOf(index + 1))
       const first = await open({ outcomeRetentionMs: 0 })
       await commitOf(first, {
@@ -155,7 +155,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       assert.equal((await (await open()).outcomes(entries.map(({ id }) => id))).size, 600)
     })
 
-    onStore('that block a key with nothing behind them block it until they are dropped', async (open) => {
+    onStore('block their key until they are dropped, even if no command is parked behind them', async (open) => {
       const home = await open()
       await commitOf(home, { position: 1, dead: [deadLetterOf(entryOf(1), true)], blocked: [{ key: 'k', retryAt: null }] })
       assert.deepEqual(await home.blockedKeys(), [{ key: 'k', retryAt: null, parked: 0 }])
@@ -165,7 +165,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
   })
 
   describe(`outcomes in home (${engine})`, () => {
-    onStore('come back byte for byte, and only those that were asked for', async (open) => {
+    onStore('are returned byte for byte, and only for the requested ids', async (open) => {
       const home = await open()
       const bodies = ['{"a":"日本 🦜 \\u0000"}', '{}', `{"long":"${'x'.repeat(50_000)}"}`]
       const outcomes = bodies.map((body, index) => ({ ...outcomeOf(entryOf(index + 1)), body }))
@@ -175,7 +175,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       assert.deepEqual([found.get('id-1'), found.get('id-3'), found.size], [outcomes[0], outcomes[2], 2])
     })
 
-    onStore('are all found again, however many there are', async (open) => {
+    onStore('are all found, regardless of their number', async (open) => {
       const home = await open()
       const count = 10_000
       const outcomes = Array.from({ length: count }, (_, index) => outcomeOf(entryOf(index + 1)))
@@ -188,7 +188,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       assert.equal((await again.counts()).outcomes, count)
     })
 
-    onStore('are forgotten only if they had expired when that was asked for, however long it waits for a batch', async (open) => {
+    onStore('are deleted only if they had expired when pruning was requested, however long pruning waits for a batch', async (open) => {
       const retentionMs = 1_000
       const home = await open({ outcomeRetentionMs: retentionMs })
       const startedAt = performance.now()
@@ -204,7 +204,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       assert.ok((await home.prune()) > 0)
     })
 
-    onStore('are remembered for their time, whatever is forgotten while they are decided, and then forgotten', async (open) => {
+    onStore('are kept for their retention time even if pruning runs during their batch, and are then deleted', async (open) => {
       const retentionMs = 150
       const home = await open({ outcomeRetentionMs: retentionMs })
       const startedAt = new Map<string, number>()

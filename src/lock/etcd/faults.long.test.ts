@@ -133,8 +133,8 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
 
   // The remaining tests keep the server busy, or change all of its data.
   it.sequential.each([
-    ['push a grant that came while the watch was broken', false],
-    ['tell a gap when such a grant was compacted meanwhile', true],
+    ['deliver a grant that occurred while the watch was broken', false],
+    ['report a gap if such a grant was compacted in the meantime', true],
   ])('%s', async (key, isCompacted) => {
     const { proxy, url } = await proxied()
     const [a, b] = [clientAt(server.url), clientAt(url)]

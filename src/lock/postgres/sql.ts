@@ -89,7 +89,8 @@ export const sharedLocks: SharedTables = {
 }
 
 const functions = (s: string): string => `
--- Leases that are over end, then waiters are served while the head of the queue fits. The caller holds the row of the key.
+-- Deletes expired leases, then grants the lock to waiters in order, as long as enough permits are free for the first waiter.
+-- The caller must have locked the row of the key.
 create or replace function ${s}.headrace_lock1_serve(p_key text, p_durable boolean) returns void language plpgsql as $$
 declare
   l ${s}.headrace_lock;

@@ -140,7 +140,7 @@ local function serve()
     if deadline <= now then
       drop(head)
     elseif used + p > limit then
-      -- With a part of the limit free, a dead head would keep others waiting for nothing.
+      -- If some permits are free, check that the first waiter is still connected. A dead waiter would block the waiters behind it.
       if used == limit or tell(head, 'p 0') > 0 then break end
       drop(head)
     elseif tell(head, 'g ' .. text(math.max(last + 1, us))) == 0 then
@@ -288,7 +288,7 @@ if not mine then return { 0, last } end
 local p, token, x = string.match(mine, '^(%d+) (%d+) (%d+)$')
 if tonumber(token) ~= tonumber(ARGV[2]) or tonumber(x) <= now then return { 0, last } end
 redis.call('HSET', L .. ':h', id, string.format('%s %s %.0f', p, token, ends))
--- With other holders, the earliest end stays as it is: too early is allowed, and is put right when it is reached.
+-- If there are other holders, the stored earliest expiry is never raised. A value that is too early is safe, and is corrected when that time is reached.
 local t, l, used, e, seq = string.match(value, '^m(%d+) (%d+) (%d+) (%d+) (%d+)$')
 if used == p or ends < tonumber(e) then e = string.format('%.0f', ends) end
 local ms = math.max(ARGV[3] + ${memoryMs}, redis.call('PTTL', L))

@@ -16,11 +16,11 @@ interface Turn {
 const times = (length: number, turn: Turn): Turn[] => Array.from({ length }, () => turn)
 
 it.each<[string, boolean, Turn[]]>([
-  ['writes that fail at once while commands keep coming', true, [...times(20, { idleMs: 100, ms: 0, fails: true }), {}]],
+  ['writes that fail immediately while commands keep arriving', true, [...times(20, { idleMs: 100, ms: 0, fails: true }), {}]],
   ['a write that fails once a minute', false, [...times(20, { idleMs: 60_000, fails: true }), {}]],
   ['an outage that ends with a full batch', true, [{ ms: 12_000, fails: true }, { commands: 512 }]],
-  ['a long outage, when nothing came for a minute', false, [{ ms: 600_000, fails: true }, { idleMs: 60_000 }]],
-  ['a server that slows down and then stands', true, [...times(2, { ms: 300, pressure: 'overload' }), { ms: 4_000, pressure: 'overload' }]],
+  ['a long outage with no commands for a minute', false, [{ ms: 600_000, fails: true }, { idleMs: 60_000 }]],
+  ['a server that slows down and then stalls', true, [...times(2, { ms: 300, pressure: 'overload' }), { ms: 4_000, pressure: 'overload' }]],
 ])('the grace period is active after %s: %s', (_, hasTime, turns) => {
   vi.useFakeTimers({ toFake: ['performance'] })
   onTestFinished(() => void vi.useRealTimers())

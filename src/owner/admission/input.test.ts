@@ -67,7 +67,7 @@ describe('an input that', () => {
     ['a function', () => 1, 'body-missing'],
     ['a bigint', 1n, 'input-invalid'],
     [
-      'a thing that throws while it is written',
+      'an object that throws during serialization',
       {
         toJSON: () => {
           throw new Error('no')
@@ -84,7 +84,7 @@ describe('an input that', () => {
   it.each([
     ['a date', { at: new Date(0) }],
     ['a map', { things: new Map([['a', 1]]) }],
-    ['numbers that are none', [Number.NaN, Number.POSITIVE_INFINITY, -0]],
+    ['non-finite numbers and negative zero', [Number.NaN, Number.POSITIVE_INFINITY, -0]],
     ['bytes', { bytes: new Uint8Array(2) }],
     ['undefined', { a: undefined, list: [undefined] }],
   ])('contains %s is converted to its JSON form, so that it is the same in memory and when read from disk', async (_what, input) => {
@@ -130,17 +130,17 @@ describe('an input that', () => {
 
 describe('a key()', () => {
   it.each([
-    ['gives undefined', () => undefined],
-    ['gives null', () => null],
-    ['gives an empty text', () => ''],
-    ['gives a text of more than 512 bytes', () => 'x'.repeat(513)],
-    ['gives a text of more than 512 bytes in fewer characters', () => '日'.repeat(171)],
-    ['gives a fraction', () => 1.5],
+    ['returns undefined', () => undefined],
+    ['returns null', () => null],
+    ['returns an empty string', () => ''],
+    ['returns a string of more than 512 bytes', () => 'x'.repeat(513)],
+    ['returns a string of more than 512 bytes but fewer characters', () => '日'.repeat(171)],
+    ['returns a fraction', () => 1.5],
     ['gives NaN', () => Number.NaN],
-    ['gives an object', () => ({})],
-    ['gives a promise', async () => 'k'],
-    ['gives half a surrogate pair, which no database can tell from another', () => 'a\ud800'],
-    ['gives a zero character, at which a database would cut it', () => 'a\0b'],
+    ['returns an object', () => ({})],
+    ['returns a promise', async () => 'k'],
+    ['returns half a surrogate pair, which a database cannot distinguish from other halves', () => 'a\ud800'],
+    ['returns a NUL character, at which a database would truncate the key', () => 'a\0b'],
   ])('that %s causes the command to be refused before anything is stored', async (_what, key) => {
     const bad = command('key.bad', { input: z.unknown(), key: key as () => string, run: () => accept() })
     const app = await appOf([bad])

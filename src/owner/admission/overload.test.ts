@@ -133,11 +133,11 @@ describe('a load above the write capacity', () => {
     expect(await committed(send(app, capacity * 3))).toBe(capacity * 3)
   })
 
-  it.each(['fewer come', 'nobody comes'])('is treated as a new burst after a short period in which %s', async (moment) => {
+  it.each(['fewer commands arrive', 'no commands arrive'])('is treated as a new burst after a short period in which %s', async (moment) => {
     const { app } = await running()
     await overload(app)
     const receipts: TestReceipt[] = []
-    if (moment === 'nobody comes') vi.advanceTimersByTime(200)
+    if (moment === 'no commands arrive') vi.advanceTimersByTime(200)
     else
       for (let batches = 0; batches < 6; batches++) {
         const after = batch()
@@ -246,8 +246,8 @@ describe('a backlog that builds up during a stall', () => {
   it.each([
     ['the first batch', []],
     ['one slow batch', [30, 900]],
-    ['a long stop', [30, 600_000]],
-    ['a long stop and a few batches', [30, 600_000, 30, 30]],
+    ['a long pause', [30, 600_000]],
+    ['a long pause and a few batches', [30, 600_000, 30, 30]],
   ])('is written if the stall occurs during or after %s', async (_, before) => {
     const n = await running()
     for (const ms of before) await stand(n, ms)

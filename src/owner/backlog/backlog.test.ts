@@ -205,7 +205,7 @@ it('reports outcome-unknown for a resent command when the storage is unavailable
 
 it.each([
   ['the first owner', false, 200],
-  ['an owner that took over, and finds all who have waited for one,', true, 10_000],
+  ['an owner that took over and receives all requests that waited for an owner', true, 10_000],
 ])('%s sheds load only after the overload has lasted long enough', (_, tookOver, afterMs) => {
   vi.useFakeTimers({ toFake: ['performance'] })
   onTestFinished(() => void vi.useRealTimers())

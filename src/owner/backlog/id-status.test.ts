@@ -175,7 +175,7 @@ describe('an owner that does not know an id while home is unavailable', () => {
   }
 
   it.each([
-    ['a question', (ids: IdStatus) => ids.state(address)],
+    ['a status query', (ids: IdStatus) => ids.state(address)],
     ['a final refusal', (ids: IdStatus) => ids.resolveResend({ message: address } as never, new HeadraceError('input-invalid'))],
   ])('delays %s, and fails it with home-taken when another owner has taken over', async (_, request) => {
     const { ids, callers, untilCheckedAgain } = owner(0)

@@ -318,9 +318,9 @@ describe('a decide() that', () => {
 
 describe('a result that', () => {
   it.each([
-    ['holds a bigint', { n: 1n }],
+    ['contains a bigint', { n: 1n }],
     [
-      'holds itself',
+      'contains itself',
       (() => {
         const ring: Record<string, unknown> = {}
         ring['ring'] = ring
@@ -328,7 +328,7 @@ describe('a result that', () => {
       })(),
     ],
     [
-      'throws while it is written',
+      'throws during serialization',
       {
         toJSON: () => {
           throw new Error('no')

@@ -80,10 +80,10 @@ describe('a command from another node', () => {
 })
 
 it.each([
-  ['are given back while home is silent', { responds: false, commits: 0, stay: false }],
-  ['stay while home answers, though no sign of life gets there', { responds: true, commits: 0, stay: true }],
-  ['stay while batches commit, though nothing else gets to home', { responds: false, commits: 20, stay: true }],
-  ['are given back when batches commit no more', { responds: false, commits: 5, stay: false }],
+  ['are released while home does not respond', { responds: false, commits: 0, stay: false }],
+  ['are kept while home responds, even if no heartbeat reaches home', { responds: true, commits: 0, stay: true }],
+  ['are kept while batches commit, even if nothing else reaches home', { responds: false, commits: 20, stay: true }],
+  ['are released when batches no longer commit', { responds: false, commits: 5, stay: false }],
 ])('partitions %s', async (_, { responds, commits, stay }) => {
   vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
   onTestFinished(() => void vi.useRealTimers())

@@ -81,7 +81,7 @@ describe('a slow table command in a segment of fast commands', () => {
   const compute = (): unknown => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, slowMs)
 
   test.each<[string, Step, boolean]>([
-    ['waits for an outside service', ({ stock }) => stock.get(1).then(() => sleep(slowMs)), true],
+    ['waits for an external service', ({ stock }) => stock.get(1).then(() => sleep(slowMs)), true],
     ['computes before its first read', () => compute(), false],
     ['computes after a read', ({ stock }) => stock.get(1).then(compute), false],
   ])('is charged for its own time if it %s', async (_, step, isOutside) => {

@@ -75,7 +75,7 @@ async function shop(stock: Handle, withFile: boolean, limits: AppOptions = {}) {
 }
 
 const noPostgres = serverMissing('postgres')
-const roles = ['is home', 'is beside home']
+const roles = ['is home', 'is not home']
 
 describe.skipIf(noPostgres !== null).each(roles)(`PostgreSQL %s${because(noPostgres)}`, { timeout: 60_000 }, (role) => {
   const schema = `${item};
@@ -103,8 +103,8 @@ describe.skipIf(noPostgres !== null).each(roles)(`PostgreSQL %s${because(noPostg
 
   it.each([
     ['makes its transaction read-only', "select set_config('transaction_read_only', 'on', true)"],
-    ['takes more locks than there are', takeLocks],
-    ['takes more locks than there are, in a deferred trigger', `insert into at_commit values ('${takeLocks}')`],
+    ['acquires more locks than the server allows', takeLocks],
+    ['acquires more locks than the server allows, in a deferred trigger', `insert into at_commit values ('${takeLocks}')`],
     ['exceeds temp_file_limit', 'select count(*) from generate_series(1, 3000000)'],
   ])('a command that %s fails alone', async (_, text) => {
     await (await open()).expectToFailAlone(text)

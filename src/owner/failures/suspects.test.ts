@@ -45,7 +45,7 @@ type AppRun = Awaited<ReturnType<typeof startRun>>
 
 const many = Array.from({ length: 20 }, (_, index) => 100 + index)
 const scenarios: Record<string, { readonly innocent: readonly number[]; send(state: AppRun): Promise<unknown> }> = {
-  'was answered with 202': {
+  'got a 202 response': {
     innocent: [1, 2],
     send: ({ n }) =>
       store(

@@ -68,7 +68,7 @@ describe.skipIf(missing !== null).concurrent(`on PostgreSQL${missing === null ? 
 
   test.each([
     ['locks a table of that name in another schema', 'lock table archive.counter in share mode'],
-    ['holds a row of a table of that name in another schema', 'update archive.counter set n = 0'],
+    ['locks a row of a table of that name in another schema', 'update archive.counter set n = 0'],
     ['keeps a query of the app waiting', 'lock table step in access share mode; lock table report'],
   ])('does not name an unrelated session that %s', async (_, text) => {
     const url = await createDatabase()

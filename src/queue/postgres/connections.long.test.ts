@@ -16,7 +16,7 @@ const missing = serverMissing('postgres')
  */
 const maxElapsedMs = 20_000
 const never = new Promise<never>(() => {})
-const patiently = <T>(call: () => Promise<T>): Promise<T> =>
+const withRetry = <T>(call: () => Promise<T>): Promise<T> =>
   retry(call, { shouldRetry: isRetryable, signal: undefined, baseMs: 10, maxMs: 100 })
 const take = (lease: QueueLease, signal = new AbortController().signal) =>
   lease.take({ messagesMax: 1, bytesMax: 1_000, waitMs: 0, signal })
@@ -37,8 +37,8 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL with faulty connections
       await withTimeout(engine.close(), maxElapsedMs)
     })
     const name = `t${topics++}`
-    const topic = await patiently(() => engine.declare({ name, partitions: 1, groups: ['g'], messagesMax: 10 }))
-    const lease = (await patiently(() => topic.lease({ group: 'g', partition: -1, ttlMs: 60_000 }))) as QueueLease
+    const topic = await withRetry(() => engine.declare({ name, partitions: 1, groups: ['g'], messagesMax: 10 }))
+    const lease = (await withRetry(() => topic.lease({ group: 'g', partition: -1, ttlMs: 60_000 }))) as QueueLease
     return { engine, topic, lease }
   }
 
@@ -48,7 +48,7 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL with faulty connections
     const { lease } = await leased({ url: through, timeoutMs: 500 })
     expect(
       await withTimeout(
-        patiently(() => take(lease)),
+        withRetry(() => take(lease)),
         maxElapsedMs,
       ),
     ).toEqual([])

@@ -10,7 +10,7 @@ import { type Interceptor, interceptedUrl } from '../test-support/protocol-proxy
 import { postgresQueue } from './engine.ts'
 
 const missing = serverMissing('postgres')
-const patiently = { timeout: 30_000 }
+const pollOptions = { timeout: 30_000 }
 const upTo = (length: number): number[] => Array.from({ length }, (_, n) => n)
 const leaseOf = async (topic: QueueTopic, partition: number, ttlMs = 600_000): Promise<QueueLease> =>
   (await topic.lease({ group: 'g', partition, ttlMs })) as QueueLease
@@ -52,7 +52,7 @@ describe.skipIf(missing !== null)(`idle consumers on PostgreSQL${missing === nul
       seconds.push(statements)
       return statements - (seconds.at(-7) ?? 0)
     }
-    await expect.poll(inSixSeconds, patiently).toBeLessThan(45)
+    await expect.poll(inSixSeconds, pollOptions).toBeLessThan(45)
     expect(listens).toBe(1)
   }, 60_000)
 
@@ -96,9 +96,9 @@ describe.skipIf(missing !== null)(`idle consumers on PostgreSQL${missing === nul
         void take(await leaseOf(topic, Math.max(partition, sharedPartition))).then(([found]) => unfound.delete(found?.id ?? ''))
       }
     const waiting = 'select distinct topic from headrace_queue_part where waiting'
-    await expect.poll(async () => (await admin.query(waiting)).rowCount, patiently).toBe(happenings.length)
+    await expect.poll(async () => (await admin.query(waiting)).rowCount, pollOptions).toBe(happenings.length)
     for (const happen of happenings) await happen()
-    await expect.poll(() => [...unfound], patiently).toEqual([])
+    await expect.poll(() => [...unfound], pollOptions).toEqual([])
   }, 60_000)
 
   it('notice that their lease has been lost', async () => {

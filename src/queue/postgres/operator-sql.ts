@@ -11,7 +11,7 @@ export function operatorFunctions(s: string): string {
   const selectRedrivable = (condition: string): string => `select d.n from ${s}.headrace_queue_dead d
       where ${condition} and ${isRedrivableSql(sameId)}`
   return `
--- Gives up messages that no consumer has. Returns how many ids there were.
+-- Cancels the messages with these ids, unless a consumer holds them. Returns the number of cancelled ids.
 create or replace function ${s}.headrace_queue_cancel(p_topic integer, p_ids text[]) returns bigint language plpgsql ${plannerSettings} as $$
 declare
   p_partition integer;
@@ -52,7 +52,7 @@ begin
   return found;
 end $$;
 
--- The letters for a redrive, locked: what somebody else redrives or drops at this moment is not chosen.
+-- Selects and locks the dead letters to redrive. A dead letter that another session redrives or drops concurrently is not selected.
 create or replace function ${s}.headrace_queue_choose(p_topic integer, p_group text, p_letters bigint[], p_limit integer)
 returns table (n bigint) language plpgsql ${plannerSettings} as $$
 begin
@@ -96,7 +96,8 @@ begin
   get diagnostics dropped = row_count;
 end $$;
 
--- A step of a purge: deletes the first messages up to a position, and then those that are due, as if they had been placed.
+-- Runs one step of a purge. Deletes the first messages up to position p_last.
+-- Then deletes due messages that have no position yet, as if they had been given the next positions.
 create or replace function ${s}.headrace_queue_purge_step(p_topic integer, p_partition integer, p_group text, p_last bigint)
 returns bigint language plpgsql ${plannerSettings} as $$
 declare
@@ -125,7 +126,7 @@ begin
   return placed + ready;
 end $$;
 
--- For running nodes that know version 1 of the tables: all steps in one transaction.
+-- Runs all steps of a purge in one transaction. Only running nodes that use version 1 of the tables call this function.
 create or replace function ${s}.headrace_queue_purge(p_topic integer, p_group text) returns bigint language plpgsql ${plannerSettings} as $$
 declare
   q record;

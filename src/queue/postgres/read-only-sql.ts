@@ -21,7 +21,8 @@ export function readOnlyFunctions(s: string): string {
   const uncounted = `(select count(*) from ${messages} where ${inPartition('m', 'q.partition', 'q.name')} and m.position < ${externalPositionBase})`
   const place = `lateral (select * from ${s}.headrace_queue_place l where ${inPartition('l', 'q.partition', 'q.name')} limit 1) l`
   return `
--- The parts that have messages which are due, and how many, up to p_max. Null for all partitions.
+-- Returns each partition and group that has due messages without a position, and their count, capped at p_max.
+-- If p_partitions is null, all partitions are checked.
 create or replace function ${s}.headrace_queue_due(p_topic integer, p_partitions integer[], p_max integer)
 returns table (partition integer, name text, n bigint) ${functionPreamble}
 declare
@@ -39,7 +40,7 @@ begin
   return (select m.due from ${messages} where ${unsequenced('m')} order by m.due limit 1);
 end $$;
 
--- False when the partition is full, with the messages that are not placed, and the id does not wait there.
+-- Returns false if the partition is full and the id is not already queued in it. Messages without a position count toward the limit.
 create or replace function ${s}.headrace_queue_admits(p_topic integer, p_partition integer, p_id text) returns boolean ${functionPreamble}
 begin
   return (select max(q.next - 1 - l.gone + q.delayed + ${uncounted}) from ${s}.headrace_queue_part q, ${place}
@@ -64,7 +65,7 @@ begin
   where q.topic = p_topic and q.name = p_group order by q.partition < 0, abs(q.partition);
 end $$;
 
--- Messages that are not placed stand where they will.
+-- Returns the first messages of a partition. Due messages without a position come last, with the positions that they would get.
 create or replace function ${s}.headrace_queue_peek(p_topic integer, p_partition integer, p_group text, p_limit bigint)
 returns table (${message}, crashes integer, interrupted boolean) ${functionPreamble}
 declare

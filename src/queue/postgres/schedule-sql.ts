@@ -16,7 +16,8 @@ export const scheduleRecordSql = (s: string, name: string): string =>
     where name >= ${name} and name < ${name} || '!')`
 
 export const scheduleFunctions = (s: string): string => `
--- Changes the record of a schedule and appends its message, if there is one; a full partition leaves the record as it is. State as of append; 1 without a message.
+-- Updates the record of a schedule, and appends its message if there is one. If the partition is full, the record stays unchanged.
+-- Returns the same states as headrace_queue_append, or 1 if there is no message.
 create or replace function ${s}.headrace_queue_append_scheduled(p_topic integer, p_partition integer, p_message json, p_schedule text, p_read jsonb, p_changes jsonb)
 returns integer language plpgsql ${plannerSettings} as $$
 declare

@@ -131,7 +131,8 @@ begin
   return query select t.n, t.partitions;
 end $$;
 
--- A function of its own, since running nodes of earlier releases call the one above. Null keeps the choice.
+-- This is a separate function because running nodes of earlier releases call headrace_queue_declare.
+-- If p_reuses_ids is null, the topic keeps its current setting.
 create or replace function ${s}.headrace_queue_declare_reusing(p_name text, p_partitions integer, p_max bigint, p_groups text[], p_reuses_ids boolean)
 returns table (n integer, partitions integer, reuses_ids boolean) language plpgsql ${plannerSettings} as $$
 begin
@@ -154,7 +155,7 @@ begin
   end loop;
 end $$;
 
--- State 0: kept; 1: the id waits already; 2: the partition is full.
+-- Appends messages, and returns a state for each: 0 if it was stored, 1 if its id is already queued, 2 if the partition is full.
 create or replace function ${s}.headrace_queue_append(p_topic integer, p_partitions integer[], p_messages json)
 returns table (ord bigint, state integer) language plpgsql ${plannerSettings} as $$
 #variable_conflict use_column
@@ -196,8 +197,9 @@ begin
   select placed.ord, case when keeps then 0 when waits or kept then 1 else 2 end from placed order by placed.ord;
 end $$;
 ${scheduleFunctions(s)}
--- Only nodes of earlier releases call this.
--- Appends the message of a schedule for a time, unless that was done for this time or a later one; a full partition leaves the time open. State as of append; 1 when it was done.
+-- Only nodes of earlier releases call this function.
+-- Appends the message of a schedule for the time p_at, unless the schedule has already run for that time or a later time.
+-- If the partition is full, the time is not recorded. Returns the same states as headrace_queue_append, or 1 if the schedule has already run.
 create or replace function ${s}.headrace_queue_append_due(p_topic integer, p_partition integer, p_message json, p_schedule text, p_at bigint)
 returns integer language plpgsql ${plannerSettings} as $$
 declare
@@ -212,8 +214,8 @@ begin
   return done;
 end $$;
 
--- An append in a transaction of the user's. It takes no lock that others would wait for until the commit: the
--- messages stand with those that are delayed, due at once, and get their place from whoever looks first.
+-- Appends messages inside a transaction of the user. It takes no lock that would block other sessions until the commit.
+-- The messages are stored as delayed messages that are due immediately. The next call that finds them assigns their positions.
 create or replace function ${s}.headrace_queue_publish(p_topic integer, p_messages json) returns table (state integer) language plpgsql ${plannerSettings} as $$
 #variable_conflict use_column
 begin
@@ -233,7 +235,7 @@ begin
   select case when waits then 1 when is_full then 2 else 0 end from given order by ord;
 end $$;
 
--- Gives delayed messages that are due their place in the order.
+-- Assigns positions in the delivery order to delayed messages that have become due.
 create or replace function ${s}.headrace_queue_promote(p_topic integer, p_partition integer, p_group text) returns void language plpgsql ${plannerSettings} as $$
 declare
   tids tid[];
@@ -251,7 +253,7 @@ begin
     from unnest(tids) with ordinality t (tid, nth) where m.ctid = t.tid;
 end $$;
 
--- The epoch of the lease; null when somebody else has it; no row when there is no such group.
+-- Acquires a lease and returns its epoch. Returns null if another consumer holds the lease, and no row if the group does not exist.
 create or replace function ${s}.headrace_queue_lease(p_topic integer, p_partition integer, p_group text, p_ttl_ms integer)
 returns table (epoch bigint) language plpgsql ${plannerSettings} as $$
 #variable_conflict use_column
@@ -275,7 +277,7 @@ begin
   return query select l.epoch;
 end $$;
 
--- Locks the place of a lease, or raises.
+-- Locks the headrace_queue_place row of a lease. Raises an error if the lease has ended.
 create or replace function ${s}.headrace_queue_hold(p_topic integer, p_partition integer, p_group text, p_epoch bigint) returns void language plpgsql ${plannerSettings} as $$
 begin
   perform 1 from ${s}.headrace_queue_place q where ${inPartition('q')} and (p_partition < 0 or q.epoch = p_epoch and q.held) for update;
@@ -285,7 +287,8 @@ begin
   if not found then raise exception 'the lease is over' using errcode = '${leaseLostSqlState}'; end if;
 end $$;
 
--- The next messages of the first of these partitions that has some. When none has: when the next delayed one is due, and word that somebody waits.
+-- Returns the next messages from the first of these partitions that has any. If all are empty, returns the time until
+-- the next delayed message is due, and sets the waiting flag so that the next append sends a notification.
 create or replace function ${s}.headrace_queue_take(p_topic integer, p_partitions integer[], p_group text, p_epoch bigint, p_after bigint, p_max integer, p_bytes bigint, p_turn bigint)
 returns table (due_ms bigint, partition integer, "position" bigint, id text, key text, headers text, body text, published_at bigint, available_at bigint,
   attempts integer, crashes integer, interrupted boolean, redriven integer) language plpgsql ${plannerSettings} as $$
@@ -348,7 +351,7 @@ begin
   end if;
 end $$;
 
--- Messages in these ranges of positions are done.
+-- Acknowledges and deletes the messages in these ranges of positions.
 create or replace function ${s}.headrace_queue_acknowledge(p_topic integer, p_partition integer, p_group text, p_epoch bigint, p_from bigint[], p_to bigint[])
 returns void language plpgsql ${plannerSettings} as $$
 declare
@@ -377,7 +380,7 @@ begin
   end loop;
 end $$;
 
--- Gives a message of the shared partition back, to be taken after a time.
+-- Returns a message to the shared partition, to be delivered again after a delay.
 create or replace function ${s}.headrace_queue_put_back(p_topic integer, p_partition integer, p_group text, p_epoch bigint, p_position bigint, p_attempts integer, p_crashes integer, p_delay_ms bigint)
 returns void language plpgsql ${plannerSettings} as $$
 declare
@@ -405,7 +408,8 @@ begin
   if found then ${countRemovedSql(s, '1')}; end if;
 end $$;
 
--- False when the lease is over. The consumers look after each other: messages of those that died are free again.
+-- Extends a lease, and returns false if the lease has ended.
+-- On the shared partition, it also releases the messages of other consumers whose leases have expired.
 create or replace function ${s}.headrace_queue_extend(p_topic integer, p_partition integer, p_group text, p_epoch bigint, p_ttl_ms integer)
 returns boolean language plpgsql ${plannerSettings} as $$
 declare
@@ -424,7 +428,8 @@ begin
   return found;
 end $$;
 
--- Ends a lease, or only one take of the shared partition, whose answer was lost; what it had is free again.
+-- Ends a lease and releases its messages. If p_turn is given, it releases only the messages of that
+-- call to headrace_queue_take on the shared partition, whose response was lost.
 create or replace function ${s}.headrace_queue_leave(p_topic integer, p_partition integer, p_group text, p_epoch bigint, p_turn bigint, p_died boolean)
 returns void language plpgsql ${plannerSettings} as $$
 declare

@@ -38,7 +38,8 @@ begin
   ${dropOldStatuses(s, '1')};
 end $$;
 
--- Of a job that was purged, only the result counts, and only while no newer job has a status. With null for the job, every status counts.
+-- Stores a status that a consumer reports. For a purged job, only the final result is stored, and only if no newer job has a status.
+-- If p_job is null, every status is stored.
 create or replace function ${s}.headrace_queue_report(p_topic integer, p_group text, p_id text, p_status text, p_retention_ms bigint, p_job text)
 returns void language plpgsql ${plannerSettings} as $$
 begin
@@ -48,7 +49,7 @@ begin
   end if;
 end $$;
 
--- A result stays, unless it is that of another job. Returns the number of ids.
+-- Stores the cancelled status for these ids, but does not overwrite the result of the same job. Returns the number of ids.
 create or replace function ${s}.headrace_queue_keep_cancelled(p_topic integer, p_group text, p_ids text[], p_jobs text[])
 returns integer language plpgsql ${plannerSettings} as $$
 begin
@@ -59,7 +60,7 @@ begin
   return cardinality(p_ids);
 end $$;
 
--- No row when there is no such group.
+-- Returns the status of an id and its newest queued message. Returns no row if the group does not exist.
 create or replace function ${s}.headrace_queue_standing(p_topic integer, p_group text, p_id text)
 returns table (status text, headers text, published_at bigint, redriven integer) language plpgsql stable ${plannerSettings} as $$
 begin

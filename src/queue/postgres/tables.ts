@@ -31,7 +31,8 @@ create table if not exists ${s}.headrace_queue_group (
   paused boolean not null default false,
   primary key (topic, name)
 );
--- 'next' is the position of the next message, 'first' that of the newest delayed one, below zero; 'waiting' asks the next append to notify.
+-- The producer side of a partition. 'next' is the position of the next message. 'first' is the negative position of the
+-- newest delayed message. If 'waiting' is true, the next append sends a notification.
 create table if not exists ${s}.headrace_queue_part (
   topic integer not null,
   partition integer not null,
@@ -42,7 +43,8 @@ create table if not exists ${s}.headrace_queue_part (
   waiting boolean not null default false,
   primary key (topic, partition, name)
 ) with (fillfactor = 50);
--- Who holds the lease of an ordered partition. 'gone' counts the messages that have left it; all up to 'taken' were given out.
+-- The consumer side of a partition, with the lease if the partition is ordered. 'gone' counts the messages that have left the partition.
+-- All messages up to position 'taken' have been delivered.
 create table if not exists ${s}.headrace_queue_place (
   topic integer not null,
   partition integer not null,
@@ -54,8 +56,8 @@ create table if not exists ${s}.headrace_queue_place (
   ends timestamptz not null default now(),
   primary key (topic, partition, name)
 ) with (fillfactor = 50);
--- Consumers: leases of the shared partition, which are for all messages without a key. Those are in partitions below zero.
--- A take whose 'turn' is lower is given up by its client.
+-- The leases of consumers on the shared partition, which contains all messages without a key. These messages have negative partition numbers.
+-- A call to headrace_queue_take with a number below 'turn' has been abandoned by its client.
 create table if not exists ${s}.headrace_queue_member (
   topic integer not null,
   name text collate "C" not null,
@@ -64,8 +66,8 @@ create table if not exists ${s}.headrace_queue_member (
   ends timestamptz not null,
   primary key (topic, name, epoch)
 ) with (fillfactor = 50);
--- What waits. A delayed message has its time in 'due', and stands at a position below zero until then.
--- 'holder' is the member that has it, since its take number 'turn'; 'origin' is its first position, before it was redriven.
+-- The queued messages. A delayed message has a negative position until the time in 'due'.
+-- 'holder' is the member that holds the message, and 'turn' is the number of the call that took it. 'origin' is its position before any redrive.
 create table if not exists ${s}.headrace_queue_message (
   topic integer not null,
   partition integer not null,
@@ -84,9 +86,9 @@ create table if not exists ${s}.headrace_queue_message (
 create sequence if not exists ${s}.headrace_queue_outside;
 create unique index if not exists headrace_queue_message_id on ${s}.headrace_queue_message (topic, id, partition, name);
 create index if not exists headrace_queue_message_due on ${s}.headrace_queue_message (topic, partition, name, due) where due is not null;
--- When each schedule was last due, in milliseconds since 1970.
+-- The time at which each schedule was last due, in milliseconds since 1970.
 create table if not exists ${s}.headrace_queue_schedule (name text collate "C" primary key, at bigint not null);
--- How messages stand that somebody follows, until a time in milliseconds since 1970.
+-- The statuses of tracked messages. Each status expires at the time in the until column, in milliseconds since 1970.
 create table if not exists ${s}.headrace_queue_status (
   topic integer not null,
   name text collate "C" not null,
@@ -114,19 +116,19 @@ create index if not exists headrace_queue_dead_group on ${s}.headrace_queue_dead
 /** The SQL for migration step 3. `query-plans.ts` explains why the indexes use expressions such as `topic + 0`. */
 export const tablesOfVersion3 = (s: string): string => `
 alter table ${s}.headrace_queue_topic add column if not exists reuses_ids boolean not null default false;
--- No message stands between 0 and 'head'. No member holds one above both 'taken' and 'reached'.
+-- No message has a position between 0 and 'head'. No member holds a message whose position is above both 'taken' and 'reached'.
 alter table ${s}.headrace_queue_place add column if not exists head bigint not null default 1, add column if not exists reached bigint not null default 0;
 update ${s}.headrace_queue_place l set reached = q.next - 1 from ${s}.headrace_queue_part q
   where (q.topic, q.partition, q.name) = (l.topic, l.partition, l.name) and l.partition < 0;
 drop index ${s}.headrace_queue_message_id, ${s}.headrace_queue_message_due, ${s}.headrace_queue_dead_group;
 create unique index headrace_queue_message_id on ${s}.headrace_queue_message ((topic + 0), id, (partition + 0), (name || ''));
--- With the included columns, messages are counted from the index alone.
+-- The included columns allow counting messages with an index-only scan.
 create index headrace_queue_message_due on ${s}.headrace_queue_message ((topic * 1), (partition * 1), ('' || name), due, position desc)
   include (topic, partition, name) where due is not null;
 create index headrace_queue_dead_group on ${s}.headrace_queue_dead (topic, name, partition, origin);
 create index if not exists headrace_queue_dead_id on ${s}.headrace_queue_dead ((topic + 0), id, (partition + 0), (name || ''));
 create index if not exists headrace_queue_dead_order on ${s}.headrace_queue_dead ((topic * 1), ('' || name), (n * 1));
--- Dead rows gather where scans begin. By default a vacuum leaves them in the indexes while they are few beside a backlog.
+-- Dead tuples accumulate where index scans begin. By default, vacuum skips index cleanup while they are few compared with a large backlog.
 alter table ${s}.headrace_queue_message set (vacuum_index_cleanup = on);
 alter table ${s}.headrace_queue_status set (vacuum_index_cleanup = on, autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000);
 alter table ${s}.headrace_queue_dead set (vacuum_index_cleanup = on, autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000);`

@@ -76,7 +76,7 @@ for headrace_try in 1..${lockAttemptsMax} loop
     exit;
   exception when deadlock_detected then if headrace_try = ${lockAttemptsMax} then raise; end if;
   when lock_not_available then raise exception '${openTransaction}' using errcode = '${setUpBlockedSqlState}';
-  -- Step 1 makes it.
+  -- Migration step 1 creates the missing table.
   when undefined_table then exit;
   end;
 end loop;`
@@ -116,7 +116,7 @@ begin
   end loop;
   drop table ${tables(replacedTables)};
   alter table ${s}.headrace_queue_dead drop column malformed, drop constraint if exists headrace_queue_dead_topic_name_partition_position_key;
-  -- Topics up to this number place their keys as they did.
+  -- Topics with a number up to first_format_topics keep the key-to-partition mapping of the first release.
   alter table ${s}.headrace_queue_meta add column first_format_topics integer, replica identity full;
   update ${s}.headrace_queue_meta set version = 1, first_format_topics = (select max(n) from ${s}.headrace_queue_topic);
 ${tablesOfVersion1(s)}
@@ -138,7 +138,7 @@ ${tablesOfVersion1(s)}
     insert into ${s}.headrace_queue_part (topic, partition, name, next, first, delayed) select topic, partition, name, next, first, delayed from counted
   )
   insert into ${s}.headrace_queue_place (topic, partition, name, gone, epoch) select topic, partition, name, next - 1 - waiting, epoch from counted;
-  -- Accounts that could publish go on, and so do those that read, such as that of a backup.
+  -- Preserve the privileges of accounts that could publish, and of accounts that could read, such as a backup account.
   execute 'grant select on ${tables([...createdTables, 'outside'])} to ' || readers;
   execute 'grant select, insert, update, delete on ${tables(createdTables)} to ' || accounts;
   execute 'grant usage on sequence ${s}.headrace_queue_outside to ' || accounts;

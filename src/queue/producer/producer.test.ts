@@ -213,7 +213,7 @@ describe('many concurrent publishers', () => {
 
   it.each([
     ['is slow', (): Appended => 'kept'],
-    ['has room for one at a time', (_: NewMessage, index: number): Appended => (index === 0 ? 'kept' : 'full')],
+    ['has capacity for only one message at a time', (_: NewMessage, index: number): Appended => (index === 0 ? 'kept' : 'full')],
   ])('keep waiting beyond publishTimeoutMs if the engine makes progress but %s', async (_, respond) => {
     const { ends, publish } = producerOn(respond)
     publish(40)

@@ -97,7 +97,7 @@ export function warnOfTimeout({ target, consumerTimeoutMs }: ResolvedOptions, er
  * to report to. `action` describes the messages that do not fit.
  */
 export function warnOfFull({ target }: ResolvedOptions, action: string): void {
-  const message = `RabbitMQ at ${target.address} has no room for ${action}. The messages stay on the broker. Consume or drop the messages that fill the target queue, or raise the max-length of its policy.`
+  const message = `RabbitMQ at ${target.address} has no capacity for ${action}. The messages stay on the broker. Consume or drop the messages that fill the target queue, or raise the max-length of its policy.`
   process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_QUEUE_FULL' })
 }
 

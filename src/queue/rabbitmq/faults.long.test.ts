@@ -269,7 +269,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
   })
 
   const ends = [
-    ['stopped gently', false],
+    ['stopped gracefully', false],
     ['killed with SIGKILL', true],
   ] as const
   for (const [how, hard] of sampled(ends, 1)) {

@@ -140,7 +140,7 @@ class QueueMove {
     if (confirmations[refused] === 'refused')
       throw new HeadraceError(
         'queue-full',
-        `A policy leaves no room in '${this.#to}'. Raise its max-length, and run the upgrade again. Purge nothing: that queue has the only copy of its messages.`,
+        `A policy leaves no capacity in '${this.#to}'. Raise its max-length, and run the upgrade again. Purge nothing: that queue has the only copy of its messages.`,
       )
     checkConfirmed(copies, confirmations)
     this.#moved += batch.length

@@ -27,7 +27,7 @@ const missing = serverMissing('rabbitmq')
  */
 const maxElapsedMs = 20_000
 const never = new Promise<never>(() => {})
-const patiently = <T>(call: () => Promise<T>): Promise<T> =>
+const withRetry = <T>(call: () => Promise<T>): Promise<T> =>
   retry(call, { shouldRetry: isRetryable, signal: undefined, baseMs: 10, maxMs: 100 })
 
 /** The class id and method id of each AMQP method that the tests intercept. */
@@ -117,7 +117,7 @@ describe.skipIf(missing !== null)(`under race conditions, the RabbitMQ engine${m
       ...options,
     })
     onTestFinished(() => engine.close())
-    const topic = (await patiently(() => engine.declare({ name: 't', partitions: 1, groups: ['g'], messagesMax }))) as RabbitTopic
+    const topic = (await withRetry(() => engine.declare({ name: 't', partitions: 1, groups: ['g'], messagesMax }))) as RabbitTopic
     return { engine, topic }
   }
 
@@ -197,7 +197,7 @@ describe.skipIf(missing !== null)(`under race conditions, the RabbitMQ engine${m
     const intercept: Interceptor = (piece) =>
       isArmed && piece.includes(partitionQueueName('t', 'g', -1)) ? over.promise.then(() => piece) : piece
     const { topic } = await opened({ meddle: intercept, timeoutMs: 1_500 })
-    const lease = await patiently(() => granted(topic, sharedPartition))
+    const lease = await withRetry(() => granted(topic, sharedPartition))
     isArmed = true
     await expect(take(lease)).rejects.toMatchObject({ code: 'engine-timeout' })
     over.resolve()
@@ -235,7 +235,7 @@ describe.skipIf(missing !== null)(`under race conditions, the RabbitMQ engine${m
     onTestFinished(() => intervals.mockRestore())
     const hold = holding('publish')
     const { topic } = await opened({ meddle: hold.meddle, timeoutMs: 1_500 })
-    const lease = await patiently(() => granted(topic, 0))
+    const lease = await withRetry(() => granted(topic, 0))
     const [renew] = intervals.mock.calls.findLast(([, ms]) => ms === 4 * 60_000) as [() => void]
     hold.begin()
     renew()
@@ -364,7 +364,7 @@ describe.skipIf(missing !== null)(`under race conditions, the RabbitMQ engine${m
       return piece
     }
     const { topic } = await opened({ meddle: intercept })
-    expect(await patiently(() => statusOf(topic, 'g', 'noted', {}))).toMatchObject({ state: 'unknown' })
+    expect(await withRetry(() => statusOf(topic, 'g', 'noted', {}))).toMatchObject({ state: 'unknown' })
     await topic.append([{ ...message('noted'), headers: { 'headrace:track': 'true' } }])
     expect(await statusOf(topic, 'g', 'noted', {})).toMatchObject({ state: 'open' })
     await topic.purge('g')
@@ -380,7 +380,7 @@ describe.skipIf(missing !== null)(`under race conditions, the RabbitMQ engine${m
       return piece
     }
     const { topic } = await opened({ meddle: intercept, timeoutMs: 1_500 })
-    await patiently(() => topic.keepStatus('g', 'last', 'done'))
+    await withRetry(() => topic.keepStatus('g', 'last', 'done'))
     expect(await topic.status('g', 'last')).toBe('done')
   })
 

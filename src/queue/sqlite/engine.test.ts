@@ -47,7 +47,7 @@ it("delivers a delayed message promptly if it becomes due between the consumer's
       const start = performance.now()
       const taken = await lease?.take({ messagesMax: 10, bytesMax: 1_000, waitMs: 30_000 })
       expect(taken?.map((message) => message.id)).toEqual([id])
-      expect(performance.now() - start, `after ${clockReads} looks`).toBeLessThan(20_000)
+      expect(performance.now() - start, `after ${clockReads} clock reads`).toBeLessThan(20_000)
       clock.mockReset()
     }
     // A paused consumer group must not poll in a busy loop while a delayed message is due.

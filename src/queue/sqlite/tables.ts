@@ -19,8 +19,9 @@ create table if not exists topic_group (
   primary key (topic, name)
 ) strict, without rowid;
 
--- A partition of a group: its positions, and who holds its lease. 'gone' counts the messages that have left it,
--- 'taken' is the last position that the lease has given out. Partitions of messages without a key are below zero; their leases are members.
+-- The positions and the lease of each partition of a group. 'gone' counts the messages that have left the partition.
+-- 'taken' is the last position delivered under the lease. Messages without a key have negative partition numbers,
+-- and the leases on those partitions are in the member table.
 create table if not exists place (
   topic integer not null,
   name text not null,
@@ -45,8 +46,8 @@ create table if not exists member (
   primary key (topic, name, epoch)
 ) strict, without rowid;
 
--- What waits for a group. A delayed message has its time in 'due', and stands at a negative position until then.
--- 'holder' is the member that has it; 'origin' is its first position, before it was redriven.
+-- The queued messages of each group. A delayed message has a negative position until the time in 'due'.
+-- 'holder' is the member that holds the message. 'origin' is its position before any redrive.
 create table if not exists message (
   topic integer not null,
   name text not null,
@@ -70,10 +71,10 @@ create table if not exists message (
 create unique index if not exists message_id on message (topic, id, partition, name);
 create index if not exists message_due on message (topic, partition, name, due) where due is not null;
 
--- When each schedule was last due, in milliseconds since 1970.
+-- The time at which each schedule was last due, in milliseconds since 1970.
 create table if not exists schedule (name text primary key not null, at integer not null) strict;
 
--- How messages stand that somebody follows, until a time in milliseconds since 1970.
+-- The statuses of tracked messages. Each status expires at the time in the until column, in milliseconds since 1970.
 create table if not exists status (
   topic integer not null,
   name text not null,
@@ -108,7 +109,7 @@ create index if not exists dead_order on dead (topic, name, n);
 `
 
 const tablesOfVersion3 = `
--- A member that 'is_bounded' holds no message above 'reached'. Running processes that know version 1 keep neither.
+-- A member with 'is_bounded' set holds no message above position 'reached'. Running processes that use version 1 update neither column.
 alter table place add column reached integer not null default 0;
 alter table member add column is_bounded integer not null default 0;
 alter table topic add column reuses_ids integer not null default 0;
@@ -149,7 +150,7 @@ create temporary view first_copy as
   select topic, partition, name, -n, ${fields}, available_at, 0, -n from delayed join first_place using (topic, partition);
 insert into message (topic, partition, name, position, ${fields}, due, redriven, origin)
   select * from first_copy where true order by position < 0, abs(position) on conflict do nothing;
--- A conflict here is a message that has its letter already.
+-- A conflict here means that the message already has a dead letter.
 insert into dead (topic, partition, name, position, ${fields}, redriven, origin, code, reason, attempts, died_at)
   select topic, partition, name, position, ${fields}, redriven, origin, ${repeatedIdReasonSql}, unixepoch() * 1000 from first_copy c
   where not exists (select 1 from message m where (m.topic, m.partition, m.name, m.position) = (c.topic, c.partition, c.name, c.position))

@@ -569,7 +569,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
 
     itIf(
       capabilities.expires,
-      'lets a lease run out, and refuses whatever its holder still tries',
+      'lets a lease expire, and refuses all later calls of its holder',
       async ({ topic, lease, openEngine, topicOn }) => {
         const sent = numberedMessages(4)
         await topic.append(sent)
@@ -819,7 +819,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       )
     })
 
-    itIf(capabilities.remembersTopics, 'cancels what waits, and leaves what a consumer has', async ({ topic, lease }) => {
+    itIf(capabilities.remembersTopics, 'cancels waiting messages, but not messages that a consumer has taken', async ({ topic, lease }) => {
       const sent = numberedMessages(3)
       await topic.append(sent)
       const own = await lease()
@@ -846,18 +846,22 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       assert.equal((await topic.counts('g'))[keyPartition]?.oldestPublishedAt, wrong[0])
     })
 
-    itIf(capabilities.dedupes, 'does not append an id twice while it waits', async ({ topic, lease, openEngine, topicOn }) => {
-      const [a, b] = numberedMessages(2) as [NewMessage, NewMessage]
-      assert.deepEqual(await topic.append([a, a]), ['kept', 'duplicate'])
-      const remote = await topicOn(await openEngine())
-      assert.deepEqual(await remote.append([a, b]), ['duplicate', 'kept'])
-      const own = await lease()
-      const got = await takeMessages(own, 2)
-      assert.deepEqual(idsOf(got), [a.id, b.id])
-      assert.deepEqual(await own.take(takeNow), [])
-      const held = message({ availableAt: Date.now() + 60_000 })
-      assert.deepEqual(await topic.append([held, held, { ...held, availableAt: null }]), ['kept', 'duplicate', 'duplicate'])
-    })
+    itIf(
+      capabilities.dedupes,
+      'does not append an id again while its message is waiting',
+      async ({ topic, lease, openEngine, topicOn }) => {
+        const [a, b] = numberedMessages(2) as [NewMessage, NewMessage]
+        assert.deepEqual(await topic.append([a, a]), ['kept', 'duplicate'])
+        const remote = await topicOn(await openEngine())
+        assert.deepEqual(await remote.append([a, b]), ['duplicate', 'kept'])
+        const own = await lease()
+        const got = await takeMessages(own, 2)
+        assert.deepEqual(idsOf(got), [a.id, b.id])
+        assert.deepEqual(await own.take(takeNow), [])
+        const held = message({ availableAt: Date.now() + 60_000 })
+        assert.deepEqual(await topic.append([held, held, { ...held, availableAt: null }]), ['kept', 'duplicate', 'duplicate'])
+      },
+    )
 
     it('refuses messages beyond the capacity of a partition, and accepts messages again after acknowledgements', async ({
       topic,
@@ -949,7 +953,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
 
     itIf(
       !capabilities.remembersTopics,
-      'finds a topic that another process declared by looking at it, and makes nothing',
+      'finds a topic that another process declared, without creating anything',
       async ({ topic, openEngine }) => {
         await topic.append([message()])
         const remote = await openEngine()
@@ -1061,21 +1065,17 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       ),
     )
 
-    itIf(
-      capabilities.pauses,
-      'gives nothing to a group that is paused, until it is resumed',
-      async ({ topic, lease, openEngine, topicOn }) => {
-        const own = await lease()
-        const remote = await topicOn(await openEngine())
-        await remote.setPaused('g', true)
-        assert.equal(await topic.isPaused('g'), true)
-        await topic.append([message()])
-        assert.deepEqual(await own.take({ ...takeAll, waitMs: 50 }), [])
-        const waiting = own.take(takeAll)
-        await remote.setPaused('g', false)
-        assert.equal((await waiting).length, 1)
-      },
-    )
+    itIf(capabilities.pauses, 'delivers nothing to a paused group until it is resumed', async ({ topic, lease, openEngine, topicOn }) => {
+      const own = await lease()
+      const remote = await topicOn(await openEngine())
+      await remote.setPaused('g', true)
+      assert.equal(await topic.isPaused('g'), true)
+      await topic.append([message()])
+      assert.deepEqual(await own.take({ ...takeAll, waitMs: 50 }), [])
+      const waiting = own.take(takeAll)
+      await remote.setPaused('g', false)
+      assert.equal((await waiting).length, 1)
+    })
 
     it('refuses a changed number of partitions, and undeclared topics and groups', async ({ engine, topic }) => {
       await assert.rejects(
@@ -1172,7 +1172,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
 
     itAloneIf(
       capabilities.exactBounds,
-      'lets no message pass those that were due before, however many, while nobody takes',
+      'never lets a message overtake messages that were due earlier, however many, while no consumer takes any',
       async ({ topic, lease }) => {
         const dueAt = Date.now() + 150
         const due = numberedMessages(1_010, { availableAt: dueAt })

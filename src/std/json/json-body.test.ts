@@ -119,11 +119,11 @@ describe('forbidden keys', () => {
 })
 
 test.each([
-  ['', 'an empty text'],
-  ['{"a":', 'a text that ends too early'],
-  ['{"a":1}x', 'something behind the value'],
+  ['', 'an empty string'],
+  ['{"a":', 'truncated text'],
+  ['{"a":1}x', 'text after the value'],
   ["{'a':1}", 'the wrong quotes'],
-  ['{"a":NaN}', 'a word that JSON does not have'],
+  ['{"a":NaN}', 'a literal that JSON does not have'],
 ])('parseBody refuses %s as invalid JSON: %s', (text) => {
   expect(codeOf(text)).toBe('body-not-json')
 })

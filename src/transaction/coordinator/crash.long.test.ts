@@ -72,8 +72,8 @@ describe.skipIf(missing !== null)(`a coordinator that is killed${missing === nul
   const sets: Record<string, { readonly names: readonly string[]; readonly home?: string; readonly visits?: readonly number[] }> = {
     'PostgreSQL and MariaDB': { names: ['p', 'm'] },
     'MariaDB and PostgreSQL': { names: ['m', 'p'] },
-    'two of PostgreSQL': { names: ['p', 'q'] },
-    'two of MariaDB': { names: ['m', 'w'] },
+    'two PostgreSQL databases': { names: ['p', 'q'] },
+    'two MariaDB databases': { names: ['m', 'w'] },
     'all four': { names: ['p', 'm', 'q', 'w'] },
     'two, and a third that is home': { names: ['m', 'q', 'p'], home: 'p' },
     'SQLite alone': { names: ['s'] },

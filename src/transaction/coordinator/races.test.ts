@@ -85,14 +85,14 @@ describe('close()', () => {
     expect(world.wallet.store.prepared.size).toBe(1)
   })
 
-  history('does not wait for each call that stands in line for a silent database', async (world) => {
+  history('does not wait for each queued call to an unresponsive database', async (world) => {
     world.mail.commitPrepared = world.hang
     const coordinator = await world.open({ closeTimeoutMs: 200, finishCallsMax: 1, phase2WaitMs: 0 })
     for (let count = 0; count < 5; count += 1) await world.write(coordinator, 'orders', 'mail')
     expect(await world.timed(coordinator.close())).toBeLessThanOrEqual(2_200)
   })
 
-  history('ends the pause before a retry, and refuses what is asked afterwards', async (world) => {
+  history('interrupts the delay before a retry, and refuses later calls', async (world) => {
     const coordinator = await world.open({ retryBaseMs: 4_000, retryMaxMs: 4_000 })
     const end = resultOrError(coordinator.transaction({}, () => Promise.reject(new HeadraceError('sql-conflict'))))
     await world.clock.pause(10)
@@ -103,7 +103,7 @@ describe('close()', () => {
 })
 
 describe('a transaction', () => {
-  history('whose decide() hangs gives its place and its locks back', async (world) => {
+  history('releases its slot and its locks if decide() hangs', async (world) => {
     const coordinator = await world.open({ logs: [world.ledger], home: 'ledger' })
     const tx = await coordinator.begin()
     await tx.database('wallet').insertMany('item', [{ id: 1 }])
@@ -113,14 +113,14 @@ describe('a transaction', () => {
     expect(await world.ledger.decision(tx.gid)).toMatchObject({ verdict: 'abort' })
   })
 
-  history('whose time runs out in the pause before a retry fails with its last error', async (world) => {
+  history('fails with its last error if it times out during the delay before a retry', async (world) => {
     const oversleeps = { now: () => world.clock.now(), pause: (ms: number, signal?: AbortSignal) => world.clock.pause(ms + 100, signal) }
     const coordinator = await world.open({ clock: oversleeps })
     const conflict = new HeadraceError('sql-conflict')
     await expect(coordinator.transaction({ timeoutMs: 60 }, () => Promise.reject(conflict))).rejects.toBe(conflict)
   })
 
-  history('whose time runs out while its commit waits for a statement says so', async (world) => {
+  history('reports a timeout if it times out while its commit waits for a statement', async (world) => {
     const coordinator = await world.open()
     const [holder, waiter] = [await coordinator.begin(), await coordinator.begin({ timeoutMs: 50 })]
     await holder.database('wallet').insertMany('item', [{ id: 1 }])
@@ -129,7 +129,7 @@ describe('a transaction', () => {
     await insert
   })
 
-  history('tells what failed in a savepoint, though the savepoint is lost with it', async (world) => {
+  history('reports the original error from a savepoint, even if the savepoint is lost too', async (world) => {
     const coordinator = await world.open({ retriesMax: 0 })
     const why = new Error('first')
     const end = coordinator.transaction({}, (tx) =>
@@ -142,7 +142,7 @@ describe('a transaction', () => {
     await expect(end).rejects.toBe(why)
   })
 
-  history('that is given up just as it gets its turn does not keep its place', async (world) => {
+  history('releases its slot if it is aborted just as it gets the slot', async (world) => {
     const coordinator = await world.open({ transactionsMax: 1 })
     for (let turns = 0; turns < 30; turns += 1) {
       const first = await coordinator.begin()
@@ -158,14 +158,14 @@ describe('a transaction', () => {
 })
 
 describe('a database that hangs', () => {
-  history('holds up phase 2 in no other', async (world) => {
+  history('does not delay phase 2 in other databases', async (world) => {
     world.mail.commitPrepared = world.hang
     const coordinator = await world.open({ finishCallsMax: 2 })
     await Promise.all([world.write(coordinator, 'orders', 'mail'), world.write(coordinator, 'orders', 'mail')])
     expect(await world.timed(world.write(coordinator, 'orders', 'wallet'))).toBe(0)
   })
 
-  history('holds up a pass of recovery once, not for each transaction', async (world) => {
+  history('delays a recovery pass only once, not once per transaction', async (world) => {
     Object.assign(world.mail, { prepared: world.hang, marker: world.hang, commitPrepared: world.hang })
     for (let number = 1; number <= 5; number += 1) {
       world.leaveDecision(gidOf(1, number), 'commit', ['mail'])
@@ -176,7 +176,7 @@ describe('a database that hangs', () => {
     expect(world.wallet.store.prepared.size).toBe(0)
   })
 
-  history('holds up a round of forgetting once, not for each batch', async (world) => {
+  history('delays a cleanup round only once, not once per batch', async (world) => {
     world.mail.forget = world.hang
     const coordinator = await world.open({ forgetBatchMax: 1 })
     for (let count = 0; count < 5; count += 1) await world.write(coordinator, 'mail')
@@ -187,7 +187,7 @@ describe('a database that hangs', () => {
 })
 
 describe('recovery', () => {
-  history('sees behind more rows that stay than a page has', async (world) => {
+  history('reads past more than a page of rows that cannot be deleted', async (world) => {
     for (let incarnation = 1; incarnation <= 9; incarnation += 1) {
       world.leaveDecision(gidOf(incarnation, 0), 'abort')
       world.leaveDecision(gidOf(incarnation, 1), 'abort')
@@ -198,13 +198,13 @@ describe('recovery', () => {
     expect(await coordinator.recover()).toMatchObject({ forgotten: 1 })
   })
 
-  history('lists doubts behind any number of rows that stay', async (world) => {
+  history('lists in-doubt transactions behind any number of rows that cannot be deleted', async (world) => {
     for (let incarnation = 1; incarnation <= 10_000; incarnation += 1) world.leaveDecision(gidOf(incarnation, 0), 'abort')
     world.leaveDecision(gidOf(0, 1), 'commit', ['wallet'])
     expect(await (await world.open()).doubts()).toMatchObject([{ state: 'heuristic' }])
   })
 
-  history('ends a branch in a database that answers only now and then', async (world) => {
+  history('finishes a branch in a database that responds only intermittently', async (world) => {
     await world.leavePrepared(gidOf(1, 1))
     const coordinator = await world.open({ graceMs: 2_000 })
     for (let pass = 0; pass < 5; pass += 1) {
@@ -216,7 +216,7 @@ describe('recovery', () => {
     expect(world.wallet.store.prepared.size).toBe(0)
   })
 
-  history('goes on when isRetired throws', async (world) => {
+  history('continues if isRetired throws', async (world) => {
     await world.leavePrepared(gidOf(1, 1))
     const isRetired = (): boolean => {
       throw new Error('not now')

@@ -205,7 +205,7 @@ class History {
   #check(): void {
     for (const { id, databases, result, later } of this.#orders) {
       const found = this.#stores.filter((store) => store.rows('entry').some((row) => row['id'] === id)).map((store) => store.name)
-      if (found.length > 0) expect(found, `${id} is in some of its databases only (answer: ${result})`).toEqual([...databases].sort())
+      if (found.length > 0) expect(found, `${id} is in some of its databases only (result: ${result})`).toEqual([...databases].sort())
       if (result === 'committed') expect(found.length, `${id} was said to be committed`).toBe(databases.length)
       if (result === 'aborted') expect(found, `${id} was said to be undone`).toEqual([])
       if (later === 'committed') expect(found.length, `${id} was said later to be committed`).toBe(databases.length)

@@ -365,11 +365,11 @@ describe('the headers of a call', () => {
   it.each([
     ['no gid', { 'headrace-gid': undefined }],
     ['two gids', { 'headrace-gid': ['a', 'b'] }],
-    ['a gid of other characters', { 'headrace-gid': "a';drop" }],
+    ['a gid with invalid characters', { 'headrace-gid': "a';drop" }],
     ['a gid that is too long', { 'headrace-gid': 'a'.repeat(61) }],
-    ['a branch that is none', { 'headrace-branch': '../x' }],
+    ['an invalid branch', { 'headrace-branch': '../x' }],
     ['an unknown operation', { 'headrace-operation': 'constructor' }],
-    ['an attempt that is no number', { 'headrace-attempt': '1e9' }],
+    ['an attempt that is not a number', { 'headrace-attempt': '1e9' }],
     ['attempt 0', { 'headrace-attempt': '0' }],
   ])('are refused with %s', (_, wrong) => {
     expect(() => branchCall({ ...right, ...wrong })).toThrow(expect.objectContaining({ code: 'call-invalid' }) as Error)

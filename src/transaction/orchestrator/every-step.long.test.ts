@@ -110,7 +110,7 @@ const cases = sampledCases((faultCase) =>
     .map((subject) => ({ ...faultCase, subject })),
 )
 for (const { engine, fault, subject } of cases) {
-  const name = `the ${subject} of sagas bears '${fault}' at every step, on ${engine}${skipSuffix(engine)}`
+  const name = `the ${subject} of sagas survives '${fault}' at every step, on ${engine}${skipSuffix(engine)}`
   test.skipIf(skipSuffix(engine) !== '')(name, { timeout: 900_000 }, async () => {
     const logs = await logsOn(engine)
     await injectAtEveryStep(fault, { ...(logs.port === undefined ? {} : { port: logs.port }), open: scenes[subject](logs, fault) })

@@ -67,7 +67,7 @@ function history(name: string, scenario: (world: World) => Promise<void>): void 
 
 describe('a write to the log that fails once', () => {
   for (const fault of ['lost-before', 'lost-after'] as const) {
-    history(`costs no attempt and no result (${fault})`, async (world) => {
+    history(`does not use up an attempt or lose a result (${fault})`, async (world) => {
       world.faults.append = [fault, null, fault]
       const orchestrator = world.open()
       expect(await (await orchestrator.start(world.saga, 'first', 0)).wait()).toMatchObject({ status: 'completed' })
@@ -77,7 +77,7 @@ describe('a write to the log that fails once', () => {
 })
 
 describe('a run that this process still owns after a failure of the log', () => {
-  history('goes on while other runs take every place', async (world) => {
+  history('continues while other runs occupy every slot', async (world) => {
     const orchestrator = world.open({ runsMax: 1, startsMax: 2 })
     world.faults.append = [null, ...lost(4)]
     await orchestrator.start(world.saga, 'first', 100)
@@ -85,7 +85,7 @@ describe('a run that this process still owns after a failure of the log', () => 
     expect(world.status('first')).toBe('completed')
   })
 
-  history('goes on while starts keep failing', async (world) => {
+  history('continues while starts keep failing', async (world) => {
     const orchestrator = world.open()
     world.faults.append = lost(4)
     await orchestrator.start(world.saga, 'first', 0)
@@ -94,7 +94,7 @@ describe('a run that this process still owns after a failure of the log', () => 
     expect(world.status('first')).toBe('completed')
   })
 
-  history('goes on when this process has claimed it a second time, and the answer was lost', async (world) => {
+  history('continues if this process has claimed it a second time and the response was lost', async (world) => {
     const orchestrator = world.open({ leaseMs: 600_000 })
     await orchestrator.start(world.saga, 'first', 1_000)
     await world.clock.pause(10)
@@ -104,7 +104,7 @@ describe('a run that this process still owns after a failure of the log', () => 
     expect(world.status('first')).toBe('completed')
   })
 
-  history('goes on when its start takes effect long after it was given up', async (world) => {
+  history('continues if its start takes effect long after the call has failed', async (world) => {
     const start = world.log.start.bind(world.log)
     world.log.start = (run) => {
       void world.clock.pause(2_000).then(() => start(run))
@@ -115,7 +115,7 @@ describe('a run that this process still owns after a failure of the log', () => 
     expect(world.status('first')).toBe('completed')
   })
 
-  history('is looked for without calling twice what is started meanwhile', async (world) => {
+  history('is searched for without executing a newly started run twice', async (world) => {
     const claim = world.log.claim.bind(world.log)
     world.log.claim = async (request) => {
       if (request.from[0] !== '') await world.clock.pause(500)
@@ -131,7 +131,7 @@ describe('a run that this process still owns after a failure of the log', () => 
 })
 
 describe('a run without an owner', () => {
-  history('is taken while started runs take every place', async (world) => {
+  history('is claimed while started runs occupy every slot', async (world) => {
     const orchestrator = world.open({ runsMax: 1, startsMax: 2 })
     const flood = world.flood(orchestrator)
     await world.clock.pause(200)
@@ -140,7 +140,7 @@ describe('a run without an owner', () => {
     expect(world.status('free')).toBe('completed')
   })
 
-  history('is taken as soon as a place is free, when more wait than there are places', async (world) => {
+  history('is claimed as soon as a slot is free, if more runs wait than there are slots', async (world) => {
     const starter = world.open({ work: false })
     for (let number = 0; number < 10; number += 1) await starter.start(world.saga, `free-${number}`, 10)
     world.open({ runsMax: 2, pollMs: 1_000 })
@@ -148,7 +148,7 @@ describe('a run without an owner', () => {
     expect(world.called).toHaveLength(10)
   })
 
-  history('is taken while old runs are dropped', async (world) => {
+  history('is claimed while old runs are being pruned', async (world) => {
     world.log.prune = never
     world.open({ pruneEveryMs: 100 })
     await world.clock.pause(1_000)
@@ -159,7 +159,7 @@ describe('a run without an owner', () => {
 })
 
 describe('a finished run', () => {
-  history('is dropped only by those who work on its like', async (world) => {
+  history('is pruned only by orchestrators that execute runs of the same name', async (world) => {
     await (await world.open().start(world.saga, 'one', 0)).wait()
     const run = world.log.store.runs.get('one')
     if (run !== undefined) world.log.store.runs.set('one', { ...run, changed_at: run.changed_at - 1_000 })
@@ -195,12 +195,12 @@ describe('two branches that are called concurrently', () => {
   const refuse = (): Promise<never> => Promise.reject(new StepRefused('no'))
 
   for (const [kind, define] of Object.entries(kinds)) {
-    history(`are undone whatever the way back returns (${kind})`, async (world) => {
+    history(`are undone regardless of what the compensation returns (${kind})`, async (world) => {
       const both = define({ forth: () => 1, back: () => 1n }, { forth: refuse, back: () => undefined })
       expect(await (await world.open({ runs: [both] }).start(both, 'one', null)).wait()).toMatchObject({ status: 'undone' })
     })
 
-    history(`keep a refusal that comes during close() (${kind})`, async (world) => {
+    history(`record a refusal that arrives during close() (${kind})`, async (world) => {
       const forth = (): Promise<never> => {
         world.called.push('forth')
         return world.clock.pause(100).then(refuse)
@@ -220,7 +220,7 @@ describe('two branches that are called concurrently', () => {
 })
 
 describe('a caller', () => {
-  history('is not told what the log answered before its run was started', async (world) => {
+  history('does not receive a result that the log returned before its run was started', async (world) => {
     const slow: SagaLog = memorySagaLog({ store: world.log.store })
     const observer = world.open({ work: false, log: slow })
     let delayMs = 0
@@ -240,14 +240,14 @@ describe('a caller', () => {
     await early
   })
 
-  history('hears the end of its run while claims fail', async (world) => {
+  history('is notified of the end of its run while claims fail', async (world) => {
     const other = world.open({ log: world.direct })
     await other.start(world.saga, 'one', 300)
     world.faults.claim = lost(1_000)
     expect(await world.open().wait(world.saga, 'one')).toMatchObject({ status: 'completed' })
   })
 
-  history('hears that a run is redriven, though the log fails right afterwards', async (world) => {
+  history('learns that a run was redriven, even if the log fails immediately afterwards', async (world) => {
     await world.direct.start({ id: 'one', name: 'saga/pay', gid: 'test_1', input: '0', owner: 'other' })
     await world.direct.append({ id: 'one', epoch: 1, after: 0, records: [], end: { status: 'parked', error: null } })
     world.faults.read = ['lost-before']
@@ -265,7 +265,7 @@ describe('close()', () => {
     expect(world.clock.now()).toBeLessThanOrEqual(2_000 + 2_200)
   })
 
-  history('leaves no run to the closed process that was being started', async (world) => {
+  history('releases a run that was still being started', async (world) => {
     const start = world.log.start.bind(world.log)
     world.log.start = (run) => world.clock.pause(100).then(() => start(run))
     const orchestrator = world.open()

@@ -554,7 +554,7 @@ describe('the definition of a saga', () => {
   const define = (steps: (saga: never) => unknown) => () => defineSaga('bad', { input, steps: steps as never })
   it.each([
     ['no steps', (s: Loose) => s, 'no steps'],
-    ['two steps of one name', (s: Loose) => s.step('a', { do() {}, undo() {} }).step('a', { do() {}, undo() {} }), "'a'"],
+    ['two steps with the same name', (s: Loose) => s.step('a', { do() {}, undo() {} }).step('a', { do() {}, undo() {} }), "'a'"],
     ['no undo', (s: Loose) => s.step('a', { do() {} }), 'undo'],
     ['final with undo', (s: Loose) => s.step('a', { do() {}, undo() {}, final: true }), 'final'],
     ['a step after a final one', (s: Loose) => s.step('a', { do() {}, final: true }).step('b', { do() {}, undo() {} }), 'final'],
@@ -563,7 +563,7 @@ describe('the definition of a saga', () => {
     ['a group in a group', (s: Loose) => s.group((g: Loose) => g.group((h: Loose) => h.step('a', { do() {}, undo() {} }))), 'nested'],
     ['a bad name', (s: Loose) => s.step('a/b', { do() {}, undo() {} }), 'a/b'],
     ['an unknown option', (s: Loose) => s.step('a', { do() {}, undo() {}, timeoutMS: 1 }), "did you mean 'timeoutMs'"],
-    ['a bound that is none', (s: Loose) => s.step('a', { do() {}, undo() {}, timeoutMs: 0 }), 'timeoutMs'],
+    ['an invalid limit', (s: Loose) => s.step('a', { do() {}, undo() {}, timeoutMs: 0 }), 'timeoutMs'],
   ])('refuses %s', (_, steps, message) => {
     expect(define(steps as never)).toThrow(message)
   })

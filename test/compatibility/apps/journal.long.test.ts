@@ -123,10 +123,14 @@ describe('startup fails, and creates no home, when', () => {
   const inJournal = (sql: string) => (dataDir: string) => tamper(dataDir, 'journal', sql)
   const remove = (name: string) => (dataDir: string) => ['', '-wal'].map((end) => rmSync(join(dataDir, `${name}.sqlite${end}`)))
   const cases: Record<string, [change: (dataDir: string) => unknown, code: string, message: string]> = {
-    'a node of the release runs': [(dataDir) => onTestFinished(lockFile(join(dataDir, 'owner.lock'))), 'data-in-use', 'earlier version'],
-    'the journal is gone': [remove('journal'), 'data-diverged', 'under a journal.sqlite that is missing'],
-    'only its log is left': [(dataDir) => rmSync(join(dataDir, 'journal.sqlite')), 'data-corrupt', 'its WAL'],
-    'its log is damaged': [
+    'a node of the old release is running': [
+      (dataDir) => onTestFinished(lockFile(join(dataDir, 'owner.lock'))),
+      'data-in-use',
+      'earlier version',
+    ],
+    'the journal is missing': [remove('journal'), 'data-diverged', 'under a journal.sqlite that is missing'],
+    "only the journal's WAL is left": [(dataDir) => rmSync(join(dataDir, 'journal.sqlite')), 'data-corrupt', 'its WAL'],
+    "the journal's WAL is damaged": [
       (dataDir) => {
         const log = join(dataDir, 'journal.sqlite-wal')
         writeFileSync(log, readFileSync(log).fill(7, 60, 70))
@@ -134,19 +138,27 @@ describe('startup fails, and creates no home, when', () => {
       'data-corrupt',
       'commits after the damage',
     ],
-    'it has another format': [inJournal("update meta set value = 9 where name = 'format'"), 'data-version', 'format 9'],
+    'the journal has an unknown format': [inJournal("update meta set value = 9 where name = 'format'"), 'data-version', 'format 9'],
     'an outcome is damaged': [inJournal("update outcome set body = '{}' where n = 2"), 'data-corrupt', 'outcome of order.buy'],
     'a command is damaged': [inJournal("update entry set input = '{}' where position = 13"), 'data-corrupt', 'position 13'],
-    'redo is damaged': [inJournal('update redo set crc = 1'), 'data-corrupt', 'redo of batch 3'],
-    'it has redo of a file that the app lacks': [inJournal("update redo set file = 'gone'"), 'data-diverged', "SQLite 'gone'"],
-    'commands may wait in another queue': [inJournal("replace into meta values ('queue', 'rabbitmq')"), 'queue-differs', 'rabbitmq'],
-    'a file is gone': [remove('orders'), 'data-diverged', 'replaced or deleted'],
+    'a redo record is damaged': [inJournal('update redo set crc = 1'), 'data-corrupt', 'redo of batch 3'],
+    'the journal has redo records for a file that the app does not have': [
+      inJournal("update redo set file = 'gone'"),
+      'data-diverged',
+      "SQLite 'gone'",
+    ],
+    'commands may be waiting in another queue': [inJournal("replace into meta values ('queue', 'rabbitmq')"), 'queue-differs', 'rabbitmq'],
+    'a file is missing': [remove('orders'), 'data-diverged', 'replaced or deleted'],
     'a file is an old copy': [
       (dataDir) => tamper(dataDir, 'orders', 'update headrace_partition set batch = 1'),
       'data-diverged',
       'old copy',
     ],
-    'a file is ahead': [(dataDir) => tamper(dataDir, 'orders', 'update headrace_partition set batch = 9'), 'data-diverged', 'lost commits'],
+    'a file is ahead of the journal': [
+      (dataDir) => tamper(dataDir, 'orders', 'update headrace_partition set batch = 9'),
+      'data-diverged',
+      'lost commits',
+    ],
   }
   test.for(Object.entries(cases))('%s', async ([, [change, code, message]]) => {
     const data = await files()

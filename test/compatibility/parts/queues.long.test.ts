@@ -61,7 +61,7 @@ const servers = { sqlite: [], postgres: ['postgres'], rabbitmq: ['rabbitmq', 'ma
 for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
   describeOn(servers[name], `a queue on ${name}`, () => {
     const hasOldQueues = (release: Release): boolean => name === 'rabbitmq' && !releasesSince('0.3.0').includes(release)
-    const statesOf = (release: Release): string[] => (hasOldQueues(release) ? ['as it is', 'upgraded'] : ['as it is'])
+    const statesOf = (release: Release): string[] => (hasOldQueues(release) ? ['unchanged', 'upgraded'] : ['unchanged'])
     const cases = releases.flatMap((release) => statesOf(release).map((state) => [release, state] as const))
     it.each(cases)('stored by %s (%s) delivers every message once, in order per key, and accepts new messages', async (release, state) => {
       const { open, shop } = await engines[name](release)

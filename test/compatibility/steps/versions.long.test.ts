@@ -91,7 +91,7 @@ describeOn(['postgres'], 'newer tables in PostgreSQL are refused', () => {
   })
 })
 
-describeOn(['postgres'], 'tables in PostgreSQL are made', () => {
+describeOn(['postgres'], 'tables in PostgreSQL are created', () => {
   it('or upgraded by a queue when the database has a replication publication for all tables', async () => {
     for (const url of [await newDatabase('postgres'), await storedDatabase('0.1.0', 'queues/postgres.sql', 'postgres')]) {
       await runSql(url, 'create publication everything for all tables')

@@ -249,7 +249,7 @@ describe.each([
 test.each([
   ['a wrapper of emit', () => afterTest(vi.spyOn(Server.prototype, 'emit').mockRestore)],
   [
-    'a channel of diagnostics',
+    'a diagnostics channel',
     () => {
       const agent = (): void => {}
       subscribe('http.server.request.start', agent)

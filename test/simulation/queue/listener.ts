@@ -19,7 +19,7 @@ export const createListener =
           async ({ id, key, value }) => {
             const { now: atMs, lastFaultAt } = world
             rules.eventReceived({ event: id, key, command: value.id, n: value.n, atMs, lastFaultAt })
-            world.log(`${name} hears that ${value.id} is number ${value.n} of '${key}'`)
+            world.log(`${name} receives the event that ${value.id} is number ${value.n} of '${key}'`)
             await world.sleep(random.int(random.chance(0.1) ? 500 : 5))
           },
           { leaseTtlMs },

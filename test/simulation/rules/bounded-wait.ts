@@ -7,6 +7,6 @@ const waitMsMax = 3_000 / (1 - clockDriftMax)
 
 export const boundedWait: MakeRule = (violated) => ({
   waitedDuringOutage(what, ms) {
-    if (ms > waitMsMax) violated(`${what} waits for ${Math.round(ms)} ms while another node is away`)
+    if (ms > waitMsMax) violated(`${what} waits for ${Math.round(ms)} ms while another node is unavailable`)
   },
 })

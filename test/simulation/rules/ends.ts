@@ -6,6 +6,6 @@ const faultFreeMsMax = 22_000
 
 export const ends: MakeRule = (violated) => ({
   waited(what, faultFreeMs) {
-    if (faultFreeMs > faultFreeMsMax) violated(`${what}: ${Math.round(faultFreeMs / 1000)} s without an answer while nothing failed`)
+    if (faultFreeMs > faultFreeMsMax) violated(`${what}: ${Math.round(faultFreeMs / 1000)} s without a response while nothing failed`)
   },
 })

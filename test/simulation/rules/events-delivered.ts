@@ -27,7 +27,7 @@ export const eventsDelivered: MakeRule = (violated) => {
     },
     ended({ steps, emits }) {
       if (!emits) return
-      for (const { id, n } of steps) if (!received.has(id)) violated(`nobody heard that ${id} is number ${n}`)
+      for (const { id, n } of steps) if (!received.has(id)) violated(`no listener received the event that ${id} is number ${n}`)
       const present = new Set(steps.map(({ id }) => id))
       for (const { command, n } of received.values())
         if (!present.has(command)) violated(`an event says that ${command} is number ${n}, and it is not there`)

@@ -15,7 +15,7 @@ export const sameResponse: MakeRule = (violated) => {
     ended({ steps }) {
       for (const { id, n } of steps) {
         const before = results.get(id)
-        if (before !== undefined && before !== n) violated(`${id} was told to be ${before}, and is ${n}`)
+        if (before !== undefined && before !== n) violated(`${id} was reported as ${before}, and is ${n}`)
       }
     },
   }

@@ -141,7 +141,7 @@ export class Caller {
       const { node } = this
       const response = await this.send(request, node)
       if (response !== null && response.status < 300) return response
-      if (response === null) this.world.log(`${this.name} has no answer of ${node.name} for ${this.waitsFor}`)
+      if (response === null) this.world.log(`${this.name} has no response from ${node.name} for ${this.waitsFor}`)
       else {
         this.world.log(`${node.name} refuses ${this.waitsFor} of ${this.name}: ${response.status}`)
         const isExpected = response.status === 404 || response.status === 429 || response.status > 500
@@ -157,7 +157,7 @@ export class Caller {
   recordOutcome(command: Command, body: string): void {
     const { status, result } = JSON.parse(body) as { readonly status: string; readonly result: number }
     if (status === 'committed') {
-      this.world.log(`${this.name} hears that ${command.id} is number ${result}`)
+      this.world.log(`${this.name} receives the result that ${command.id} is number ${result}`)
       this.rules.resultReturned(command, result)
     } else this.world.reportViolation('no-surprise', `${command.id}: ${body}`)
   }

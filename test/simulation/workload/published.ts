@@ -38,7 +38,7 @@ export const publish: Action = async (caller, id, random) => {
       await world.sleep(100 + random.int(500))
     }
   }
-  world.log(`${caller.name} hears that the queue has ${id}`)
+  world.log(`${caller.name} receives confirmation that the queue has ${id}`)
   caller.rules.accepted(command)
   caller.trackBackground(pollOutcome(caller, command, name, false))
 }

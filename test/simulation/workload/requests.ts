@@ -26,7 +26,7 @@ const singleCommand: Action = async (caller, id, random) => {
   if (response === null) return
   caller.rules.accepted(command)
   if (response.status === 202) {
-    caller.world.log(`${caller.name} hears that ${id} is accepted`)
+    caller.world.log(`${caller.name} receives confirmation that ${id} is accepted`)
     caller.trackBackground(pollOutcome(caller, command, name))
     return
   }

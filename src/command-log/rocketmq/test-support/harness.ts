@@ -66,7 +66,7 @@ export const idOf = ({ message }: LogEntry): string => message?.headers['id'] ??
 export async function take(reader: LogReader, count: number, { keeps = false } = {}): Promise<LogEntry[]> {
   const taken: LogEntry[] = []
   for (const until = performance.now() + maxElapsedMs; new Set(taken.map(idOf)).size < count; ) {
-    if (performance.now() > until) throw new Error(`${taken.length} of ${count} messages have come; trouble: ${reader.trouble?.message}`)
+    if (performance.now() > until) throw new Error(`${taken.length} of ${count} messages arrived; problem: ${reader.trouble?.message}`)
     const entries = await reader.read()
     taken.push(...entries)
     if (!keeps) await reader.acknowledge?.(entries)

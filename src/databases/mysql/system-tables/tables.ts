@@ -16,7 +16,7 @@ const tablesOfVersion1 = systemTablesSql({
   // Use InnoDB regardless of the server's default engine. A marker row proves a commit only if it is part of the transaction.
   options: ' engine=InnoDB',
   marker: `
-  -- The connection that wrote it, while the branch is not committed; 0: nobody's branch.
+  -- The id of the connection that wrote this marker, used while the branch is uncommitted. 0 if no branch wrote the marker.
   session bigint unsigned not null,`,
 })
 

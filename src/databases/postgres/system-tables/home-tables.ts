@@ -56,7 +56,7 @@ const outcomeTable = (name: string): string => `create table if not exists ${nam
 
 /** The part of migration step 1 that creates the tables of home. */
 export const homeTablesSql = `
--- Who owns a home in this database, and how far it is.
+-- The current owner of the home in this database, and its latest batch and position.
 create table if not exists headrace_home (
   one boolean primary key default true check (one),
   app text not null,
@@ -75,10 +75,10 @@ create table if not exists headrace_home (
   queue text
 ) with (fillfactor = 50);
 
--- Ids and outcomes, in tables that are used in turn and emptied whole.
+-- Command ids and their outcomes. The tables are used in rotation, and each is emptied as a whole.
 ${tablesOfVersion1.map(outcomeTable).join('\n')}
 
--- Commands that wait.
+-- Commands that are waiting to be applied.
 create table if not exists headrace_command (
   position bigint primary key,
   id text collate "C" not null unique,
@@ -88,7 +88,7 @@ create table if not exists headrace_command (
   units bigint not null,
   entry text not null
 );
--- CREATE INDEX blocks writes to its table until the migration ends, also when the index exists.
+-- Check first, because CREATE INDEX blocks writes to its table until the migration ends, even if the index exists.
 do $index$ begin
   if to_regclass(format('%I.headrace_command_parked', current_schema())) is null then
     create index if not exists headrace_command_parked on headrace_command (key, position) where parked;
@@ -109,7 +109,7 @@ create table if not exists headrace_event (
   event text not null
 );
 
--- The nodes that share home, and their signs of life.
+-- The nodes that share this home, and their heartbeats.
 create table if not exists headrace_node (
   name text collate "C" primary key,
   life text not null,
@@ -120,7 +120,7 @@ create table if not exists headrace_node (
   about text not null
 ) with (fillfactor = 50);
 
--- Which cached answers a batch made old; the places are used in turn.
+-- The cached query results that each recent batch invalidated. The rows are reused in rotation.
 create table if not exists headrace_stale (
   place int primary key,
   batch bigint not null,
@@ -145,7 +145,7 @@ const locatedTable = (name: string): string => `create table ${name} (
  * same order in which a batch writes them, with headrace_home last.
  */
 export const backlogIndexesSql = `
--- Commands that are not parked, dead letters that block their key, and events that are set aside.
+-- These indexes find commands that are not parked, dead letters that block their key, and dead events.
 create index headrace_command_ready on headrace_command ((position + 0)) where not parked;
 create index headrace_dead_letter_blocking on headrace_dead_letter (key, position) where blocks;
 create index headrace_event_dead on headrace_event ((n + 0)) where substr(event, 1, 11) = '{"refusal":';
@@ -153,10 +153,10 @@ create index headrace_event_dead on headrace_event ((n + 0)) where substr(event,
 
 /** The second part of migration step 2. Creates outcome tables 3 to 7, and the table of id fingerprints. */
 export const locatedOutcomesSql = `
--- Outcomes, by a number made of when they were written and a fingerprint of their id.
+-- Command outcomes. The locator combines the time of the write with a fingerprint of the command id.
 ${locatedTables.map(locatedTable).join('\n')}
 
--- Their fingerprints once more, in pages that a new owner reads quickly. They are random, and cannot be compressed.
+-- A second copy of the id fingerprints, in pages that a new owner can load quickly. Fingerprints are random, so they do not compress.
 create table ${idPageTable} (
   outcome_table int not null,
   segment int not null,
@@ -168,7 +168,7 @@ create table ${idPageTable} (
 );
 alter table ${idPageTable} alter fingerprints set storage external;
 
--- These tables get the owner and the rights of the older tables of outcomes.
+-- Give the new tables the same owner and privileges as the older outcome tables.
 declare
   model oid := 'headrace_outcome_0'::regclass;
   tables text := '${[...locatedTables, idPageTable].join(', ')}';
@@ -191,6 +191,7 @@ begin
   end loop;
 end;
 
--- A running node of version 1 would miss these outcomes, and apply their ids again: it cannot follow an owner that writes them.
+-- This constraint stops a running node of version 1 from taking over from a newer owner.
+-- Such a node would not read the new outcome tables, and would apply their commands a second time.
 alter table headrace_home add column newer_owner text, add constraint headrace_home_needs_newer_headrace check (newer_owner = owner);
 `

@@ -32,7 +32,7 @@ const grants = Object.entries(addedPrivileges).map(
 )
 
 export const upgradeSql = `${homeTablesSql}
--- The epochs stay in headrace_partition. Accounts that may raise them get the new tables.
+-- The epochs stay in headrace_partition. Accounts that may update that table get privileges on the new tables.
 create view headrace_epoch as select deployment, partition as part, epoch from headrace_partition;
 declare account text;
 begin

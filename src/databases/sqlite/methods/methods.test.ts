@@ -310,14 +310,14 @@ describe('values', () => {
   })
 
   it.each([
-    ['a bigint that no integer of 64 bits holds', 2n ** 63n],
-    ['a text with a zero character, at which SQLite would cut it', 'a\0b'],
-    ['half a surrogate pair, which no UTF-8 can hold', 'a\ud800'],
+    ['a bigint that does not fit in 64 bits', 2n ** 63n],
+    ['a string with a NUL character, at which SQLite would truncate it', 'a\0b'],
+    ['half a surrogate pair, which UTF-8 cannot encode', 'a\ud800'],
     ['an object', { a: 1 }],
     ['a list', [1]],
     ['a function', () => 1],
     ['NaN, which would become null', Number.NaN],
-    ['a date that is none', new Date(Number.NaN)],
+    ['an invalid date', new Date(Number.NaN)],
   ])('that cannot be stored unchanged are refused: %s', async (_what, input) => {
     expect(await codeOf(db.insertMany('item', [{ sku: input as never }]))).toBe('sql-failed')
     expect(await codeOf(db.selectIn('item', 'sku', [input as never]))).toBe('sql-failed')
@@ -415,9 +415,9 @@ describe('a statement', () => {
   })
 
   it.each([
-    ['another one behind it', "insert into item (sku) values ('a'); insert into item (sku) values ('b')"],
-    ['one behind a comment', "insert into item (sku) values ('a'); -- more\n delete from item"],
-    ['one that ends the transaction behind it', "insert into item (sku) values ('a'); commit"],
+    ['a second statement', "insert into item (sku) values ('a'); insert into item (sku) values ('b')"],
+    ['a second statement after a comment', "insert into item (sku) values ('a'); -- more\n delete from item"],
+    ['a second statement that ends the transaction', "insert into item (sku) values ('a'); commit"],
   ])('with %s is refused, and none of it runs', async (_what, text) => {
     expect(await codeOf(db.sql(Object.assign([text], { raw: [text] })))).toBe('statement-refused')
     expect(items()).toEqual([])
@@ -472,8 +472,8 @@ describe('a statement', () => {
 })
 
 it.each([
-  ['dates of one second', [100, 200].map((ms) => new Date(ms)), 'at'],
-  ['bytes that are no text', [Buffer.of(0xfe), Buffer.of(0xff)], 'picture'],
+  ['dates within the same second', [100, 200].map((ms) => new Date(ms)), 'at'],
+  ['bytes that are not valid text', [Buffer.of(0xfe), Buffer.of(0xff)], 'picture'],
 ])('distinguishes composite keys that differ only in %s', async (_, values: SqlValue[], column) => {
   const rows = values.map((value, place) => ({ sku: `s${place}`, remaining: 1, [column]: value }))
   await db.insertMany('item', rows)

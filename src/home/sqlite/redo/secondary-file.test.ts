@@ -141,18 +141,18 @@ describe('redo reproduces', () => {
       [accepted("replace into item values ('a')")],
     ],
     [
-      'an AUTOINCREMENT number whose row is gone',
+      'an AUTOINCREMENT number whose row was deleted',
       'create table ticket (id integer primary key autoincrement)',
       [accepted('insert into ticket default values', 'delete from ticket')],
       [accepted('insert into ticket default values')],
     ],
     [
-      'an AUTOINCREMENT counter that stays behind an updated id',
+      'an AUTOINCREMENT counter that is lower than an updated id',
       'create table ticket (id integer primary key autoincrement); insert into ticket default values',
       [accepted('update ticket set id = 9')],
     ],
     [
-      'a whole number in a real key that comes and goes',
+      'an integer in a REAL key that is inserted and deleted',
       'create table level (depth real primary key, n) without rowid',
       [accepted('insert into level values (1, 1), (2, 1)', 'delete from level where depth = 1', 'update level set n = 2')],
     ],
