@@ -32,7 +32,7 @@ const load = (loadMs, plain) => async ({ key }) => {
   await new Promise((resolve) => setTimeout(resolve, loadMs))
   return plain ? version : cached(version, { version: version })
 }
-const verbs = {
+const methods = {
   async get({ key, count = 1, loadMs = 0, plain = false }) {
     return [...new Set(await Promise.all(Array.from({ length: count }, () => cache.get(key, load(loadMs, plain)))))]
   },
@@ -43,9 +43,9 @@ const verbs = {
   },
   nearby: ({ key }) => cache.getSync(key) ?? null,
 }
-process.on('message', async ({ id, verb, input }) => {
+process.on('message', async ({ id, method, input }) => {
   try {
-    process.send({ id, answer: await verbs[verb](input) })
+    process.send({ id, result: await methods[method](input) })
   } catch (error) {
     process.send({ id, error: String(error) })
   }
@@ -57,7 +57,7 @@ process.send({ event: 'ready' })
 
 interface Message {
   readonly id?: number
-  readonly answer?: unknown
+  readonly result?: unknown
   readonly error?: string
   readonly event?: string
 }
@@ -84,7 +84,7 @@ class Process {
     const id = this.#ids++
     return new Promise<T>((resolve, reject) => {
       this.#open.set(id, { resolve: resolve as (result: unknown) => void, reject })
-      this.#child.send({ id, verb: method, input })
+      this.#child.send({ id, method, input })
     })
   }
 
@@ -96,7 +96,7 @@ class Process {
     this.#child.kill(signal)
   }
 
-  #onMessage({ id, answer: result, error, event }: Message): void {
+  #onMessage({ id, result, error, event }: Message): void {
     if (event !== undefined) {
       this.#events.push(event)
       for (const wake of this.#listeners) wake()

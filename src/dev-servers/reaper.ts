@@ -9,8 +9,8 @@ import { type ChildProcess, spawn } from 'node:child_process'
 
 const script = `
 pids=""; folders=""
-while read -r verb what; do
-  case "$verb" in
+while read -r action what; do
+  case "$action" in
     pid) pids="$pids $what" ;;
     gone) left=""; for pid in $pids; do [ "$pid" = "$what" ] || left="$left $pid"; done; pids="$left" ;;
     folder) folders="$folders

@@ -27,7 +27,7 @@ function sayings({ dataDir = temporaryFolder(), fails = false, caller = anyone a
     },
   })
   const app: App = defineApp({ name: 'sayings', commands: [say], dataDir })
-  return { app, say, heard: received, dataDir }
+  return { app, say, received, dataDir }
 }
 
 it('a redriven command, and a command parked behind it, keep their callers across a restart', async () => {
@@ -39,7 +39,7 @@ it('a redriven command, and a command parked behind it, keep their callers acros
   expect(await before.app.deadLetters.get(position)).toMatchObject({ tenant: 'acme', caller: '{"name":"ann"}' })
   await before.app.stop()
 
-  const { app, heard: received } = sayings({ dataDir: before.dataDir })
+  const { app, received } = sayings({ dataDir: before.dataDir })
   await startForTest(app)
   await app.deadLetters.redrive(position)
   await app.link.awaitOutcome({ command: 'thing.say', tenant: 'acme', id: 'second' }, new AbortController().signal)
@@ -52,7 +52,7 @@ it('a redriven command fails with caller-refused if a later version of the app n
   const { position } = await before.app.submit(before.say, { text: 'first' }, { caller: { name: 'ann' } })
   await before.app.stop()
 
-  const { app, heard: received } = sayings({ dataDir: before.dataDir, caller: z.object({ name: z.literal('bob') }) })
+  const { app, received } = sayings({ dataDir: before.dataDir, caller: z.object({ name: z.literal('bob') }) })
   await startForTest(app)
   await app.deadLetters.redrive(position)
   await expect.poll(async () => (await app.deadLetters.list()).map(({ code }) => code)).toEqual(['caller-refused'])
@@ -85,7 +85,7 @@ it('a resend of a stored command gets its outcome, even if the owner would now r
 })
 
 it('a command keeps its caller when it passes through a queue', async () => {
-  const { app, say, heard: received } = sayings()
+  const { app, say, received } = sayings()
   afterTest(() => app.stop())
   await app.start({ queue: sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') }) })
   await app.submit(say, { text: 'hello' }, { tenant: 'ann@acme', caller: { name: 'Änn\u0000\ud800' } })

@@ -182,7 +182,7 @@ class MemcachedCacheStore implements CacheStore {
   }
 
   mark(tag: string, proposed: string): Promise<TagMark> {
-    return this.#mark(tag, proposed, 'look')
+    return this.#mark(tag, proposed, 'read')
   }
 
   async claim(name: string, text: string): Promise<string> {
@@ -241,7 +241,7 @@ class MemcachedCacheStore implements CacheStore {
   }
 
   /** Reads or updates the state of a tag, which is stored as the text "stamp floor changed-at". */
-  async #mark(tag: string, proposed: string, to: number | 'look' | 'cut'): Promise<TagMark> {
+  async #mark(tag: string, proposed: string, to: number | 'read' | 'cut'): Promise<TagMark> {
     const name = `t:${tag}`
     for (let attempts = 0; attempts < attemptsMax; attempts++) {
       const item = await this.#connection.gets(name)
@@ -249,9 +249,9 @@ class MemcachedCacheStore implements CacheStore {
       const stamp = oldStamp === undefined || to === 'cut' ? proposed : oldStamp
       const floor = typeof to === 'number' ? Math.max(to, Number(oldFloor)) : Number(oldFloor)
       const now = Date.now()
-      const changedAt = to === 'look' ? Number(oldChangedAt) : now
+      const changedAt = to === 'read' ? Number(oldChangedAt) : now
       const mark = { stamp, floor, changedMs: now - changedAt }
-      if (to === 'look' && stamp === oldStamp) return mark
+      if (to === 'read' && stamp === oldStamp) return mark
       const bytes = Buffer.from(`${stamp} ${floor} ${changedAt}`, 'latin1')
       const stored =
         item === null ? await this.#connection.add(name, bytes, tagKeepMs) : await this.#connection.cas(name, item, bytes, tagKeepMs)

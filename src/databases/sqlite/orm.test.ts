@@ -39,7 +39,7 @@ function inMemory(tables = '') {
   onTestFinished(() => file.close())
   file.exec(tables)
   const methods = new DatabaseMethods('shop', file)
-  return { file, verbs: methods, database: writeHandle(async (call) => methods.run(call)) }
+  return { file, methods, database: writeHandle(async (call) => methods.run(call)) }
 }
 
 it('names the violated constraint when an insert with returning fails', async () => {
@@ -68,9 +68,7 @@ it.each(['', 'without rowid'])(
 )
 
 it('throws inside the engine, so that the branch sees the failure, if a trigger has skipped a row to be returned', () => {
-  const { verbs: methods } = inMemory(
-    'create table lossy (n int); create trigger lose before insert on lossy begin select raise(ignore); end',
-  )
+  const { methods } = inMemory('create table lossy (n int); create trigger lose before insert on lossy begin select raise(ignore); end')
   const rows = packRows([{ n: 1 }])
   expect(() => methods.run({ method: 'insertMany', table: 'lossy', rows, options: { returning: ['n'] } })).toThrow('cannot be returned')
 })

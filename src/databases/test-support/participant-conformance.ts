@@ -506,7 +506,7 @@ export function participantConformance(runner: ParticipantRunner, engine: string
         if (by === 'signal') controller.abort()
         else await waiter.abort()
         assert.notEqual(await committing, 'nothing')
-        assert.ok(performance.now() - started < statementTimeoutMs / 2, `the commit did not hear of it (${by})`)
+        assert.ok(performance.now() - started < statementTimeoutMs / 2, `the commit did not notice it (${by})`)
         await waiter.abort()
       }
       await holder.commit()

@@ -148,7 +148,7 @@ describe('the commands that are shed in an overload', () => {
     ['are never about to be acknowledged', [...times(4, {}), { persistRequested: true }], [3]],
     ['are never in a batch', [...times(4, {}), { stage: 'batch' }], [3]],
     ['may be on their way to home', [...times(4, {}), { stage: 'home' }], [4]],
-    ['make no room for commands that have ended', [{}, { stage: 'over' }, ...times(4, {})], [5]],
+    ['free no slots for commands that have ended', [{}, { stage: 'over' }, ...times(4, {})], [5]],
     ['belong to the tenant whose stored commands use up its share', [...times(2, { tenant: 'a', inHome: true }), ...of('abb')], [2]],
     ['are all others, if stored commands exceed the batch', [...times(5, { inHome: true }), {}, {}], [5, 6]],
   ])('%s', (_, arrivals, expected) => {

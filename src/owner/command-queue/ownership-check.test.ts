@@ -33,11 +33,11 @@ describe('a command from another node', () => {
           ({ code }: { code: string }) => published.push(`${id} ${code}`),
         )
     }
-    return { stop, looks: polls, published, send }
+    return { stop, polls, published, send }
   }
 
   it('is published in order, after an ownership poll that began after the command arrived', async () => {
-    const { looks: polls, published, send } = owner()
+    const { polls, published, send } = owner()
     send('a')
     await settled()
     send('b', 'c')
@@ -56,7 +56,7 @@ describe('a command from another node', () => {
   })
 
   it('is not published if home reports that another node is the owner', async () => {
-    const { stop, looks: polls, published, send } = owner()
+    const { stop, polls, published, send } = owner()
     send('a', 'b')
     await settled()
     stop.end()
@@ -68,7 +68,7 @@ describe('a command from another node', () => {
   it('is published even if home responds slowly', async () => {
     vi.useFakeTimers({ toFake: ['performance'] })
     onTestFinished(() => void vi.useRealTimers())
-    const { looks: polls, published, send } = owner()
+    const { polls, published, send } = owner()
     send('a')
     await settled()
     // The response is slow, as when it has to wait behind the response to an earlier request.

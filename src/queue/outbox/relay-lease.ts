@@ -92,8 +92,8 @@ export const isPostgres = async (database: Database): Promise<boolean> => /[+-]\
 
 /** Returns the database's current timestamp as text. The query is valid in every supported database. */
 async function readTimestampText(database: Database): Promise<string> {
-  const [row] = await database.sql<{ readonly told: string }>`select cast(current_timestamp as char(40)) as told`
-  return String(row?.told)
+  const [row] = await database.sql<{ readonly clock: string }>`select cast(current_timestamp as char(40)) as clock`
+  return String(row?.clock)
 }
 
 /** Returns the database's time in milliseconds since 1970, or 0 if the database does not report it in ISO 8601 format. */

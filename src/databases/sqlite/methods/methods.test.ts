@@ -15,7 +15,7 @@ let file: DatabaseSyncInstance
 let db: Database
 
 beforeEach(() => {
-  folder = mkdtempSync(join(tmpdir(), 'headrace-verbs-'))
+  folder = mkdtempSync(join(tmpdir(), 'headrace-methods-'))
   file = openDatabase('shop', join(folder, 'shop.sqlite'), { synchronous: 'normal', cacheKiB: 1024 })
   file.exec(`
     create table item (sku text primary key not null, remaining integer, price real, picture blob, at text);
