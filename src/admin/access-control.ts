@@ -79,14 +79,14 @@ function createKeyCheck(fastify: FastifyInstance): AccessCheck {
   return (request) => {
     if (!isLocalRequest(request))
       return 'This node has no admin token, so it accepts admin requests only from its own machine: at localhost or a loopback address, and not through a proxy or a browser. Send the request from that machine, or start the node with an admin token and send the token.'
-    // Accept only key files that this server has written. A key from an older file may have been sent to another process that
-    // listened on the port in the meantime.
+    // Accept only admin keys from files that this server has written. A key from an older file may have been sent to another
+    // process that listened on the port in the meantime.
     const currentKeys = [...writtenKeys.keys()].map((listener) => ({ listener, key: readTrustedAdminKey(listener) }))
     if (currentKeys.some(({ key }) => hasBearerSecret(request, key))) return null
     const [first] = currentKeys
     if (first === undefined) return noKeyMessage
     try {
-      // Write a new key if the file is missing. A cleanup job may have deleted it.
+      // Write a new admin key if the key file is missing. A cleanup job may have deleted the file.
       for (const { listener, key } of currentKeys) if (key === null && !isClosed) writtenKeys.set(listener, writeAdminKey(listener))
     } catch {
       return noKeyMessage

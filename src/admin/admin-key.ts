@@ -32,8 +32,8 @@ export function loopbacksOf({ address, port }: Listener): Listener[] {
 }
 
 /**
- * Returns the path of the key file as a user would type it in a shell. The path is shown to untrusted clients, so it
- * reveals neither the user's name nor the real directory.
+ * Returns the path of the admin key's file as a user would type it in a shell. The path is shown to untrusted clients,
+ * so it reveals neither the user's name nor the real directory.
  */
 export function keyFileDisplayPath(listener: Listener): string {
   return `${stateHome() === null ? '~/.local/state' : '$XDG_STATE_HOME'}/headrace/${keyFileName(listener)}`
@@ -55,7 +55,10 @@ export function writeAdminKey(listener: Listener): string {
   }
 }
 
-/** Reads the key that the server accepts. Returns null if the file is missing, or if another user has created the file or can read it. */
+/**
+ * Reads the admin key that the server accepts from operators. Returns null if the key file is missing, or if another
+ * user has created the file or can read it.
+ */
 export function readTrustedAdminKey(listener: Listener): string | null {
   return parseKey(readPrivateFile(keyFilePath(listener)) ?? '')
 }

@@ -27,7 +27,8 @@ export async function fetchAdmin(url: string, { token, body, ...request }: Admin
   const local = findLocalNode(url)
   if (local === null) return send(url, token)
   if (token !== undefined) {
-    // Try the token first, and fall back to the local key after a 403. A token from the environment may be meant for other nodes.
+    // Try the given token first, and fall back to the user's admin key for the local node after a 403. A token from the
+    // environment may be meant for other nodes.
     const response = await send(url, token)
     if (response.status !== 403) return response
     await response.body?.cancel()

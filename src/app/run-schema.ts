@@ -63,7 +63,7 @@ function hasAsyncFunction(part: unknown, search: Search, depth: number): boolean
   if (typeof part !== 'object' || part === null || search.seen.has(part) || depth > depthMax) return false
   search.seen.add(part)
   const { _zod, _def } = part as { readonly _zod?: { readonly def?: object }; readonly _def?: object }
-  // The search skips `defaultValue`, because its getter would call the app's code.
+  // The search for async functions skips the schema's `defaultValue`, because its getter would call the app's code.
   const definition = (_zod?.def ?? _def ?? part) as Record<string, unknown>
   if (depth > uncountedDepthMax && 'shape' in definition && ++search.shapes > shapesMax) return false
   return Object.keys(definition).some((name) => name !== 'defaultValue' && hasAsyncFunction(definition[name], search, depth + 1))

@@ -106,7 +106,7 @@ export class BalancerProcess {
     const closed = new Promise((resolve) => child.once('close', resolve))
     try {
       await once(child, 'exit')
-      // The watchdog is still in the process group, so the group id cannot have been reused yet.
+      // The watchdog process is still in the balancer's process group, so the group id cannot have been reused yet.
       process.kill(-Number(child.pid), 'SIGKILL')
     } catch (error) {
       // The balancer could not be started, or its process group no longer exists.

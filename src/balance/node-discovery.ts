@@ -36,7 +36,7 @@ export interface Listing {
   readonly nodes: readonly ListedNode[]
   /** An error that explains why some nodes were left out, or why the list is empty. Null if there is no problem. */
   readonly problem: HeadraceError | null
-  /** The request header limit of the node that returned the list. Nodes of earlier versions do not report this limit. */
+  /** The request header size limit of the node that returned the list of nodes. Nodes of earlier versions do not report this limit. */
   readonly headerBytesMax: number | undefined
 }
 
@@ -58,9 +58,9 @@ export class NodeDiscovery {
    * node reports its URLs only after a short delay.
    */
   #urlsByName: ReadonlyMap<string, Urls> = new Map()
-  /** The URLs at which the nodes from the previous list can be queried for the node list. */
+  /** The URLs of the nodes in the most recently fetched node list. Each of them can be queried for a new list. */
   #discoveredUrls: readonly string[] = []
-  /** The URL of the node that returned the most recent list. */
+  /** The URL of the node that returned the most recent list of nodes. */
   #source: string | null = null
   /** The last resolved IP address of each host name, for use while DNS is unavailable. */
   readonly #addresses = new Map<string, string>()
@@ -94,7 +94,8 @@ export class NodeDiscovery {
 
   /**
    * Returns the node with its resolved addresses, or the reason why a balancer cannot use the node. `routes` is the
-   * plugin's path on the node that returned the list, or null if that node runs Headrace's own server.
+   * path of Headrace's server plugin on the node that returned the list of nodes, or null if that node runs Headrace's
+   * own server.
    */
   async #locate(
     { name, state, url, operationsUrl, ownServer }: NodesDocument['nodes'][number] & Urls,
@@ -122,7 +123,7 @@ export class NodeDiscovery {
    */
   async #resolveEndpoint(url: string): Promise<Endpoint | null> {
     const { hostname, port } = new URL(url)
-    // Only a standalone node reports the host 0.0.0.0, so this node must be the node that returned the list.
+    // Only a standalone node reports the host 0.0.0.0, so such a URL must belong to the node that returned the list of nodes.
     const effectiveHostname = hostname === '0.0.0.0' ? new URL(this.#source ?? url).hostname : hostname
     const bareHostname = effectiveHostname.replace(/^\[|\]$/g, '')
     const addresses = await lookup(bareHostname, { all: true }).catch(() => [])
@@ -143,8 +144,8 @@ export class NodeDiscovery {
     const requests = known.map(async (url) => [url, await this.#fetchListFrom(url)] as const)
     const usable = requests.map(async (each) => (reportsAllGone((await each)[1]) ? Promise.reject(new Error('all seem gone')) : each))
     try {
-      // Later responses are ignored and must not change `#source`, because the list is interpreted with the address of the node
-      // that returned it.
+      // Use the first usable response. Later responses must not change `#source`, the node that the list of nodes came from,
+      // because the list is interpreted with that node's address.
       const [source, document] = await Promise.any(usable).catch(() => Promise.any(requests))
       this.#source = source
       return document

@@ -51,7 +51,10 @@ export interface LeaseRequest {
 export type LeaseAnswer =
   /** Another caller has stored a value for the key in the meantime. */
   | { readonly state: 'hit'; readonly read: StoreRead }
-  /** The caller has acquired the load lease. It loads the value, and passes `token` to `fill`. */
+  /**
+   * The caller has acquired the lease that allows it to load the key's value. It loads the value, and stores it by
+   * calling `fill` with `token`.
+   */
   | { readonly state: 'leased'; readonly token: string; readonly read: StoreRead }
   /**
    * Another caller is loading the value. `filled` resolves when that caller has stored the value or given up, or after
@@ -71,8 +74,8 @@ export interface FillRequest {
   /** If true, also raises the key's version floor to `version`, because the value being set is the newest one. */
   readonly raise: boolean
   /**
-   * True if the value that was stored when the lease was acquired has been invalidated through a tag or its namespace.
-   * The new value may then replace it even with a lower version.
+   * True if the value that was cached when this load acquired its lease has been invalidated through a tag or its
+   * namespace. The newly loaded value may then replace it even with a lower version.
    */
   readonly replaces?: boolean
   readonly body: Uint8Array
@@ -82,8 +85,8 @@ export interface FillRequest {
   /** How long a version floor is retained after it was last raised, in milliseconds. Default: `floorKeepMsDefault`. */
   readonly floorKeepMs?: number
   /**
-   * The value is not stored if more than this many milliseconds have passed since the call. By then the caller has
-   * stopped waiting, and the stored value may be newer. Default: no limit.
+   * The value is not written to the shared store if more than this many milliseconds have passed since the write was
+   * requested. By then the caller has stopped waiting, and the store may hold a newer value. Default: no limit.
    */
   readonly withinMs?: number
 }
@@ -127,18 +130,21 @@ export interface CacheStore {
   read(key: string): Promise<StoreRead>
   /** Requests the lease that allows the caller to load a key's value. */
   lease(request: LeaseRequest): Promise<LeaseAnswer>
-  /** Extends a load lease. Returns false if the lease has been lost. */
+  /** Extends the lease that allows the caller to load a key's value. Returns false if the lease has been lost. */
   extend(key: string, token: string, leaseMs: number): Promise<boolean>
   /**
-   * Stores a value and wakes the callers that wait for it. The value is not stored if it is below the version floor or
-   * its load lease has been lost.
+   * Stores a loaded value in the cache and wakes the callers that wait for it. The value is not stored if it is below
+   * the version floor, or if the lease for loading it has been lost.
    */
   fill(request: FillRequest): Promise<FillAnswer>
   /** Releases a load lease without storing a value, and wakes the waiting callers. */
   release(key: string, token: string): Promise<void>
   /** Applies invalidations, and resolves when all of them have taken effect. An invalidation with a version is idempotent. */
   change(changes: readonly Change[], floorKeepMs: number): Promise<void>
-  /** Returns the invalidation state of a tag. An unknown tag is initialized with the given `stamp`. */
+  /**
+   * Returns the invalidation state of a cache tag. An unknown tag is initialized with the given `stamp`, a string that
+   * changes whenever the tag is invalidated without a version.
+   */
   mark(tag: string, stamp: string): Promise<TagMark>
   /** Stores a short text under a name, unless that name already has a text. Returns the text that is stored afterwards. */
   claim(name: string, text: string): Promise<string>
@@ -159,9 +165,9 @@ export interface BusMessage {
  */
 export interface CacheBus {
   readonly name: string
-  /** The longest time that a dead or paused node can delay a publisher, in milliseconds. */
+  /** The longest time that a dead or paused node can delay a node that publishes cache invalidations, in milliseconds. */
   readonly trustMs: number
-  /** Joins the bus, and keeps retrying if that fails. The returned promise reports the result of the first attempt. */
+  /** Joins the cache's invalidation bus, and keeps retrying if that fails. The returned promise reports the result of the first attempt. */
   join(listener: BusListener): Promise<void>
   /**
    * Returns the time, on the clock of `performance.now()`, until which this node is guaranteed to miss no message.
@@ -178,8 +184,8 @@ export interface CacheBus {
 
 export interface BusListener {
   /**
-   * True if the nodes rely on missing no message while they hold their bus lease. `publish` then also waits until the
-   * leases of nodes that the bus may have lost track of have expired.
+   * True if a node relies on receiving every invalidation message for as long as it holds its lease from the cache's
+   * bus. The bus may have lost track of some nodes, so `publish` then also waits until their leases have expired.
    */
   readonly strict?: boolean
   /** Applies a message from another node. The message must have taken full effect when this method returns. */

@@ -55,8 +55,8 @@ export class CacheCore {
   }
 
   /**
-   * Returns true if this process may currently rely on its local state: the L1 entries, the in-flight loads and the
-   * namespace eras (see `l2/namespace-eras.ts`).
+   * Returns true if this process may currently rely on its local cache state: the L1 entries, the in-flight loads, and
+   * each namespace's era, a token that `clear()` changes (see `l2/namespace-eras.ts`).
    */
   isTrusted(): boolean {
     return !this.bypass || this.isBusConnected()

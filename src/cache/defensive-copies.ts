@@ -14,8 +14,8 @@ interface CopyStep {
 }
 
 /**
- * Replaces a mutable value in the cache, and creates copies of it on demand. It holds a private copy, so the caller
- * that supplied the value may also modify the original.
+ * A wrapper that the cache stores in place of a mutable value, and that creates copies of the value on demand. It holds
+ * a private copy, so the caller that supplied the value may also modify the original.
  */
 export class DefensiveCopies {
   readonly #steps: readonly CopyStep[]
@@ -130,7 +130,7 @@ function plainStep(object: object, indexes: ReadonlyMap<unknown, number>): CopyS
     const index = indexes.get(template[name])
     if (index === undefined) continue
     links.push({ name, index })
-    // Remove the reference. Otherwise the original object would stay in memory in addition to its copy.
+    // Remove the template's reference to the original object. Otherwise that object would stay in memory in addition to its copy.
     template[name] = null
   }
   return {

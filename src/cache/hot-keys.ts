@@ -15,7 +15,7 @@ export interface HotKey {
 /** On average, one in this many gets is sampled. */
 export const sampleEvery = 64
 
-/** All counts are halved when the total of sampled gets reaches this number. */
+/** The request counts of all tracked cache keys are halved when the total of sampled gets reaches this number. */
 const halveAfter = 65_536
 
 export class HotKeys {
@@ -23,7 +23,10 @@ export class HotKeys {
   /** Maps a namespace and a key to an index in `#names` and `#counts`. */
   readonly #indexes = new Map<string, Map<string, number>>()
   readonly #names: { readonly namespace: string; readonly key: string }[] = []
-  /** The counts are in a separate typed array, because every sample of an untracked key scans them for the minimum. */
+  /**
+   * The keys' request counts are in a separate typed array, because they are scanned for the minimum whenever a key is
+   * sampled that is not tracked yet.
+   */
   readonly #counts: Uint32Array
   #total = 0
 
@@ -52,7 +55,10 @@ export class HotKeys {
       .slice(0, count)
   }
 
-  /** Assigns a free slot to a new key. If no slot is free, the new key replaces the key with the lowest count, and inherits that count. */
+  /**
+   * Starts counting the gets of a new key in a free counter. If no counter is free, the new key replaces the key with
+   * the lowest count, and inherits that count.
+   */
   #track(indexes: Map<string, number>, namespace: string, key: string): number {
     let index = this.#names.length
     if (index === this.#max) {

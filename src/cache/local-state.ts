@@ -32,7 +32,8 @@ export class LocalState {
 
   /**
    * If `keepBelow` is true, entries below their version floor are retained, because a get may accept them as stale
-   * values. If `sharedTags` is true, a shared store assigns the stamps of the tags.
+   * values. If `sharedTags` is true, a shared store assigns each cache tag's stamp, the value that changes when the tag
+   * is invalidated.
    */
   constructor(
     namespace: string,
@@ -54,7 +55,10 @@ export class LocalState {
     return entry.belowSince === 0 && (entry.seals === null || areTagsValid(entry.seals, entry.version))
   }
 
-  /** Returns the entry as a stale value, or null if an invalidation without a version has dropped the entry through one of its tags. */
+  /**
+   * Returns the cache entry as a stale value. Returns null if one of the entry's tags was invalidated without a
+   * version, because that forbids serving the entry even as stale.
+   */
   staleOf(entry: Entry, now: number): StaleValue | null {
     let belowSince = entry.belowSince
     if (entry.seals !== null && belowSince === 0 && !areTagsValid(entry.seals, entry.version)) {
@@ -149,7 +153,10 @@ export class LocalState {
     this.index.delete(entry.key)
   }
 
-  /** Returns snapshots of the tags from this process's own state. Used when no shared store can be queried. */
+  /**
+   * Returns snapshots of the invalidation state of these cache tags, as this process knows it. Used when no shared
+   * store can be queried.
+   */
   seal(tags: readonly string[]): readonly TagSnapshot[] {
     if (tags.length === 0) return noSnapshots
     const snapshots = this.tags.sealed(tags)

@@ -66,7 +66,7 @@ export class Tiers {
   async ready(): Promise<void> {
     const { lifetime } = this.#core
     await lifetime.untilClosed(this.#joined).catch((error: unknown) => {
-      // The first attempt to join the bus failed, but a later attempt may have succeeded.
+      // The first attempt to join the cache's invalidation bus failed, but a later attempt may have succeeded.
       if (lifetime.isClosed || (this.#bus?.trustedUntil() ?? 0) <= performance.now()) throw error
     })
     for (const shared of this.#shared) {

@@ -18,7 +18,7 @@ export interface WarmProgress {
 export interface WarmOptions {
   /** The maximum number of concurrent loads. Default: 8. */
   readonly concurrency?: number | undefined
-  /** The maximum number of keys per second, to limit the load on the database. Default: no limit. */
+  /** The maximum number of keys that the cache warm-up loads per second, to limit the load on the database. Default: no limit. */
   readonly perSecondMax?: number | undefined
   readonly onProgress?: ((progress: WarmProgress) => void) | undefined
   readonly signal?: AbortSignal | undefined

@@ -12,7 +12,10 @@ const warningsMax = 10
 export class WildcardWarnings {
   readonly #warned = new Set<string>()
 
-  /** Call this before the invalidation is applied, because it checks whether the key or tag is still cached. */
+  /**
+   * Warns if an invalidated key or tag looks like a wildcard pattern. Call this before the invalidation is applied,
+   * because it checks whether the key or tag is still cached.
+   */
   check({ kind, name }: Change, local: LocalState): void {
     if (!name.includes('*') || this.#warned.size >= warningsMax || this.#warned.has(name)) return
     if (kind === 'key' ? local.index.has(name) || local.flights.underWay(name) : local.tags.has(name)) return

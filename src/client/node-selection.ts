@@ -26,16 +26,22 @@ const latencyWindowMs = 10_000
 const cooldownMsMin = 20
 const cooldownMsMax = 2_000
 const exclusiveProbeMs = 250
-/** A refusal counts as this many times the average latency of the served requests. */
+/** For load balancing, a refused request counts as waiting on its node for this multiple of the average latency of the served requests. */
 const refusalLatencyFactor = 2
-/** How long a refusal counts as a waiting request, in milliseconds, as long as no request has been served and so no latency is known. */
+/**
+ * When the client estimates a node's load, each refusal counts as a waiting request for a while. This is that time in
+ * milliseconds, as long as no request has been served and so no latency is known.
+ */
 const refusalMsDefault = 1_000
 
 export class Node {
   readonly url: string
   readonly latency = new MovingAverage(latencyWindowMs)
   inFlight = 0
-  /** The number of recent refusals that counted as waiting requests at the time `refusedAt`. The number decays from then on. */
+  /**
+   * The number of this node's recent refusals at the time `refusedAt`. Load balancing counts them as requests that are
+   * waiting at the node. The number decays from that time on.
+   */
   refusals = 0
   refusedAt = 0
   /** The failed reply that put the node into cooldown. Null while the node is available. */

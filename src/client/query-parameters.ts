@@ -17,7 +17,7 @@ export interface QueryParameters {
   readonly exact: string
   /**
    * The query string with every value as a string and null fields omitted, for a schema that parses strings. Null if
-   * this form would be the same as `exact`, or would lose part of the input.
+   * this form would be the same as the type-preserving form `exact`, or would lose part of the input.
    */
   readonly asText: string | null
 }
@@ -44,8 +44,8 @@ export function parametersOf(input: unknown): QueryParameters {
     const key = escaped(name)
     if (isJson) json.push(key)
     if (isList) list.push(key)
-    // The string-only form cannot represent empty lists, objects, or null in a list. Omitting an empty list is unsafe, because a
-    // filter without its list would match everything.
+    // URL parameters that are plain strings cannot represent empty lists, objects, or null in a list. Omitting an empty list is
+    // unsafe, because a filter without its list would match everything.
     if (members.length === 0 || members.some(isObject) || (Array.isArray(field) && members.includes(null))) fitsText = false
     for (const member of field === null ? [] : members) {
       const parameter = `${key}=${escaped(isJson && !isBareText(member) ? JSON.stringify(member) : (member as string))}`

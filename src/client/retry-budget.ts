@@ -7,9 +7,9 @@
  * (proposal A6) work the same way.
  */
 
-/** The maximum number of retries that the reserve can hold. */
+/** The maximum number of retries that a client can save up in its retry budget. */
 export const reserveMax = 100
-/** The number of retries that are added to the reserve per second, regardless of the number of calls. */
+/** The number of retries that are added to the client's retry budget per second, regardless of the number of calls. */
 export const refillPerSecond = 10
 
 export class RetryBudget {
@@ -17,18 +17,21 @@ export class RetryBudget {
   #reserve = reserveMax
   #refilledAt: number
 
-  /** `share` is the fraction of a retry that each call deposits, such as 0.2. `Infinity` allows every retry. */
+  /** `share` is the fraction of a retry that each call adds to the retry budget, such as 0.2. `Infinity` allows every retry. */
   constructor(share: number, now: number) {
     this.#share = share
     this.#refilledAt = now
   }
 
-  /** Adds one call's share to the retry reserve. Called at the start of each call. */
+  /** Adds the fraction of a retry that each call earns to the retry budget. Called at the start of each call. */
   deposit(): void {
     this.#reserve = Math.min(reserveMax, this.#reserve + this.#share)
   }
 
-  /** Withdraws one retry from the reserve. Returns false if the reserve is too low, in which case the request must not be retried. */
+  /**
+   * Withdraws one retry from the retry budget's reserve. Returns false if the reserve is too low, in which case the
+   * request must not be retried.
+   */
   tryWithdraw(now: number): boolean {
     this.#reserve = Math.min(reserveMax, this.#reserve + ((now - this.#refilledAt) / 1_000) * refillPerSecond)
     this.#refilledAt = now

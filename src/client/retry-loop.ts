@@ -196,7 +196,8 @@ export class RetryLoop {
       if (status === 0 ? reply.unreadable === true || reply.redirect !== undefined : !isRetryableStatus(status)) unexpectedReplies += 1
       const pauseMs = (retryAfterMs ?? 0) + (attempt === 0 && !refused ? 0 : this.#backoffMs(attempt))
       const canRetry = unexpectedReplies < unexpectedRepliesMax && now() + pauseMs < endAt && signal?.aborted !== true
-      // If the command may have been applied, retry regardless of the budget. Giving up would leave the caller without the outcome.
+      // If the command may have been applied, retry even if the retry budget is used up. Giving up would leave the caller without
+      // the outcome.
       const mayBeApplied = inDoubt || (slow !== null && request.method === 'POST')
       if (!canRetry || (refused && !mayBeApplied && !this.#budget.tryWithdraw(now()))) return { result: undefined, reply, inDoubt }
       request.onRetry?.(reply)

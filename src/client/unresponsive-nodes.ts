@@ -36,12 +36,12 @@ const hedgedPerPollShare = 0.1
  */
 const pollGapMsMax = 200
 
-/** A pending request that the detector monitors. */
+/** A pending request that is monitored in order to detect an unresponsive node. */
 export interface WatchedRequest {
   readonly node: Node
   /** The request's deadline. The detector expires it early if the node becomes unresponsive. */
   deadline: Deadline | null
-  /** True if another node was serving requests when the detector expired this request's deadline. */
+  /** True if another node was serving requests when this request's deadline was cut short because its own node had become unresponsive. */
   othersResponsive: boolean
 }
 
@@ -75,8 +75,8 @@ export class UnresponsiveNodeDetector {
   }
 
   /**
-   * Starts to monitor a request to `node`. The monitoring ends when `unwatch` is called, or when the detector expires
-   * the request's deadline.
+   * Starts to monitor a request to `node`. The monitoring ends when `unwatch` is called, or when the request's deadline
+   * is expired early because the node is unresponsive.
    */
   watch(node: Node): WatchedRequest {
     const request: WatchedRequest = { node, deadline: null, othersResponsive: false }
@@ -113,8 +113,8 @@ export class UnresponsiveNodeDetector {
     for (const waits of this.#waits.values()) {
       const silentMs = waits.progressAge.observe(waits.progress, now, pollGapMsMax)
       if (silentMs === 0) Object.assign(waits, { otherServedAtMs: null, probes: 0 })
-      // Ignore other nodes' responses during the first half of `silentMsMax`. They may have been in transit when all nodes
-      // stopped responding, so they do not prove that another node works.
+      // Ignore other nodes' responses until this node has been silent for half of `silentMsMax`. They may have been in transit
+      // when all nodes stopped responding, so they do not prove that another node works.
       else if (hasServed && silentMs >= silentMsMax / 2) waits.otherServedAtMs ??= silentMs
       if (silentMs >= silentMsMax) this.#hedgeRequests(waits, silentMs)
     }

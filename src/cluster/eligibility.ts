@@ -69,7 +69,8 @@ export class Eligibility {
       return true
     } catch (error) {
       this.#isEligible = false
-      // Reset the backoff. The cause of the failure is known, and the node can detect recovery without taking over.
+      // Reset the backoff between takeover attempts. The failure is known to come from a missing prerequisite of ownership, and
+      // the node can detect recovery without taking over.
       this.#failures = 0
       this.#nextAttemptAt = performance.now() + retryDelayMs
       throw error

@@ -40,7 +40,7 @@ export class HeartbeatLoop {
   /** The time of home's last response to a heartbeat, on the monotonic clock. */
   lastSuccessAt = 0
 
-  /** Sends the first heartbeat and creates the loop. This node must already have joined the cluster. */
+  /** Sends the first heartbeat and creates the heartbeat loop. This node must already have joined the cluster. */
   static async create(dependencies: HeartbeatLoopDependencies): Promise<HeartbeatLoop> {
     return new HeartbeatLoop(dependencies, await dependencies.home.heartbeat(dependencies.nodeInfo()))
   }

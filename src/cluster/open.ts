@@ -45,8 +45,8 @@ export interface RunningApp extends Link {
 }
 
 /**
- * An `outcomesMax` of at least this value is always honored. This value was the default of an earlier release, so homes
- * have recorded it for apps that did not set the option.
+ * An `outcomesMax` of at least this value is always honored, and never replaced by the current default. This value was
+ * the default of an earlier release, so homes have recorded it for apps that did not set the option.
  */
 const alwaysHonoredOutcomesMin = 50_000_000
 

@@ -24,8 +24,8 @@ export class OwnerReachability {
   #heartbeatCount = 0
 
   /**
-   * Resets the heartbeat count. Called when the owner process has replied or accepted a connection, or when the link is
-   * not waiting for the owner.
+   * Resets the count of heartbeats that the owner has written to home without replying over the link. Called when the
+   * owner process has replied or accepted a connection, or when the link is not waiting for the owner.
    */
   markReachable(): void {
     this.#heartbeatCount = 0

@@ -83,7 +83,7 @@ export class OwnershipController {
   #transition: Promise<void> = Promise.resolve()
   /** Also tracks the `Owner` instances that have lost ownership, until they have stopped applying commands. */
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping'))
-  /** Closes `stopTimeoutMs` after this node began to stop. */
+  /** The grace period for stopping. This lifetime closes `stopTimeoutMs` after the node began to stop. */
   readonly #stopGracePeriod = new Lifetime()
   readonly #eligibility: Eligibility
   readonly #readiness: NodeReadiness
@@ -110,7 +110,8 @@ export class OwnershipController {
     const peers = await listenForPeers(
       { ...forward(() => this.owner ?? throwOwnerChanged()), describe, identity: null },
       { host, port },
-      // Other nodes may connect before this node has joined the cluster. A connection without a valid key is always rejected.
+      // Other nodes may connect before this node has joined the cluster. A connection without a valid authentication key is
+      // always rejected.
       {
         ...links,
         isOpen: () => this.role === 'owner' && !this.#lifetime.isClosed,
@@ -292,8 +293,8 @@ export class OwnershipController {
       if (!overtakenCodes.has(error.code)) this.#readiness.recordOwnerFailure(error)
       if (owner !== null && this.owner === owner) this.#onOwnershipLost(owner)
     }
-    // If home lists this node as ineligible, update that first with a heartbeat. Other nodes immediately take over from an
-    // ineligible owner.
+    // If home lists this node as ineligible to be the owner, update that first with a heartbeat. Other nodes immediately take
+    // over from an ineligible owner.
     if (clusterState.nodes.some(({ name, about }) => name === dependencies.name && !about.fit)) await this.#sendHeartbeat()
     try {
       const hasOtherNodes = clusterState.nodes.some(({ name }) => name !== dependencies.name)

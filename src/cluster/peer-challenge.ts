@@ -14,7 +14,10 @@ import { createHmac, randomBytes } from 'node:crypto'
 import type { ClusterState, NodeInfo, NodeRow } from '../home/cluster-contract.ts'
 import type { PeerCredentials } from './peers.ts'
 
-/** The length of a challenge. A challenge is not secret. It only has to be unique. */
+/**
+ * The length of a challenge, the random value that other nodes echo to prove that they use the same database. A
+ * challenge is not secret. It only has to be unique.
+ */
 const challengeBytes = 6
 /**
  * The number of heartbeats that prove that a 0.2.0 node uses this database. One heartbeat is not enough, because it
@@ -22,8 +25,8 @@ const challengeBytes = 6
  */
 const legacyHeartbeatsMin = 2
 /**
- * A live node proves within this time that it uses this database, in milliseconds. The value covers three heartbeats,
- * and is less than the time that a balancer waits for the list of nodes.
+ * The time within which a live node proves that it uses this database and not a copy, in milliseconds. The value covers
+ * three heartbeats, and is less than the time that a balancer waits for the list of nodes.
  */
 export const proofMsMax = 750
 /** The identity that a node of version 0.2.0 presents when it connects. */
@@ -33,7 +36,10 @@ const legacyIdentity = 'headrace'
 interface PeerObservation {
   readonly since: number
   readonly lastHeartbeat: number
-  /** The number of observed heartbeats that cannot have come from a logical replication subscription. */
+  /**
+   * The number of heartbeats observed from this process that cannot have been copied from another database by a logical
+   * replication subscription.
+   */
   readonly heartbeatCount: number
 }
 
@@ -45,14 +51,17 @@ export class PeerChallenge {
   #observations = new Map<string, PeerObservation>()
   #echoedChallenges: readonly string[] = []
 
-  /** The challenge fields that this node writes into its row in home. */
+  /**
+   * This node's random challenge, and its echoes of the other nodes' challenges. The node writes them into its row in
+   * home, to prove that it uses the same database.
+   */
   get nodeInfoFields(): Pick<NodeInfo, 'challenge' | 'repeats'> {
     return { challenge: this.#challenge, repeats: this.#echoedChallenges }
   }
 
   /**
-   * Records the current node rows. Returns true if another node has a new challenge, which this node should echo
-   * promptly because that node is waiting.
+   * Records the current node rows from home. Returns true if another node has written a new random challenge. This node
+   * should echo it promptly, because the other node is waiting for proof that both use the same database.
    */
   observe(clusterState: Pick<ClusterState, 'nodes' | 'secret' | 'isSubscriber'>): boolean {
     const observations = new Map<string, PeerObservation>()
@@ -100,7 +109,7 @@ export class PeerChallenge {
   /** Returns the key that a connecting node with this identity must have. Returns null if this database lists no such node. */
   keyFor(identity: string): Buffer | null {
     const { nodes, secret } = this.#clusterState
-    // The secret is empty until home has had its first owner.
+    // The secret from which the link keys are derived is empty until home has had its first owner.
     if (secret === '') return null
     if (identity !== legacyIdentity) return this.#echoedChallenges.includes(identity) ? this.#deriveKey(this.#challenge, identity) : null
     return nodes.some((node) => node.about.challenge === undefined && this.isProven(node)) ? this.#homeKey : null

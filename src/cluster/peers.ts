@@ -87,7 +87,7 @@ export function connectToPeer({ host, port }: Address, credentials: PeerCredenti
     ciphers,
     minVersion,
     pskCallback: () => credentials,
-    // Set explicitly, so that NODE_TLS_REJECT_UNAUTHORIZED cannot disable the check.
+    // Set explicitly, so that NODE_TLS_REJECT_UNAUTHORIZED cannot disable the verification of the server.
     rejectUnauthorized: true,
     // Node.js calls this function only if the server presented a certificate instead of using the pre-shared key.
     checkServerIdentity: () => new HeadraceError('link-broken', `The server at ${host}:${port} does not have home's key.`),

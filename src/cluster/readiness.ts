@@ -111,7 +111,8 @@ export class NodeReadiness {
   async #checkPrerequisites(failure: Failure): Promise<void> {
     this.#isChecking = true
     try {
-      // Skip the check if a batch has committed since the failure. A commit is better evidence of recovery than any probe.
+      // Skip checking the prerequisites of ownership if a batch has committed since the owner failed. A commit is better evidence
+      // of recovery than any probe.
       if (!this.#isOwnedElsewhere && this.#clusterState.batch <= failure.batch) await this.#dependencies.checkPrerequisites()
       if (this.#failure !== failure) return
       this.#failure = null

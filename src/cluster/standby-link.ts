@@ -83,8 +83,8 @@ export class StandbyLink {
   }
 
   /**
-   * Switches to a new owner. The new owner may not define a command that the previous owner left unanswered. Such a
-   * command returns to the pending queue, so that later commands cannot overtake it.
+   * Switches to a new owner. The new owner's version of the app may not define a command that the previous owner left
+   * unanswered. Such a command returns to the queue of unsent commands, so that later commands cannot overtake it.
    */
   #switchOwner(owner: string): void {
     this.#sentTo = owner

@@ -50,13 +50,14 @@ export interface Tables {
   /** PostgreSQL only: statements that lock existing tables of an older version. They run before any migration step. */
   readonly beforeUpgrade?: string
   /**
-   * Where the version is stored. By default, it is stored in a version note (a comment, or an index name in SQLite) on
-   * the first table of step 1, and is dropped with that table. A table without a note has version 1.
+   * Where the version of the tables is stored. By default, it is stored in a version note (a comment, or an index name
+   * in SQLite) on the first table of migration step 1, and is dropped with that table. A table without a note has
+   * version 1.
    */
   readonly record?: VersionRecord
   /**
-   * PostgreSQL only: the current definitions of the SQL functions, which are replaced after the steps have run.
-   * Changing a function requires a new step, which may be empty.
+   * PostgreSQL only: the current definitions of the SQL functions, which are replaced after the migration steps have
+   * run. Changing a function requires a new step, which may be empty.
    */
   readonly functions?: string
   /** The advice in the error message about tables of an older version. Default: run `headrace migrate`. */
@@ -65,7 +66,7 @@ export interface Tables {
   readonly newerCode?: 'data-version'
 }
 
-/** The tables, for each engine, of a component whose tables users create with a script. */
+/** The table definitions of a Headrace component, by database engine. Users create these tables themselves with a SQL script. */
 export type TablesByEngine = Readonly<Record<'postgres' | 'mysql' | 'sqlite', Pick<Tables, 'name' | 'steps'>>>
 
 /** Returns the table version that this release of Headrace requires. */
@@ -116,8 +117,8 @@ export interface CreatedTable {
 const notColumn = /^(?:primary key|constraint |unique |key \w+ \()/i
 
 /**
- * Returns the tables that step 1 creates with CREATE TABLE IF NOT EXISTS. The parser handles only the simple SQL of
- * Headrace's own migration steps.
+ * Returns the tables that migration step 1 creates with CREATE TABLE IF NOT EXISTS. The parser handles only the simple
+ * SQL of Headrace's own migration steps.
  */
 export function createdTables({ steps }: Pick<Tables, 'steps'>): CreatedTable[] {
   const sql = steps.find(({ version }) => version === 1)?.sql.replace(/--.*/g, '') ?? ''
@@ -135,9 +136,9 @@ export function createdTables({ steps }: Pick<Tables, 'steps'>): CreatedTable[] 
 }
 
 /**
- * Returns the text after SELECT for a query that reads no rows, and fails if a table lacks a column of step 1. The
- * check is needed because CREATE TABLE IF NOT EXISTS accepts any existing table with the same name. Returns null if
- * step 1 has no such statement.
+ * Returns the text after SELECT for a query that reads no rows, and that fails if a table lacks a column of migration
+ * step 1. The check is needed because CREATE TABLE IF NOT EXISTS accepts any existing table with the same name. Returns
+ * null if step 1 has no such CREATE statement.
  */
 export function columnsProbe(tables: Tables): string | null {
   const created = createdTables(tables)
@@ -146,7 +147,7 @@ export function columnsProbe(tables: Tables): string | null {
   return `${columns.join(',\n  ')}\nfrom ${created.map(({ name }, index) => `${name} t${index}`).join(', ')} where false`
 }
 
-/** Returns the table that carries the version note, which stores the version if `tables.record` is not set. */
+/** Returns the table whose comment (or index name, in SQLite) stores the schema version, unless `tables.record` specifies another place. */
 export const versionNoteTable = (tables: Tables): CreatedTable => createdTables(tables)[0] as CreatedTable
 
 /**

@@ -21,7 +21,7 @@ interface TlsSetting {
   readonly check?: TlsCheck
   /** True for a value with which libpq does not verify the certificate, such as `require`. */
   readonly lax?: boolean
-  /** True if the values marked `lax`, such as `require`, keep their libpq meaning and do not force a certificate check. */
+  /** True if TLS modes such as `require` (those marked `lax`) keep their libpq meaning and do not force a certificate check. */
   readonly libpq?: boolean
   readonly binding?: 'preferred' | 'required'
   readonly direct?: boolean

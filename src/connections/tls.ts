@@ -37,7 +37,7 @@ export function tlsOptions<Extra extends object>(server: string, tls: Tls, extra
   let read = readFiles(server, tls)
   const options = {
     ...tls.inline,
-    // Always set this option, so that NODE_TLS_REJECT_UNAUTHORIZED has no effect.
+    // Always set `rejectUnauthorized`, so that NODE_TLS_REJECT_UNAUTHORIZED has no effect.
     rejectUnauthorized: tls.check !== 'none',
     ...(tls.check === 'authority' ? { checkServerIdentity: () => undefined } : {}),
     ...extra,
@@ -47,8 +47,8 @@ export function tlsOptions<Extra extends object>(server: string, tls: Tls, extra
       try {
         read = readFiles(server, tls)
       } catch {
-        // The files are probably being replaced, so use their previous contents. Client libraries call this getter in a socket
-        // listener, where an exception would crash the process.
+        // The TLS files are probably being replaced, so use their previous contents. Client libraries call this getter in a
+        // socket listener, where an exception would crash the process.
       }
       return read[name]
     }

@@ -85,8 +85,8 @@ export function parseServerUrl(server: string, url: string, { parameters: client
 }
 
 /**
- * Returns true if the URL has a ? or # before an @. The start of such a password would be parsed as the host, and the
- * rest as parameters.
+ * Returns true if the URL has a ? or # before an @, which indicates an unescaped password. The start of such a password
+ * would be parsed as the host, and the rest as parameters.
  */
 export const hasUnescapedPassword = (url: string): boolean => /[?#].*@/s.test(url.replace(/sslpassword=[^&]*/i, ''))
 

@@ -64,9 +64,9 @@ export interface ReturningOptions<R = Row> {
 }
 
 /**
- * Resolves to `Rows` for a caller. TypeScript checks an implementation of overloads with `any` for `R`, so an
- * implementation that returns only row counts is also a valid `Database`. The arguments of such an implementation are
- * typed only if all overloads have the same type parameters.
+ * The result type of a database method. For a caller of the method, it resolves to `Rows`. TypeScript checks an
+ * implementation of overloads with `any` for `R`, so an implementation that returns only row counts is also a valid
+ * `Database`. The arguments of such an implementation are typed only if all overloads have the same type parameters.
  */
 type Returned<R, Rows> = unknown extends R ? R : Rows
 

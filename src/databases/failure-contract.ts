@@ -73,7 +73,10 @@ export interface Violation {
   readonly names: readonly string[]
   /** The duplicate or missing key value, as the server prints it. Null if the server does not report the value. */
   readonly value: string | null
-  /** True if a concurrent transaction may have caused the violation. False for SQLite, which allows only one writer at a time. */
+  /**
+   * True if a concurrent transaction may have caused the constraint violation. False for SQLite, which allows only one
+   * writer at a time.
+   */
   readonly mayBeRace: boolean
 }
 

@@ -152,7 +152,7 @@ export interface LockedResource {
 
 /** A transaction that holds locks. A field is null if the engine does not report it, or hides it from this account. */
 export interface LockHolder {
-  /** False if the transaction holds related locks, but is not known to hold the lock in question. */
+  /** False if the transaction holds related locks, but is not known to hold the lock that the blocked statement waited for. */
   readonly isSure: boolean
   /** The id of the server session, or null for a prepared transaction. */
   readonly session: number | null
@@ -284,7 +284,7 @@ export type DecisionLog = Pick<Participant, 'name' | 'decision' | 'decideAbort' 
 }
 
 export interface ConnectOptions {
-  /** The maximum number of concurrent branches. Default: the pool size of the handle. */
+  /** The maximum number of concurrent branches. Default: the size of the database's connection pool. */
   readonly branchesMax?: number | undefined
   /**
    * How long the caller may leave a branch idle between statements, in milliseconds. If the server's idle timeout is

@@ -22,9 +22,12 @@ export interface ValueType {
   fold(stored: NonNull): string | null
   /** The arithmetic of the column type. Defined only for exact numbers, such as integers and decimals. */
   readonly arithmetic?: {
-    /** Like `store`, but converts an amount that is added to the column instead of a new value. */
+    /** Converts an amount that is added to the column, in the same way that `store` converts a new value of the column. */
     amount(value: NonNull): NonNull | typeof unknown
-    /** Adds two results of `store` or `amount`. The sum may be out of the column's range. */
+    /**
+     * Adds two column values or increments that `store` or `amount` has converted to the column's type. The sum may be
+     * out of the column's range.
+     */
     sum(a: NonNull, b: NonNull): NonNull
   }
   /** True if a value that was read may be less precise than the stored one, as with a Date and microseconds. */
@@ -34,7 +37,10 @@ export interface ValueType {
 export interface ColumnSchema {
   readonly name: string
   readonly type: ValueType
-  /** Like `type.store`, but also returns `unknown` for a value that violates NOT NULL or a `>= 0` check constraint. */
+  /**
+   * Predicts the value that the database stores if `value` is written to the column. Unlike `type.store`, also returns
+   * `unknown` for a value that violates NOT NULL or a `>= 0` check constraint.
+   */
   store(value: SqlValue): Predicted
   /** The value of a new row that omits the column. */
   readonly defaultValue: Predicted

@@ -16,17 +16,23 @@ import type { OsUser } from './server-process.ts'
 const run = promisify(execFile)
 
 export interface DataTemplate {
-  /** The folder of all templates. Without a folder, every server initialises its own data. */
+  /**
+   * The folder of the templates, which are initialised data folders that new database servers copy. If it is undefined,
+   * every server initialises its own data.
+   */
   readonly folder: string | undefined
-  /** The server program. Each build of the program has its own template. */
+  /** The database server's executable. Each build of the executable has its own template for new data folders. */
   readonly program: string
-  /** Everything else that the content of the data folder depends on. */
+  /** Everything other than the server program that the content of the data folder depends on. */
   readonly inputs: readonly string[]
   /** Initialises the empty data folder. */
   initialise(): Promise<unknown>
 }
 
-/** Only Headrace's own tests set this variable, so `headrace demo` leaves no templates on a user's machine. */
+/**
+ * Returns the folder that stores initialised data folders as templates for new database servers. Only Headrace's own
+ * tests set this variable, so `headrace demo` leaves no templates on a user's machine.
+ */
 export const templatesFolder = (): string | undefined => process.env['TEST_SERVER_TEMPLATES'] || undefined
 
 /** Fills the empty folder `data` for a new server, which runs as `owner`. */
@@ -37,7 +43,8 @@ export async function fillDataFolder(data: string, template: DataTemplate, owner
     if (owner.uid !== undefined) await run('chown', ['-R', `${owner.uid}:${owner.gid}`, data])
     return
   }
-  // The data is initialised in place, because the server's user may have no access to the templates.
+  // Initialise the server's own data folder, not a folder among the reusable templates, because the user that the server runs as
+  // may have no access to the templates.
   await template.initialise()
   // Ignore a failure to save the template, because the server works without it. Saving fails if the folder is read-only, or if
   // another process saved the same template first.

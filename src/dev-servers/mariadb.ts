@@ -71,7 +71,8 @@ export function startMariadb(options: MariadbServerOptions = {}): Promise<Server
 }
 
 function fillMariadbData(data: string, tmp: string, asRoot: readonly string[]): Promise<void> {
-  // A small redo log is quick to copy. The server resizes the log to its configured size when it starts.
+  // A small InnoDB redo log makes the template of the data folder quick to copy. The server resizes the log to its configured
+  // size when it starts.
   const args = ['--auth-root-authentication-method=normal', '--skip-test-db', '--innodb-log-file-size=4M', ...asRoot]
   return fillDataFolder(data, {
     folder: templatesFolder(),

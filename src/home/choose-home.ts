@@ -34,7 +34,8 @@ export async function chooseHome(options: HomeOptions): Promise<string | null> {
   if (own === null && existsSync(path)) checkIntegrity(file, true).reader?.close()
   if (own?.isHome !== true) return options.home
   if (await isOurs(own, options)) return null
-  // Recognize the app by its database names if it has no other default home. This covers an app that was renamed or moved to new servers.
+  // If the app has no other default home, accept this home file when it lists one of the app's database names. This covers an app
+  // that was renamed or moved to new servers.
   if (options.home !== null || options.databases.some(({ name }) => own.databases.includes(name))) return options.home
   throw new HeadraceError(
     'data-diverged',
@@ -44,11 +45,12 @@ export async function chooseHome(options: HomeOptions): Promise<string | null> {
 }
 
 async function isOurs({ identity, isUsed, databases, claims }: HomeSummary, options: HomeOptions): Promise<boolean> {
-  // If the home lists no other databases, only a claim shows which app owns it. A home written by version 0.2.0 has no claim.
+  // If the home lists no other databases, only an ownership record (a claim) shows which app owns it. A home written by version
+  // 0.2.0 has no claim.
   const isClaimed =
     claims.includes(claimGidOf(options.app)) || (databases.length === 0 && (claims.length === 0 || options.databases.length === 0))
   if (isClaimed && homeServerOf(options) === undefined) return true
-  // The claim on a database server shows which home the app uses. A new or released database has no claim, so the home file's own
-  // claim decides in that case.
+  // The app's claim (its ownership record) on a database server shows which home the app uses. A new or released database has no
+  // claim, so the claim in the home file decides in that case.
   return (await serversBelongTo(identity, options)) ?? (claims.includes(claimGidOf(options.app)) && isUsed)
 }

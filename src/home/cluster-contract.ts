@@ -45,8 +45,9 @@ export interface NodeInfo {
   /** The problem that makes all writes fail while this node owns home, if any. Nodes of earlier versions omit this field. */
   readonly trouble?: string | undefined
   /**
-   * A random value that the node's process generates. `repeats` echoes the challenges that the node has read from other
-   * nodes (see `cluster/peer-challenge.ts`). Nodes of version 0.2.0 omit both fields.
+   * A random value that the node's process generates. Other nodes echo it to prove that they use the same database.
+   * `repeats` echoes the challenges that this node has read from other nodes (see `cluster/peer-challenge.ts`). Nodes
+   * of version 0.2.0 omit both fields.
    */
   readonly challenge?: string
   readonly repeats?: readonly string[]
@@ -97,7 +98,7 @@ export interface ClusterState {
   readonly nodes: readonly NodeRow[]
   /**
    * True if the node rows may have been copied from another database by logical replication. Only set while the node
-   * list contains a node that has no `challenge`.
+   * list contains a node without a `challenge`, the random value with which nodes verify that they share a database.
    */
   readonly isSubscriber?: boolean
   /**
@@ -127,8 +128,8 @@ export type ServerBatch = Pick<ObservedBatch, 'server' | 'batch'>
 /** The last committed batch that a node knows about. */
 export interface KnownBatch extends ServerBatch {
   /**
-   * The database server on which the most recent takeover of home had happened when the node saw this batch, or '-' if
-   * home did not record it.
+   * The database server that hosted home at the last change of owner before the node saw this batch, or '-' if home did
+   * not record that server.
    */
   readonly takenOn: string
   /** The time when the node first learned of the batch, in milliseconds since 1970. */

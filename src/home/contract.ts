@@ -108,8 +108,8 @@ export interface RedriveResult {
    */
   readonly known: KnownId['known'] | undefined
   /**
-   * True if the key was blocked and now resumes, as in the result of `drop`. If the command was queued again, this is
-   * false only while another dead letter still blocks the key.
+   * True if the dead letter's key was blocked and now resumes, as when a dead letter is dropped with `drop`. If the
+   * redrive queued the command again, this is false only while another dead letter still blocks the key.
    */
   readonly blocked: boolean
 }
@@ -189,7 +189,7 @@ export interface BatchRecord {
    * positions do not change.
    */
   readonly positions?: string | undefined
-  /** The command log's messages before `positions` that are not valid commands. They are stored as dead events. */
+  /** The command log's messages before the new read positions that are not valid commands. They are stored as dead events. */
   readonly setAside?: readonly SetAsideEvent[] | undefined
 }
 

@@ -14,7 +14,7 @@ import { crc32 } from 'node:zlib'
 import { hash53 } from '../std/hash.ts'
 import { FingerprintShard, remainderBits } from './fingerprint-shard.ts'
 
-/** The exclusive upper bound of a fingerprint. Fingerprints are non-negative integers. */
+/** The exclusive upper bound of a fingerprint (a short hash of a command id). Fingerprints are non-negative integers. */
 export const fingerprintEnd = 2 ** 40
 
 /**
@@ -32,7 +32,10 @@ export function createFingerprinter(identity: string): (id: string) => number {
 
 const shardBits = 40 - remainderBits
 export const shardCount = 2 ** shardBits
-/** The approximate number of entries that one call of `compact`, `list` or `finish` processes. This takes about half a millisecond. */
+/**
+ * The approximate number of index entries that one call of `compact`, `list` or `finish` processes. This takes about
+ * half a millisecond.
+ */
 const stepEntriesMax = 50_000
 
 const noStripe = new Int32Array(0)
@@ -40,18 +43,18 @@ const noPlaces: readonly number[] = []
 
 export const shardOf = (fingerprint: number): number => fingerprint & (shardCount - 1)
 /**
- * Returns the 30 bits of a fingerprint that a shard stores. The fingerprint's 8 highest bits go last, because the id
- * pages of a version 1 SQLite home do not have these bits.
+ * Returns the 30 bits of an id's fingerprint (a 40-bit hash) that a shard of the index stores. The fingerprint's 8
+ * highest bits go last, because a version 1 SQLite home does not store these bits on disk.
  */
 const remainderOf = (high: number, low: number): number => ((low >>> shardBits) << 8) | high
 const fingerprintOf = (shard: number, remainder: number): number => (remainder & 0xff) * 2 ** 32 + (remainder >>> 8) * shardCount + shard
 
 /**
- * Loads home's stored fingerprints into the index, much faster than `FingerprintIndex.add`. The loader uses as much
- * memory as the index itself.
+ * Loads the fingerprints (hashes) of the command ids that home stores into the in-memory index, much faster than
+ * `FingerprintIndex.add`. The loader uses as much memory as the index itself.
  */
 export interface BulkLoad {
-  /** Adds a fingerprint. `high` contains its 8 highest bits, and `low` contains the other 32 bits. */
+  /** Adds the fingerprint (40-bit hash) of a command id. `high` contains its 8 highest bits, and `low` contains the other 32 bits. */
   add(high: number, low: number, place: number): void
   /**
    * Does a short step of merging the loaded fingerprints into the index. After the last `add`, call this method
@@ -62,10 +65,16 @@ export interface BulkLoad {
 
 export class FingerprintIndex {
   readonly #shards = new Array<FingerprintShard | null>(shardCount).fill(null)
-  /** The lowest place (group of stored ids) that is still valid. Entries with a lower place number have expired and are ignored. */
+  /**
+   * Command ids are stored on disk in numbered groups, called places. This is the lowest place number that is still
+   * valid. Index entries with a lower number have expired and are ignored.
+   */
   #floor = 0
   #compactAt = 0
-  /** A scratch buffer with the fingerprint remainder and place number of each entry in the shard that is being rebuilt. */
+  /**
+   * A scratch buffer for rebuilding one shard of the index. For each command id, it holds the fingerprint bits that the
+   * shard stores, and the number of the group of ids on disk that contains the id.
+   */
   #pairs = new Uint32Array(0)
 
   /** The memory that the index uses, in bytes. */
@@ -74,8 +83,9 @@ export class FingerprintIndex {
   }
 
   /**
-   * Adds a fingerprint with the number of the place where its id is stored. Place numbers must be below 2^31 and nearly
-   * consecutive, because memory use grows with the range from the lowest to the highest number.
+   * Adds the fingerprint (short hash) of a command id, with the number of its place: the group of ids with which it is
+   * stored on disk. Place numbers must be below 2^31 and nearly consecutive, because memory use grows with the range
+   * from the lowest to the highest number.
    */
   add(fingerprint: number, place: number): void {
     const at = shardOf(fingerprint)
@@ -84,14 +94,18 @@ export class FingerprintIndex {
     target.add(remainderOf(fingerprint / 2 ** 32, fingerprint), place)
   }
 
-  /** Returns the distinct places on disk that contain an id with this fingerprint. The result is nearly always empty. */
+  /**
+   * Returns the distinct numbers of the groups of ids on disk that contain an id with this fingerprint (hash). The
+   * result is nearly always empty.
+   */
   find(fingerprint: number): readonly number[] {
     return this.#shards[shardOf(fingerprint)]?.find(remainderOf(fingerprint / 2 ** 32, fingerprint), this.#floor) ?? noPlaces
   }
 
   /**
-   * Appends the fingerprints of the ids in `place` to `list`. One call scans only a few shards, starting at shard
-   * `from`. Returns the next shard to scan, or `shardCount` when all shards are done.
+   * Appends to `list` the fingerprints (short hashes) of the ids in `place`, a group of ids that are stored together on
+   * disk. One call scans only a few shards of the index, starting at shard `from`. Returns the next shard to scan, or
+   * `shardCount` when all shards are done.
    */
   list(place: number, from: number, list: number[]): number {
     let at = from
@@ -111,8 +125,8 @@ export class FingerprintIndex {
   }
 
   /**
-   * Frees some of the memory of expired entries, in shards that inserts have not already caused to be rebuilt. Returns
-   * false if nothing is left to free.
+   * Frees some of the memory of expired index entries, by rebuilding shards that inserts have not rebuilt already.
+   * Returns false if nothing is left to free.
    */
   compact(): boolean {
     for (let [visited, entries] = [0, 0]; visited < shardCount; visited++) {
@@ -128,8 +142,9 @@ export class FingerprintIndex {
   }
 
   /**
-   * Starts a bulk load of about `ids` fingerprints from `places` consecutive places. Each shard collects its
-   * fingerprints in its own section (stripe) of a shared buffer, and is then rebuilt once.
+   * Starts a bulk load of about `ids` id fingerprints from `places` consecutive places (groups of ids that are stored
+   * together on disk). Each shard of the index collects its fingerprints in its own section (stripe) of a shared
+   * buffer, and is then rebuilt once.
    */
   load(ids: number, places: number): BulkLoad {
     // Add a margin, because a shard may get slightly more than the average number of fingerprints.
@@ -163,11 +178,13 @@ export class FingerprintIndex {
   }
 
   /**
-   * Rebuilds a shard, dropping expired entries and adding the bulk-loaded entries in `stripe`. A negative word in
-   * `stripe` is `~place`, and gives the place of the fingerprint remainders that follow it.
+   * Rebuilds a shard of the index of id hashes (fingerprints), dropping expired entries and adding the bulk-loaded
+   * entries in `stripe`. A negative number in `stripe` is `~place`, where `place` identifies a group of ids on disk.
+   * The numbers that follow it are the partial fingerprints of ids in that group.
    */
   #rebuild(at: number, stripe = noStripe): FingerprintShard {
-    // Shards fill at the same rate. Give each shard a different threshold so that they do not all need a rebuild at the same time.
+    // The shards of the index fill at the same rate. Give each shard a different size threshold for its rebuild, so that they do
+    // not all need a rebuild at the same time.
     const shard = this.#shards[at] ?? new FingerprintShard(1 + at / shardCount / 3)
     this.#shards[at] = shard
     const [pairs, floor] = [this.#pairsFor(shard.size + stripe.length), this.#floor]

@@ -16,8 +16,8 @@ const remainderEnd = 2 ** remainderBits
 const spareBits = 32 - remainderBits
 const bucketEntriesMax = 16
 /**
- * The hash table for new entries holds at least `pendingMin` entries. In a large shard, it holds at most
- * `pendingShareMax` of the shard's size.
+ * The hash table for new entries of an index shard has capacity for at least `pendingMin` entries. In a large shard, it
+ * holds at most `pendingShareMax` of the shard's size.
  */
 const pendingMin = 48
 const pendingShareMax = 1 / 12
@@ -36,8 +36,8 @@ const bitsFor = (count: number): number => (count <= 1 ? 0 : 32 - Math.clz32(Mat
 let scratch = new Uint32Array(0)
 
 /**
- * Returns a shared fixed-size buffer for loops over a whole shard, because each access to a resizable array is several
- * times slower. The buffer is valid until the next call.
+ * Returns a shared fixed-size buffer for loops over a whole shard of the index. The shard's own array is resizable,
+ * which makes each access several times slower. The buffer is valid until the next call.
  */
 function scratchWords(length: number): Uint32Array {
   if (scratch.length < length) scratch = new Uint32Array(Math.ceil(length * 1.25))
@@ -49,7 +49,10 @@ export class FingerprintShard {
   #words = new Uint32Array(0)
   #bucketBits = 0
   #count = 0
-  /** The lowest place number in the buckets. Entries store their place as an offset from this number. */
+  /**
+   * The lowest place number (the location of an id on disk) in this shard's buckets. Entries store their place as an
+   * offset from this number.
+   */
   #lowest = 0
   #highest = 0
   #slotsAt = 0
@@ -57,8 +60,8 @@ export class FingerprintShard {
   #pending = 0
 
   /**
-   * `rebuildFactor` is at least 1 and divides the capacity for new entries, so a higher factor causes earlier rebuilds.
-   * Call `fill` once before adding entries.
+   * `rebuildFactor` is at least 1. The shard's capacity for new entries is divided by it, so a higher factor makes this
+   * index shard rebuild earlier. Call `fill` once before adding entries.
    */
   constructor(rebuildFactor: number) {
     this.#rebuildFactor = rebuildFactor
@@ -76,7 +79,10 @@ export class FingerprintShard {
     return this.#pending >= this.#slots * slotsLoadMax
   }
 
-  /** Returns true if enough of the shard's entries have expired that a rebuild is worthwhile. Places below `floor` are expired. */
+  /**
+   * Returns true if enough of the shard's entries have expired that a rebuild is worthwhile. An entry has expired if
+   * the number of its place (its group of ids on disk) is below `floor`.
+   */
   isStale(floor: number): boolean {
     return this.#count > pendingMin && floor - this.#lowest > (this.#highest + 1 - this.#lowest) * pendingShareMax
   }
@@ -104,7 +110,10 @@ export class FingerprintShard {
     return found
   }
 
-  /** Copies the fingerprint remainder and place number of each unexpired entry to `pairs`. Returns the number of words written. */
+  /**
+   * Copies each unexpired entry to `pairs` as two numbers: the stored bits of an id's fingerprint, and the number of
+   * the place on disk that holds the id. Returns the number of 32-bit words written.
+   */
   copyTo(pairs: Uint32Array, floor: number): number {
     const [words, lowest, slotsAt] = [scratchWords(this.#words.length), this.#lowest, this.#slotsAt]
     words.set(this.#words)

@@ -388,7 +388,7 @@ export class LinkClient implements Link {
   #onWelcome(description: AppDescription): void {
     this.#description = description
     this.#described.resolve(description)
-    // Replace the promise, because a restarted owner may have loaded a different version of the app.
+    // Replace the promise of the app's description, because a restarted owner may have loaded a different version of the app.
     this.#described = deferred()
     this.#described.resolve(description)
     this.#state = 'owned'

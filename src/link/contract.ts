@@ -206,7 +206,10 @@ export interface NodeStatus {
  * `position`, but a new `diedAt`.
  */
 export type ListedDeadLetter = Pick<DeadLetter, 'position' | 'diedAt'> & {
-  /** True if the dead letter that blocks this letter's key will also be redriven. This letter is then redriven regardless of the limits. */
+  /**
+   * True if the dead letter that blocks this letter's key will also be redriven. This letter is then redriven
+   * regardless of the limits on waiting and parked commands.
+   */
   readonly frees?: boolean
 }
 
@@ -221,7 +224,7 @@ export interface RedrivePage {
   readonly ends: readonly ('queued' | 'dropped' | 'gone' | 'later')[]
   /** A message that explains why there was no capacity for a dead letter, or null if there was capacity for all of them. */
   readonly reason: string | null
-  /** How long this call waited for the commands of the previous page to be applied, in milliseconds. */
+  /** How long this call waited for the previous page of redriven dead letters to be applied, in milliseconds. */
   readonly waitedMs: number
 }
 
@@ -277,8 +280,8 @@ export interface Link {
   /** Resolves with the app's description once an owner has provided it. Rejects if the app cannot start. */
   describe(): Promise<AppDescription>
   /**
-   * The `identity` field of the app's description. Throws 'not-ready' until the description is known, so that no
-   * request can skip an identification that the app requires.
+   * The app's settings for identifying callers, from its description (see `describe`). Throws 'not-ready' until the
+   * description is known, so that no request can skip an identification that the app requires.
    */
   readonly identity: IdentityRule | null
   /**
@@ -299,8 +302,8 @@ export interface Link {
 }
 
 /**
- * Describes how an operation or request is forwarded. Its name is part of the wire protocol, and is also sent to nodes
- * of other versions.
+ * Describes how an operation or request is forwarded over the link. The name of the operation or request is part of the
+ * wire protocol, and is also sent to nodes of other versions.
  */
 interface RoutingRule {
   /** Which node handles the operation: the node that received it, or the owner of home, which may be another node. */

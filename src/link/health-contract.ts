@@ -21,7 +21,7 @@ export interface LimitMetrics {
   readonly share: number
   /** The time until stored outcomes will reach the limit at the recent rate, in milliseconds. Null if they will not reach it. */
   readonly reachedInMs: number | null
-  /** True if the limit is close enough that the owner warns about it. */
+  /** True if the usage is so close to this capacity limit that the owner warns about it. */
   readonly isNear: boolean
 }
 

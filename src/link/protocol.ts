@@ -35,9 +35,12 @@ export const commandFlags = { patient: 1, again: 2, suspect: 4, prompt: 8 } as c
 export const toEdge = {
   /** The reply to the handshake. Field: the app's description as JSON. */
   welcome: 1,
-  /** Delivers a command's outcome. Fields: call number, index into `statuses`, outcome document. */
+  /**
+   * Delivers a command's outcome. Fields: the call number that the edge assigned, the outcome's status as an index into
+   * `statuses`, and the outcome document.
+   */
   settled: 2,
-  /** Confirms that a command is persisted. Field: the command's call number. */
+  /** Confirms that a command is persisted. Field: the call number that the edge assigned to the command. */
   persisted: 3,
   /** Reports that a command or request was refused. Fields: call number, error as JSON. */
   refused: 4,

@@ -20,7 +20,7 @@ export interface ReconnectingSocketDependencies {
   readonly connect: () => Socket | null
   /** Reads one message from the frame. If this callback throws, the connection is closed. */
   readonly onMessage: (frame: Frame, socket: Socket) => void
-  /** The `sendPing` callback that is passed to `startKeepalive`. */
+  /** Pings the owner for `startKeepalive`. Returns false, without sending a ping, if no call is waiting for a reply. */
   readonly sendPing: () => boolean
   /** Called each time a connection closes. */
   readonly onClose: () => void

@@ -11,20 +11,24 @@
 export interface ValidationTracker {
   validationStarted(client: number, numbers: readonly number[]): void
   /**
-   * Called before each input of a group is validated, so that each input gets its full timeout. For a command, the
-   * timeout of that command applies.
+   * Called before each input is validated when several inputs are validated together, so that each input gets its full
+   * validation timeout. For the input of a command, the timeout of that command applies.
    */
   nextInput?(command: string | null): void
   validationEnded(): void
-  /** True if an input that is validated alone is still tracked after its validation code passes an `await`. */
+  /**
+   * True if the tracker can still attribute a crash to an input after the input's validation code passes an `await`.
+   * This applies only to an input that is validated alone.
+   */
   readonly tracksAsync?: boolean
 }
 
 let currentValidation: readonly [client: number, numbers: readonly number[]] | null = null
 
 /**
- * Runs `validate` and reports its calls to the tracker, then restores the previously tracked calls. Validations can
- * nest, because validating a command may require computing the keys of commands queued before it.
+ * Runs `validate`, and tells the tracker which calls from an edge are being validated, so that a crash can be traced to
+ * its input. Then restores the previously tracked calls. Validations can nest, because validating a command may require
+ * computing the keys of commands queued before it.
  */
 export function trackValidation<T>(
   tracker: ValidationTracker | undefined,
@@ -33,7 +37,8 @@ export function trackValidation<T>(
   validate: () => T,
 ): T {
   const before = currentValidation
-  // Skip the tracker if the enclosing validation already covers these calls, as it does for calls that arrived together.
+  // Do not record these calls as being validated if an enclosing validation has already recorded them, as it has for calls that
+  // arrived together.
   if (before?.[0] === client && numbers.every((number) => before[1].includes(number))) return validate()
   currentValidation = [client, numbers]
   tracker?.validationStarted(client, numbers)

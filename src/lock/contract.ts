@@ -54,23 +54,23 @@ export interface LockRequest {
 export type LockAnswer =
   | { readonly state: 'granted'; readonly token: number; readonly remainingMs: number }
   /**
-   * The request is waiting in the queue. `endsInMs` is the time until the earliest blocking lease expires, unless that
-   * lease is extended.
+   * The request is waiting in the lock's queue. `endsInMs` is the time until the earliest blocking lease expires,
+   * unless that lease is extended.
    */
   | { readonly state: 'queued'; readonly endsInMs: number; readonly tokenBefore: number }
   /** The lock is not free, and the request was not queued. */
   | { readonly state: 'refused'; readonly endsInMs: number; readonly tokenBefore: number }
   /** The key's queue is full: it already has `waitersMax` waiters. */
   | { readonly state: 'full' }
-  /** The key is already in use with a different permit limit. */
+  /** The lock key is already in use with a different limit on its number of permits. */
   | { readonly state: 'limit-differs'; readonly limit: number }
 
 export interface LockEnd {
   /** True if the call had an effect, because the lease or the queue entry still existed. */
   readonly held: boolean
   /**
-   * The key's last token before the call. Null if the key has no waiters (only waiters need the value), or if the
-   * engine cannot guarantee the value.
+   * The lock key's last fencing token before the call. Null if the key has no waiters (only waiters need the value), or
+   * if the engine cannot guarantee the value.
    */
   readonly tokenBefore: number | null
 }

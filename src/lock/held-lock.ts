@@ -38,7 +38,7 @@ export interface Grant {
   readonly endsAt: number
   /** Returns true if a request to acquire this lock may still be in flight. */
   readonly mayHavePendingRequest: () => boolean
-  /** True if an extension with the request's `ttlMs` may still reach the engine. */
+  /** True if a call that extends the lease by the lock request's `ttlMs` may still reach the engine. */
   readonly mayHavePendingExtension: boolean
 }
 
@@ -56,7 +56,7 @@ export interface HeldLockOwner {
   readonly engine: LockEngine
   readonly clock: LockClock
   readonly releases: ReleaseRetrier
-  /** Records that the key's last token was `tokenBefore` when the engine executed a call that was sent at `sentAt`. */
+  /** Records that the lock key's last fencing token was `tokenBefore` when the engine executed a call that was sent at `sentAt`. */
   observeToken(key: string, tokenBefore: number | null, sentAt: number): void
   onLockLost(lock: HeldLock): void
   onLockReleased(lock: HeldLock): void
@@ -75,9 +75,12 @@ export class HeldLock {
   /** The error that explains why the lease was lost. */
   #reason: HeadraceError | null = null
   #term: LeaseTerm
-  /** The extensions in flight, each with the lease term that a successful response will guarantee. */
+  /** The requests in flight that extend the lease, each with the period of validity that a successful response will guarantee. */
   readonly #pendingExtensions: { readonly ttlMs: number; guaranteed: LeaseTerm }[] = []
-  /** The shortest `ttlMs` of all extensions that got no response. The engine may still execute such an extension after any later one. */
+  /**
+   * The shortest `ttlMs` of all lease extensions that got no response. The engine may still execute such an extension
+   * after any later one, and so shorten the lease.
+   */
   #unconfirmedTtlMs: number
   /** The latest expiry that was requested for this lease. A failed release is retried until this time. */
   #releaseRetryUntil: number
@@ -218,7 +221,7 @@ export class HeldLock {
     if (this.#timer !== null && at === this.#timerAt) return
     this.#disarm()
     this.#timerAt = at
-    // Round down, as Node.js does. A lease must be given up before it expires, and an early extension is harmless.
+    // Round the timer's delay down, as Node.js does. A lease must be given up before it expires, and an early extension is harmless.
     this.#timer = this.#owner.clock.set(this.#tick, Math.max(1, Math.floor(at - this.#owner.clock.now())), 'idle')
   }
 

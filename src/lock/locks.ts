@@ -95,7 +95,10 @@ class EngineLocks implements Locks, HeldLockOwner {
   readonly #countHeld: (count: number) => number
   readonly #countWaiting: (count: number) => number
   #nextId = 0
-  /** The highest token that this process has seen. New tokens of every key are higher than this value, even if the engine has lost data. */
+  /**
+   * The highest fencing token that this process has seen. New tokens of every key are higher than this value, even if
+   * the engine has lost data.
+   */
   #highestToken = 0
 
   constructor(engine: LockEngine, options: LocksOptions) {
@@ -294,7 +297,7 @@ class EngineLocks implements Locks, HeldLockOwner {
   }
 
   async #acquireKey(key: string, share: PermitRequest, settings: AcquireSettings, waitMs: number): Promise<HeldLock | null> {
-    // The locks may have been closed since the previous key of this lease was acquired.
+    // The lock client may have been closed since the previous key of this lease was acquired.
     this.#lifetime.throwIfClosed()
     const { ttlMs } = settings
     const request: LockRequest = {

@@ -20,7 +20,7 @@ interface Scope {
   held: ScopedLease | null
 }
 
-/** The `using` scopes that enclose the running code, innermost first. */
+/** The calls of `locks.using` that enclose the running code, innermost first. */
 const storage = new AsyncLocalStorage<readonly Scope[]>()
 
 /**

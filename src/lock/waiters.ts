@@ -50,7 +50,7 @@ const pollIntervalMsMax = 30_000
 const halfWaitMsMin = 100
 const retryBaseMs = 20
 const retryMaxMs = 500
-/** The maximum number of requests that are resent concurrently after notifications may have been lost. */
+/** The maximum number of lock requests that are resent concurrently after the engine's notifications to waiters may have been lost. */
 const concurrentRequestsMax = 64
 
 interface Waiter {
@@ -62,11 +62,11 @@ interface Waiter {
   /** True if notifications may have been lost while the waiter's request was in flight. The response may then be out of date. */
   mustRequestAgain: boolean
   confirming: boolean
-  /** True if the extension that was sent to confirm a granted lease got no response. */
+  /** True if the call to extend a newly granted lease, which was sent to confirm the grant, got no response. */
   hasUnconfirmedExtension: boolean
   /** A time at which the lock had certainly not yet been granted to this waiter. */
   requestedAt: number
-  /** A notification whose token is not higher than this value is stale. */
+  /** A notification that the lock was granted is stale if its fencing token is not higher than this value. */
   tokenBefore: number
   queued: boolean
   deadlineTimer: unknown
@@ -90,12 +90,12 @@ interface KeyQueue {
 export interface WaitersDependencies {
   readonly engine: LockEngine
   readonly clock: LockClock
-  /** Tracks the calls in flight after which a lock may have to be released. */
+  /** Tracks the calls to the lock engine that are in flight, because such a call may acquire a lock that must then be released. */
   readonly lifetime: Lifetime
   readonly releases: ReleaseRetrier
   readonly random: () => number
   readonly waitersMax: number
-  /** Called when a request is first queued instead of granted. */
+  /** Called when a lock request is first queued instead of granted. */
   readonly onQueued: (key: string) => void
 }
 
@@ -125,7 +125,7 @@ export class Waiters {
     })
   }
 
-  /** The number of callers that are queued in the engine. */
+  /** The number of callers that are queued in the engine, waiting for a lock. */
   get waiting(): number {
     return this.#waiting
   }
@@ -192,7 +192,8 @@ export class Waiters {
   /** Handles the engine's notification that the acquisition `id` was granted the lock. */
   onGranted(id: string, token: number): void {
     const waiter = this.#waiters.get(id)
-    // A waiter that has given up needs no release here. Its release has been sent, or is about to be sent.
+    // If the waiter has given up, the lock that it was granted need not be released here. The waiter's own release request has
+    // been sent, or is about to be sent.
     if (waiter === undefined || waiter.confirming || token <= waiter.tokenBefore) return
     const mark = this.#keys.get(waiter.request.key)?.mark
     const since = mark !== undefined && token > mark.token ? Math.max(waiter.requestedAt, mark.at) : waiter.requestedAt
@@ -213,7 +214,7 @@ export class Waiters {
     }
   }
 
-  /** Records that the key's last token was `token` when the engine executed a call that was sent at the time `at`. */
+  /** Records that the lock key's latest fencing token was `token` when the engine executed a call that was sent at the time `at`. */
   mark(key: string, token: number, at: number): void {
     const queue = this.#keys.get(key)
     if (queue !== undefined && at > queue.mark.at) queue.mark = { token, at }
@@ -318,8 +319,8 @@ export class Waiters {
       if (!this.#engine.tellsGaps) return this.#requestAll(key)
       const [oldest] = queue.waiters
       if (oldest === undefined) return
-      // The response to this request schedules the next poll. If the waiter already has a request in flight, that request's
-      // response schedules the poll.
+      // The response to this lock request schedules the next poll of the lock. If the waiter already has a request in flight,
+      // that request's response schedules the poll.
       detach(this.#request(oldest))
     }
     queue.pollAt = this.#clock.now() + ms
@@ -344,7 +345,8 @@ export class Waiters {
     waiter.confirming = false
     if (waiter.settled) return
     if (held) this.#settle(waiter, token, sentAt + ttlMs)
-    // Either the lease expired before the notification was read, or the engine is unavailable. A new request shows which is the case.
+    // Either the granted lease expired before this waiter read the notification of the grant, or the engine is unavailable. A new
+    // lock request shows which is the case.
     else detach(this.#request(waiter))
   }
 
@@ -411,8 +413,8 @@ export class Waiters {
 }
 
 /**
- * Returns true if the engine executed a repeated request after the waiter's lease had ended. No caller owns the lease
- * or the queue entry that such a request creates.
+ * Returns true if the engine executed a waiter's repeated lock request after the waiter's lease had ended. Such a
+ * request creates a new lease or a new entry in the lock's wait queue, which no caller owns.
  */
 function arrivedAfterLeaseEnded({ token }: Waiter, result: LockAnswer | HeadraceError): boolean {
   if (result instanceof Error) return false

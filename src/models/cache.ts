@@ -29,7 +29,7 @@ export interface CacheRun {
   readonly seconds: number
   /** The mean time to load a value from the database, in milliseconds. */
   readonly loadMs: number
-  /** The share of the keys that are already cached when the run begins. */
+  /** The share of the keys that are already cached when the load run begins. */
   readonly warmShare: number
   /** The number of entries that the cache can hold. */
   readonly capacity: number
@@ -39,7 +39,7 @@ export interface CacheRun {
 export interface CachePrediction {
   /** The share of the reads that are cache hits, from 0 to 1. */
   readonly hitRatio: number
-  /** The number of loads from the database during the whole run. */
+  /** The number of values that the cache loads from the database during the whole load test. */
   readonly loads: number
   /** The number of reads that were served without starting a database load. */
   readonly loadsAvoided: number
@@ -88,8 +88,8 @@ function residencyByReads(keys: readonly DrawnKey[], capacity: number): (reads: 
     for (const [reads, count] of keysOf) sum -= count * Math.expm1(-reads * time)
     return sum
   }
-  // Find T of Che's formula by bisection. T is measured in multiples of the total read count, so at the upper bound of 64 even a
-  // key with a single read is almost always cached.
+  // Use bisection to find T, the time that a key stays cached after its last read (Che's approximation). T is measured in
+  // multiples of the total read count, so at the upper bound of 64 even a key with a single read is almost always cached.
   let [low, high] = [0, 64]
   for (let step = 0; step < 60; step++) {
     const middle = (low + high) / 2

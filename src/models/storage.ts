@@ -18,7 +18,7 @@ export const outcomeCosts = {
   postgres: { diskBytes: 380, retentionFactor: 1.25, idsReadPerSecond: 5e6, walBytes: 700, indexBytes: 41 },
 } as const
 
-/** `outcomeCosts` already includes a result of up to this many bytes of JSON. */
+/** The estimated storage costs per outcome (`outcomeCosts`) already include a result of up to this many bytes of JSON. */
 export const smallResultBytes = 40
 /** The memory that the owner needs per stored command id: during normal operation, and briefly while it reads the ids at startup. */
 export const idBytes = 6

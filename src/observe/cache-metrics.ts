@@ -116,7 +116,7 @@ export function listenToCache(registry: Registry, app: string, durations: readon
       for (const [index, [metric, label, read]] of mappings.entries()) {
         const value = read(stats)
         const before = previous[index] ?? 0
-        // A smaller value means that the cache was recreated and has started counting from 0.
+        // If a counter is smaller than at the previous scrape, the cache was recreated and has started counting from 0.
         metric.add(value >= before ? value - before : value, ...(label === null ? [] : [label]))
         previous[index] = value
       }

@@ -21,7 +21,10 @@ const labelUnitsMax = 100
 
 const label = (text: string): string => escapeForDisplay(text.slice(0, labelUnitsMax))
 
-/** The edge reports these two gauges itself while the owner does not respond. */
+/**
+ * The gauges for whether the node has an owner, and for the age of the current commit. The edge reports them itself
+ * while the owner does not respond.
+ */
 export const hasOwnerGauge = { name: 'headrace_has_owner', help: '1 while this node applies the commands, or reaches the node that does.' }
 export const commitAgeGauge = {
   name: 'headrace_commit_age_seconds',

@@ -220,7 +220,7 @@ function listenToEvents(registry: Registry, source: MetricsSource): (() => void)
   ]
 }
 
-/** Locks belong to the process, not to an app. */
+/** Collects the lock metrics. Locks belong to the process, not to an app. */
 function listenToLocks(registry: Registry): () => void {
   const events = new Counters(registry, 'headrace_lock_events_total', 'Lock events: waiting, granted, refused, released, lost.', [
     'engine',

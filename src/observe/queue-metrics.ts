@@ -125,7 +125,7 @@ function listenToConsumers(registry: Registry, durations: readonly number[]): ()
 /** Registers the gauges for queue depths. A single poll provides the values of all of these gauges. */
 function addDepthGauges(registry: Registry, poll: () => Promise<DepthSnapshot>): QueueMetrics['withDepths'] {
   let polling: Promise<DepthSnapshot> | null = null
-  /** The depth poll that belongs to the most recent scrape in progress. */
+  /** The poll of the queue depths that belongs to the most recent metrics scrape in progress. */
   let prefetched: Promise<DepthSnapshot> | null = null
   const pollOnce = (): Promise<DepthSnapshot> => {
     polling ??= poll().finally(() => {

@@ -66,8 +66,8 @@ export class Loop {
   readonly #dependencies: LoopDependencies
   readonly #context: ApplyContext
   /**
-   * Closed when the loop must stop, which cancels all waits. It tracks the loop itself, and committed batches whose
-   * outcomes are withheld until every database shows their changes.
+   * Closed when the batch loop must stop, which cancels all waits. Closing waits for the loop itself, and for committed
+   * batches whose outcomes are withheld until every database shows their changes.
    */
   readonly #lifetime = new Lifetime()
   readonly #heartbeats: BatchHeartbeat
@@ -302,8 +302,8 @@ export class Loop {
     this.#dependencies.stalls.recordCommit(result)
     this.#dependencies.stalls.recordCommitTime(result.times.commitMs)
     writeHealth.recordWrite()
-    // Do these updates in one synchronous step. From then on, a request for one of the outcomes either receives the outcome, or
-    // waits until the outcome may be reported.
+    // Invalidate the cached queries and record the commit in the backlog in one synchronous step. From then on, a request for one
+    // of the batch's outcomes either receives the outcome, or waits until the outcome may be reported.
     const dropped = queries.invalidate(result.invalidated)
     backlog.callers.committing = []
     const replies = backlog.committed(result, ms)

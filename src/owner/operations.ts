@@ -13,7 +13,7 @@ import type { Backlog } from './backlog/backlog.ts'
 /** The operations that the owner cannot implement itself, and that its node provides. */
 export type Services = Omit<Required<Operations>, OwnerOperationName | 'status' | 'readiness' | 'vitals'>
 
-/** Empty default implementations, used for the services that the node does not provide. */
+/** Empty default implementations of the operator requests, such as metrics and draining, that the node does not provide. */
 export const noServices: Services = {
   metrics: async () => '',
   openapi: async () => '{}',

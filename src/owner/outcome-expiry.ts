@@ -21,7 +21,7 @@ export interface OutcomeExpiryDependencies {
   readonly admission: Pick<AdmissionControl, 'outcomes'>
   /** Called before each deletion step. The deletion stops if it returns false. */
   readonly mayExpire: () => boolean
-  /** Cancels the pause between two deletion steps. */
+  /** Cancels the pause between two steps of deleting expired outcomes. */
   readonly signal: AbortSignal
 }
 

@@ -127,11 +127,11 @@ export class Owner implements Link {
   readonly #bulkPublishQueue: BulkPublishQueue | null
   #state: OwnerStatus['state'] = 'ready'
   #failure: HeadraceError | null = null
-  /** The counts that home returned most recently. */
+  /** The most recently fetched counts of home's contents, such as its dead letters. */
   #lastCounts: HomeCounts
   readonly #countsRefresh = new Coalescer(async () => (this.#lastCounts = await this.#home.counts()))
 
-  /** `counts` are home's counts from before this owner accepted any command. */
+  /** `counts` are the numbers of waiting commands, outcomes and other records in home before this owner accepted any command. */
   constructor(dependencies: OwnerDependencies, backlog: Backlog, counts: HomeCounts) {
     const { definition, home, services } = dependencies
     this.#dependencies = dependencies
@@ -212,7 +212,7 @@ export class Owner implements Link {
         healthChecks,
       }),
     }
-    // Use separate timers, because the first two tasks wait for home and must not delay the other tasks.
+    // Use separate timers, because the health probe and the expiry of outcomes wait for home and must not delay the other periodic tasks.
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.#probe()))
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.#expireOutcomes()))
     this.#lifetime.every(tickMs, 'idle', () => {
@@ -376,7 +376,7 @@ export class Owner implements Link {
     await this.#loop.stop(stopTimeoutMs)
     this.#close(stoppingError())
     await queues.close().catch((error: unknown) => this.#warn(`The queue did not close cleanly: ${errorMessage(error)}.`))
-    // Keep the queries open if this node becomes a standby, because a standby still serves queries.
+    // Keep the query service open if this node becomes a standby, because a standby still serves queries.
     if (!this.#home.shared || (this.#state === 'stopping' && successor === undefined)) await queries.close()
     // A failure to close home is only a warning, because everything that was acknowledged to callers is already on disk.
     const closing = this.#home

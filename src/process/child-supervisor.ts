@@ -218,8 +218,8 @@ export class ChildSupervisor<ChildConfig> {
       this.#loadMs ??= performance.now() - startedAt
     }
     const sendConfig = (): void => void child.send({ kind: 'start', config } satisfies ToChild<ChildConfig>)
-    // Send the configuration now, because this process may be busy loading the HTTP server when the child starts to listen. If
-    // this message is lost, it is resent when the child sends 'here'.
+    // Send the configuration now, because this process may be busy loading the HTTP server when the child starts to listen for
+    // messages. If this message is lost, it is resent when the child announces itself with 'here'.
     if (child.connected) sendConfig()
     child.on('message', (message: ToParent) => {
       if (message.kind === 'here') {
@@ -284,7 +284,7 @@ export class ChildSupervisor<ChildConfig> {
  * file runs from source. The export condition makes Node.js resolve the app's imports of `headrace` to the same bundle.
  */
 export function forkBundled(name: 'owner-main' | 'reader-main'): ChildProcess {
-  // The flag is passed in place of the module path instead of in `execArgv`, because `fork` removes an inherited `--eval` only
-  // from its default `execArgv`.
+  // The `--conditions` flag is passed in place of the module path instead of in `execArgv`, because `fork` removes an inherited
+  // `--eval` only from its default `execArgv`.
   return fork('--conditions=headrace-bundle', [join(packageRoot, 'dist/bundle/process', `${name}.js`)])
 }

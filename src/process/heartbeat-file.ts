@@ -46,7 +46,10 @@ export class HeartbeatWriter {
     this.#file = openSync(path, 'r+')
   }
 
-  /** Records the start of new work, together with the messages and the positions of the stored commands that the work involves. */
+  /**
+   * Writes a heartbeat that records the start of new work, together with the messages and the positions of the stored
+   * commands that the work involves.
+   */
   begin(ms: number, sent: readonly MessageRef[], positions: readonly number[]): void {
     const size = headBytes + (sent.length + positions.length) * 8
     if (size > this.#bytes.length) this.#bytes = Buffer.alloc(size * 2)
@@ -63,7 +66,10 @@ export class HeartbeatWriter {
     this.#write(phases.busy, ms, size)
   }
 
-  /** Writes a heartbeat with a new phase and timeout. The recorded messages and positions stay unchanged. */
+  /**
+   * Writes a heartbeat with a new phase and timeout. The heartbeat's list of the messages and command positions that
+   * the process is working on stays unchanged.
+   */
   update(phase: number, ms = 0): void {
     this.#write(phase, ms, 12)
   }
@@ -122,7 +128,7 @@ export class HeartbeatReader {
     return ms > 0 && silentMs > ms + lateMsMax
   }
 
-  /** True if the process was running app code when `isLate` last read the file. */
+  /** True if the supervised process was running app code when `isLate` last read its heartbeat file. */
   get isBusy(): boolean {
     return this.#head.readUInt32LE(4) === phases.busy
   }

@@ -63,7 +63,7 @@ export class NodeProcesses implements ServedApp {
   readonly #removeFolder = (): void => rmSync(this.paths.folder, { recursive: true, force: true })
   #readers: readonly ChildSupervisor<ReaderConfig>[] = []
   readonly #lifetime = new Lifetime()
-  /** The information about its predecessor that the most recent owner process received at startup. */
+  /** How the previous owner process ended and what it was working on, as passed to the most recent owner process at startup. */
   #previousOwner: OwnerConfig['previousOwner'] = null
 
   constructor(options: NodeOptions) {
@@ -150,7 +150,8 @@ export class NodeProcesses implements ServedApp {
 
   listens(...address: NodeAddress): void {
     this.#address = address
-    // Notify the current owner of the address. A restarted owner receives the address in its launch configuration.
+    // Tell the current owner process the address on which this node listens. A restarted owner receives the address in its launch
+    // configuration.
     this.#started.then(() => this.link.operations.reached(...address)).catch(() => undefined)
   }
 

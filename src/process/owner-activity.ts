@@ -21,13 +21,14 @@ import { phases, type MessageRef, HeartbeatWriter } from './heartbeat-file.ts'
  */
 const blockedMsMax = 60_000
 /**
- * Consecutive validations share one heartbeat for up to this long, in milliseconds. This is less than the supervisor's
- * grace period for a late heartbeat.
+ * Consecutive command validations write only one heartbeat for the process supervisor within this time, in
+ * milliseconds. This is less than the supervisor's grace period for a late heartbeat.
  */
 const heartbeatSharedMs = 20
 /**
- * The extra time for one asynchronous step of a tracked validation, in addition to the longest handler timeout, in
- * milliseconds. It covers the owner's own work that runs directly after the step.
+ * After a crash, input validations are tracked across `await`. This is the extra time that one asynchronous step of
+ * such a validation may take, in addition to the longest handler timeout, in milliseconds. It covers the owner's own
+ * work that runs directly after the step.
  */
 const stepSlackMs = 5_000
 /** The maximum number of messages that are remembered as having crashed an owner process. */
@@ -41,7 +42,10 @@ export interface PreviousMessageRefs {
    * because the next owner may crash on another message before it has refused these messages.
    */
   readonly guilty: readonly MessageRef[]
-  /** True if the previous owner was not killed externally. In that case, a validation may have crashed it after an `await`. */
+  /**
+   * True if the previous owner was not killed externally. In that case, the app's code for validating a command may
+   * have crashed that owner after an `await`.
+   */
   readonly endedItself: boolean
 }
 
@@ -53,7 +57,10 @@ export class OwnerActivity implements BatchObserver, ValidationTracker {
   readonly #blockedMs: number
   /** The timeouts of the commands that are allowed more time than `#validationMs`, by command name. */
   readonly #longerTimeouts = new Map<string, number>()
-  /** The time of the last validation heartbeat, and the timeout that this heartbeat declared. */
+  /**
+   * The time of the last heartbeat that reported the validation of messages to the supervisor, and the timeout that
+   * this heartbeat declared.
+   */
   #heartbeatAt = 0
   #heartbeatTimeoutMs = 0
   #asyncTracker: AsyncTracker | null = null
@@ -110,13 +117,14 @@ export class OwnerActivity implements BatchObserver, ValidationTracker {
   }
 
   /**
-   * Reports that the event loop is running. After the first call or the first validation, the supervisor kills the
-   * process if its event loop stays blocked.
+   * Reports that the event loop is running. After the first call of this method or the first validation of a command,
+   * the supervisor kills the process if its event loop stays blocked.
    */
   tick(): void {
     this.#lastTickAt = performance.now()
     this.#firstTickAt ??= this.#lastTickAt
-    // Stop the async tracking. By this time, all messages that the previous owner was processing have been resent.
+    // Stop tracking which message each asynchronous validation belongs to. By this time, all messages that the previous owner was
+    // processing have been resent.
     if (this.#lastTickAt - this.#firstTickAt > this.#blockedMs) {
       this.#asyncTracker?.stop()
       this.#asyncTracker = null
@@ -189,10 +197,10 @@ export function previousOwnerOf(
   before?: PreviousMessageRefs,
 ): PreviousOwner & { readonly sent: PreviousMessageRefs } {
   const checked = check !== undefined && check.phase !== phases.idle ? check.sent : []
-  // If a validation was running, the batch was only waiting and did not cause the crash.
+  // If the owner was validating a message when it crashed, its batch was only waiting and did not cause the crash.
   const applied =
     checked.length === 0 && batch !== undefined && batch.phase !== phases.idle && batch.phase !== phases.persisting ? batch : null
-  // A message that was being validated alone caused the crash, unless the process was killed externally.
+  // If only one message was being validated, that message caused the crash, unless the process was killed externally.
   const guilty = [...(before?.guilty ?? []), ...(checked.length === 1 && !killed ? checked : [])].slice(-crashCausesMax)
   return {
     killed: killed || checked.length > 0,

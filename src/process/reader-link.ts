@@ -20,8 +20,8 @@ const waitingUnitsMax = 256 * 1024 * 1024
 /** The maximum time for which queries wait while no reader process is available, in milliseconds. */
 const unavailableMsMax = 10_000
 /**
- * A request fails after this many processes have exited while handling it. These processes run nothing but such
- * requests, so the request may be the cause.
+ * A query or `identify` check fails after this many reader or authenticator processes have exited while handling it.
+ * These processes run nothing but such requests, so the request may be the cause.
  */
 const requestAttemptsMax = { ask: 2, identify: 2 }
 

@@ -24,7 +24,8 @@ runAsChild<ReaderConfig>(async (config, { forwardLogs }) => {
   handleUnhandledRejections(definition.name)
   const { socket, heartbeatFile } = paths.readers[role]
   rmSync(socket, { force: true })
-  // Remove the queries for the authenticator. Otherwise a long query timeout would delay the detection of a hung authenticator.
+  // Give the authenticator an app definition without queries. Otherwise a long query timeout would delay the detection of a hung
+  // authenticator.
   const served = role === 'reader' ? definition : { ...definition, queries: new Map() }
   return openReader({
     definition: served,

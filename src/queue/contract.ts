@@ -195,9 +195,9 @@ export interface QueueLease {
    */
   readonly lost: AbortSignal
   /**
-   * Only for the shared partition, on engines that limit how long a consumer may hold a message. Messages up to this
-   * position have too little time left to start a handler, and must be returned to the engine. 0 if no message is
-   * overdue.
+   * Only for the shared partition (for messages without a key), on engines that limit how long a consumer may hold a
+   * message. Messages up to this position have too little time left to start a handler, and must be returned to the
+   * engine. 0 if no message is overdue.
    */
   readonly overdue?: number
   /**
@@ -339,7 +339,10 @@ export interface QueueTopic {
   /** Acquires a lease on a partition. Returns null while another consumer holds the partition. */
   lease(options: LeaseOptions): Promise<QueueLease | null>
   groups(): Promise<string[]>
-  /** Returns the number of consumers in the group, which is the number of active leases on the shared partition. */
+  /**
+   * Returns the number of consumers in the group, which is the number of active leases on the shared partition (the
+   * messages without a key).
+   */
   consumers(group: string): Promise<number>
   /**
    * Returns the number of consumers in the group together with the free partitions. An engine has this method only if
@@ -382,8 +385,8 @@ export interface QueueTopic {
    * engine without time-based retention (RabbitMQ) retains the newest statuses of each topic instead. The status
    * becomes durable before any later acknowledgement does.
    *
-   * If `job` is given, a handler that is still running after its message has left the queue cannot overwrite a newer
-   * status. Pass '' for a message that is not a job.
+   * `job` identifies one publication of a reused message id. If it is given, a handler that is still running after its
+   * message has left the queue cannot overwrite a newer status. Pass '' for a message that is not a job.
    */
   keepStatus(group: string, id: string, status: string, retentionMs: number, job?: string): Promise<void>
   /**
@@ -400,8 +403,8 @@ export interface QueueTopic {
    */
   standing?(group: string, id: string, job?: string): Promise<Standing>
   /**
-   * Resolves when the local copy of the statuses contains everything that was stored before this call. An engine has
-   * this method only if `standing` reads from such a copy.
+   * Resolves when the local copy of the message statuses contains everything that was stored before this call. An
+   * engine has this method only if its `standing` method, which looks up a message's state, reads from such a copy.
    */
   catchUpStatuses?(): Promise<void>
   /** Calls `wake` whenever the result of `status` may have changed. Returns a function that stops watching. */

@@ -136,8 +136,8 @@ export function newMessage(value: unknown, options: PublishOptions, topic: Parti
 }
 
 /**
- * Adds a job name to the message if the topic reuses ids, and otherwise returns the message unchanged. By default, a
- * new job name is generated.
+ * If the topic reuses message ids, adds a job name, which distinguishes this message from others with the same id.
+ * Otherwise returns the message unchanged. By default, a new job name is generated.
  */
 export const withJobIdentity = (message: NewMessage, { reusesIds }: Pick<QueueTopic, 'reusesIds'>, job?: string): NewMessage =>
   reusesIds === true ? asJob(message, job ?? newId(message.publishedAt)) : message

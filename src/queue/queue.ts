@@ -269,8 +269,8 @@ class MessageQueue implements Queue {
   #publish(name: string, value: unknown, options: PublishOptions = {}): Promise<Published> {
     const publishing = this.#publishWhenOpen(name, value, options)
     const signal = options?.signal
-    // If the topic is open, its producer handles the signal. A publish in a transaction must not return early, because its
-    // statement could then run after the transaction has ended.
+    // If the topic is open, its producer handles the abort signal. A publish in a transaction must not return early on an abort,
+    // because its statement could then run after the transaction has ended.
     if (!(signal instanceof AbortSignal) || this.#opened.has(name) || options.transaction !== undefined) return publishing
     return withAbort(publishing, signal, (): never => {
       throw signal.reason

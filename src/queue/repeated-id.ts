@@ -12,8 +12,8 @@ export const repeatedIdReasonSql = `'${code}', 'An earlier message with the same
 
 /**
  * Returns a SQL condition that is true if the dead letter `d` may be redriven now. A redrive merges messages with the
- * same id. So a dead letter with the code 'id-repeated', or with a job header, must wait until no message with its id
- * is queued and it is the first dead letter of that id.
+ * same id. So a dead letter that may share its id with a different message (it has the code 'id-repeated' or a job
+ * header) must wait until no message with its id is queued and it is the first dead letter of that id.
  *
  * `sameId` returns SQL for the given table with the alias `o`, including the condition that selects the rows with the
  * id, partition and group of `d`.

@@ -71,7 +71,7 @@ export interface DiagnosticEvents {
     readonly code: string
     readonly message: string
   }
-  /** Waiting commands were persisted to the queue. */
+  /** Waiting commands were persisted in home. */
   'headrace:append': { readonly app: string; readonly commands: number; readonly ms: number }
   'headrace:query': { readonly app: string; readonly query: string; readonly ms: number; readonly ok: boolean }
   /** A cache has called the user's load function. `cache` is the name of the cache. The query cache of an app has the name of the app. */
@@ -107,7 +107,8 @@ export interface DiagnosticEvents {
   }
   /**
    * The result of one recovery pass. `oldestMs` is the time since the oldest in-doubt branch was first seen.
-   * `unfinished` is the total for all of the deployment's open coordinators in this process.
+   * `unfinished` counts the transactions whose commit or rollback is not yet confirmed, for all of the deployment's
+   * open coordinators in this process.
    */
   'headrace:recovery-pass': {
     readonly deployment: string
@@ -220,8 +221,8 @@ export interface DiagnosticEvents {
     readonly code: string | null
   }
   /**
-   * Requests the current depth of all queues in this process. Each open queue calls `add` synchronously, before the
-   * publish call returns.
+   * Requests the current depth of all queues in this process. Each open queue reports its depth by calling `add`
+   * synchronously, while this event is being published on its diagnostics channel.
    */
   'headrace:queue-look': { readonly add: (engine: string, counts: Promise<readonly GroupCounts[]>) => void }
   /** A message that an operator should read. */

@@ -484,7 +484,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       const [a, b] = all as Two
       const key = newKey()
       // A client is notified of a broken lock only if it listens for that key. A client listens once it has waited for the key,
-      // so `a` waits first.
+      // so client `a` first has to wait for the lock.
       const first = await b.hold(key)
       const id = await a.queue(key)
       await b.engine.release(key, first.id)

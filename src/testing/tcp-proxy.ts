@@ -134,7 +134,7 @@ export class TcpProxy {
         target.pause()
         continue
       }
-      // While a direction is held back, the closing of a connection is not forwarded in that direction either.
+      // While the proxy holds back the traffic in one direction, it does not forward the closing of a connection in that direction either.
       if (
         (client.destroyed && (target.destroyed || !this.#heldDirections.has('up'))) ||
         (target.destroyed && !this.#heldDirections.has('down'))

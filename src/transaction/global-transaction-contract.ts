@@ -32,7 +32,7 @@ export interface CommitOptions<T> {
 export interface CommitReceipt<T> {
   readonly gid: string
   readonly plan: Plan
-  /** The value that `decide` returned. */
+  /** The value that the `decide` callback of the commit options returned. */
   readonly decided: T | undefined
   /** True if every branch has confirmed the commit. If false, phase 2 of the commit continues in the background. */
   readonly finished: boolean

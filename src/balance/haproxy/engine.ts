@@ -115,22 +115,24 @@ function slotChanges(slot: Slot, target: Target, previousChecks: PreviousChecks)
     ...((check.host ?? target.host) === wantedCheck.host ? [] : [`${name} check-addr ${wantedCheck.host}`]),
     ...((check.port ?? target.port) === wantedCheck.port ? [] : [`${name} check-port ${wantedCheck.port}`]),
     ...(weight === target.weight ? [] : [`${name} weight ${target.weight}`]),
-    // If a node is shutting down and its slot was never enabled, the slot stays disabled, so that the node receives no requests.
+    // If a node is shutting down and its slot (its server entry in HAProxy) was never enabled, the slot stays disabled, so that
+    // the node receives no requests.
     ...(state === wantedState || (state === 'maint' && !target.acceptsRequests) ? [] : [`${name} state ${wantedState}`]),
   ]
 }
 
 /**
  * Returns the address for a node's health checks. This is the node's operator port if it has one, and otherwise the
- * address from HAProxy's configuration. Saves the slot's original address in `previousChecks` before it is overwritten.
+ * address from HAProxy's configuration. Saves the original address of the HAProxy server entry in `previousChecks`
+ * before it is overwritten.
  */
 function resolveCheckEndpoint({ name, check }: Slot, target: Target, previousChecks: PreviousChecks): Endpoint {
   if (target.check === undefined) {
     const { host, port } = previousChecks.get(name) ?? check
     return { host: host ?? target.host, port: port ?? target.port }
   }
-  // If the slot's check port already matches this node, it is not the slot's original setting. It was set for this node, by a
-  // configuration from `--print` or by an earlier process.
+  // If the health check port of this HAProxy server entry already matches this node, it is not the entry's original setting. It
+  // was set for this node, by a configuration that `--print` generated or by an earlier process.
   if (!previousChecks.has(name)) previousChecks.set(name, check.port === target.check.port ? { host: null, port: null } : check)
   return target.check
 }

@@ -16,8 +16,8 @@ export interface Slot {
   readonly host: string
   readonly port: number
   /**
-   * The address of the slot's health checks. A field is null if it was never set, in which case HAProxy uses the
-   * server's own host or port.
+   * The address of the health checks for this HAProxy server entry. A field is null if it was never set, in which case
+   * HAProxy uses the server's own host or port.
    */
   readonly check: { readonly host: string | null; readonly port: number | null }
   readonly weight: number
@@ -40,7 +40,10 @@ export class RuntimeSocket {
     this.#backend = backend
   }
 
-  /** Returns the current state of all server slots, without the backup servers. Throws 'balancer-refused' if the backend does not exist. */
+  /**
+   * Returns the current state of all server entries (slots) in the HAProxy backend, without the backup servers. Throws
+   * 'balancer-refused' if the backend does not exist.
+   */
   async listSlots(): Promise<Slot[]> {
     const response = await this.#send(`show servers state ${this.#backend}`)
     const [, names, ...rows] = response.trim().split('\n')

@@ -166,11 +166,12 @@ class UpstreamFile {
 
   async #reload(): Promise<void> {
     const marker = reloadMarkerPath(this.#file)
-    // The reload marker file must be deleted even if this process is killed. Otherwise nginx would keep closing every connection
-    // after one response.
+    // The file that tells nginx that a reload is coming must be deleted even if this process is killed. Otherwise nginx would
+    // keep closing every connection after one response.
     const endWatch = removeOnExit(marker)
     try {
-      // The marker file must be readable by other users, because the nginx workers open it if open_file_cache is enabled.
+      // The file that signals a reload in progress must be readable by other users, because the nginx workers open it if
+      // open_file_cache is enabled.
       publishFile(marker, '')
       await pause(reloadGraceMs)
       await this.#control.reload()

@@ -25,7 +25,10 @@ interface PendingChange {
   isDeferred: boolean
   /** The stores that have not received the invalidation yet. */
   stores: readonly GuardedStore[]
-  /** True if the invalidation has been published on the bus. It is published once more when the last store has received it. */
+  /**
+   * True if the cache invalidation has been published to the other nodes on the bus. It is published once more when all
+   * shared stores have received it.
+   */
   isPublished: boolean
 }
 
@@ -98,7 +101,8 @@ export class Invalidator {
       stores: this.#storesOf(namespace, change),
       isPublished: false,
     }))
-    // From this point, reads of the store take the pending invalidations without a version into account (see `hasPendingCut`).
+    // From this point, the shared store's data is not used for a key or tag that has a pending invalidation without a version
+    // (see `hasPendingCut`).
     const added = batch.filter((item) => this.#addPending(item))
     if (after !== null) {
       await after
@@ -117,7 +121,10 @@ export class Invalidator {
     }
   }
 
-  /** Publishes the invalidations only to the other nodes. Use it when the store has already applied them. */
+  /**
+   * Publishes the invalidations to the other nodes, without sending them to the shared store. Use it when the store has
+   * already applied them.
+   */
   async publish(namespace: string, changes: readonly Change[]): Promise<void> {
     await this.#sendToBus(changes.map((change) => ({ namespace, change })))
   }
@@ -161,7 +168,8 @@ export class Invalidator {
     const stores = this.#sendToStores(batch)
     await Promise.allSettled(stores)
     const done = batch.filter((item) => item.stores.length === 0)
-    // Do not publish on every attempt. Otherwise the other nodes would drop their values repeatedly for as long as a store is unavailable.
+    // Do not publish an invalidation to the other nodes on every retry. Otherwise they would drop their cached values repeatedly
+    // for as long as a shared store is unavailable.
     const due = batch.filter((item) => item.stores.length === 0 || !item.isPublished)
     const bus = this.#sendToBus(due).then(() => {
       for (const item of due) item.isPublished = true
@@ -235,8 +243,9 @@ export class Invalidator {
   }
 
   /**
-   * Removes a delivered invalidation from the pending map. An entry without a version is removed only when the latest
-   * such invalidation is delivered. An entry with a version is removed when any equal or higher version is delivered.
+   * Removes a delivered invalidation from the map of pending invalidations. An entry without a version is removed only
+   * when the latest invalidation without a version is delivered. An entry with a version is removed when any equal or
+   * higher version is delivered.
    */
   #removePending(item: PendingChange): void {
     const id = idOf(item.namespace, item.change)

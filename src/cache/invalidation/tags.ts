@@ -27,17 +27,26 @@ const changeRetentionMs = 600_000
 /** The number of counters for tag changes. Each tag is hashed to one counter, so several tags can share a counter. */
 const changeCounterCount = 1_024
 
-/** A stamp that matches no tag, so a tag snapshot with this stamp is never valid. */
+/**
+ * A stamp is a string that changes when its cache tag is invalidated. No tag ever has this stamp, so a tag snapshot
+ * with this stamp is never valid.
+ */
 export const invalidStamp = 'changed'
 
 interface Mark {
   stamp: string
   floor: number
-  /** True if this process created the stamp itself, because no shared store could be queried. */
+  /**
+   * True if this process created the tag's stamp (the string that changes when the tag is invalidated) itself, because
+   * no shared store could be queried.
+   */
   own: boolean
 }
 
-/** The stamp and version floor that a tag had when a load started, and a reference to the tag's current state (`mark`). */
+/**
+ * The stamp (a string that changes with each invalidation without a version) and the version floor that a cache tag had
+ * when a load started, and a reference to the tag's current state (`mark`).
+ */
 export interface TagSnapshot {
   readonly tag: string
   readonly mark: Mark
@@ -48,16 +57,19 @@ export interface TagSnapshot {
 export class Tags {
   readonly #marks = new Map<string, Mark>()
   /**
-   * The version floors of the tags. They are stored separately from `#marks`, so a floor survives the removal of a
-   * tag's mark, and can exist before the mark does.
+   * The version floors of the cache tags. They are stored separately from the rest of each tag's state (`#marks`), so a
+   * floor survives the removal of that state, and can exist before that state does.
    */
   readonly #floors: VersionFloors
   readonly #max: number
   readonly #now: () => number
   #lastStampNumber = 0
-  /** The time of each tag's last change, including tags that no entry has. The oldest records are evicted first. */
+  /**
+   * The time at which each cache tag last changed, including tags that no cache entry has. The oldest times are evicted
+   * from this map first.
+   */
   readonly #changedAt = new Map<string, number>()
-  /** Changes up to this time may have been evicted from `#changedAt`. */
+  /** Tag changes up to this time may have been evicted from the history in `#changedAt`. */
   #historyEvictedUntil = Number.NEGATIVE_INFINITY
   readonly #changeCounters = new Uint32Array(changeCounterCount)
   #clearCount = 0
@@ -93,7 +105,10 @@ export class Tags {
     return this.#marks.has(tag)
   }
 
-  /** Returns snapshots of these tags, and creates a local stamp for each unknown tag. This is correct when there is no shared store. */
+  /**
+   * Returns snapshots of the invalidation state of these cache tags, and creates that state locally for each unknown
+   * tag. This is correct when the cache has no shared store.
+   */
   sealed(tags: readonly string[]): TagSnapshot[] {
     return tags.map((tag) => {
       let mark = this.#marks.get(tag)
@@ -106,9 +121,10 @@ export class Tags {
   }
 
   /**
-   * Checks the snapshots of tags that a load declared only after it started, at time `since`. All of these tags must be
-   * known. A tag that changed during the load gets `invalidStamp`, because it is unknown whether the load read its data
-   * before or after the change.
+   * Checks the snapshots of the cache tags that a load declared only after it had started. `since` is the start time of
+   * the load. This process must already know the state of all these tags. A tag that changed during the load gets
+   * `invalidStamp`, which makes its snapshot invalid, because it is unknown whether the load read its data before or
+   * after the change.
    */
   chosen(snapshots: readonly TagSnapshot[], since: number): TagSnapshot[] {
     return snapshots.map((snapshot) => {
@@ -119,7 +135,7 @@ export class Tags {
 
   /** Updates the local state of a tag with the state that the shared store returned. */
   learn(tag: string, { stamp, floor, changedMs }: TagMark): void {
-    // The store counts whole milliseconds, so the change may have happened up to 1 ms later than reported.
+    // The shared store counts whole milliseconds, so the tag may have changed up to 1 ms later than reported.
     if (changedMs < changeRetentionMs) this.#recordChangeTime(tag, this.#now() - changedMs + 1)
     if (floor > 0) this.#floors.raise(tag, floor)
     const mark = this.#marks.get(tag)
@@ -140,7 +156,10 @@ export class Tags {
     if (mark !== undefined && mark.floor < version) mark.floor = version
   }
 
-  /** Invalidates all entries that have the tag. Pass `deleteMark` if the shared store assigns the tag's next stamp. */
+  /**
+   * Invalidates all cache entries that have the tag. Pass `deleteMark` to also forget the tag's local state, if the
+   * shared store assigns the tag's next stamp (the string that changes with each such invalidation).
+   */
   cut(tag: string, deleteMark: boolean): void {
     this.#countChange(tag)
     this.#recordChangeTime(tag, this.#now())
@@ -155,8 +174,8 @@ export class Tags {
   }
 
   /**
-   * Discards the state of all tags except their version floors. This invalidates all existing tag snapshots, and thus
-   * all tagged entries.
+   * Discards the state of all cache tags except their version floors. This invalidates every snapshot that a cache
+   * entry has taken of its tags, and thus all tagged entries.
    */
   clear(): void {
     this.#clearCount++
@@ -192,7 +211,7 @@ function snapshotOf(tag: string, mark: Mark): TagSnapshot {
   return { tag, mark, stamp: mark.stamp, floor: mark.floor }
 }
 
-/** Returns true if none of the tags has changed since the snapshots were taken. */
+/** Returns true if none of the cache tags has changed since these snapshots of their state were taken. */
 export function areTagsUnchanged(snapshots: readonly TagSnapshot[]): boolean {
   for (const { mark, stamp, floor } of snapshots) {
     if (mark.stamp !== stamp || mark.floor !== floor) return false
@@ -200,7 +219,10 @@ export function areTagsUnchanged(snapshots: readonly TagSnapshot[]): boolean {
   return true
 }
 
-/** Returns true if every tag still has the stamp that it had during the load, and no tag has a version floor above `version`. */
+/**
+ * Returns true if no tag has been invalidated without a version since the value was loaded (which changes the tag's
+ * stamp), and no tag has a version floor above `version`.
+ */
 export function areTagsValid(snapshots: readonly TagSnapshot[], version: number): boolean {
   for (const { mark, stamp } of snapshots) {
     if (mark.stamp !== stamp || mark.floor > version) return false
@@ -208,7 +230,7 @@ export function areTagsValid(snapshots: readonly TagSnapshot[], version: number)
   return true
 }
 
-/** Returns the highest version floor that the tags had when the snapshots were taken. */
+/** Returns the highest version floor that a cache entry's tags had when the entry recorded their state in `snapshots`. */
 export function highestTagFloor(snapshots: readonly TagSnapshot[]): number {
   let highest = 0
   for (const { floor } of snapshots) highest = Math.max(highest, floor)

@@ -15,9 +15,9 @@ export interface EntryContent {
 
 export class Entry extends QueueNode {
   /**
-   * Before this time, in whole milliseconds, a hit needs to check only the clock. This fast path requires that the
-   * value is fresh, is not close to expiry, is not below its version floor, has no tags and needs no copy, and that L1
-   * does not depend on the bus. Otherwise the field is 0.
+   * Before this time, in whole milliseconds, a cache hit needs to check only the clock. This fast path requires that
+   * the value is fresh, is not close to expiry, is not below its version floor, has no tags and needs no defensive
+   * copy, and that the in-process tier (L1) does not depend on the invalidation bus. Otherwise the field is 0.
    *
    * It is stored as a small integer, because every hit reads it.
    */

@@ -60,5 +60,5 @@ export class GhostQueue {
   }
 }
 
-/** This many slots take 32 MiB, and are enough to record two million keys. */
+/** This many hash table slots take 32 MiB, and are enough to record two million evicted keys. */
 const slotsMax = 2 ** 22

@@ -24,7 +24,7 @@ import { GhostQueue } from './ghost-queue.ts'
 export abstract class QueueNode {
   /** The size of the entry, in bytes. */
   size: number
-  /** A 32-bit hash of the key, for the ghost queue. */
+  /** A 32-bit hash of the key, for the ghost queue, which remembers recently evicted keys. */
   readonly hash: number
   /**
    * The access count, which the eviction policy decrements or resets when it examines the entry. Each hit adds one, up
@@ -60,22 +60,22 @@ export interface Bounds {
 const smallShare = 0.1
 
 /**
- * The windows of the two moving averages (recent and baseline) of the promotion rate to the main queue. Both are
- * measured in entries that leave the small queue.
+ * The windows of the two moving averages (recent and baseline) of the rate at which cache entries are promoted from
+ * S3-FIFO's small queue to its main queue. Both windows are measured in entries that leave the small queue.
  */
 const recentWindow = 1_000
 const baselineWindow = 20_000
 /**
- * The set of hot keys is considered to have shifted when the recent promotion rate exceeds the baseline rate by this
- * fraction, and by `shiftDeviationsMin` standard deviations. The check starts only when the baseline has enough
- * samples.
+ * The set of hot cache keys is considered to have shifted when the recent rate of promotions to S3-FIFO's main queue
+ * exceeds the long-term baseline rate by this fraction, and by `shiftDeviationsMin` standard deviations. The check
+ * starts only when the baseline has enough samples.
  */
 const shiftRiseMin = 0.3
 const shiftDeviationsMin = 5
 const baselineSamplesMin = baselineWindow / 10
 /**
- * The parameters that apply after the set of hot keys has shifted. They apply until the number of newly added entries
- * reaches `shiftDurationShare` of all entries.
+ * The parameters of the cache's eviction policy that apply after the set of hot keys has shifted. They apply until the
+ * number of newly added entries reaches `shiftDurationShare` of all entries.
  */
 const shiftSmallShare = 0.2
 const shiftGhostFactor = 4
@@ -111,7 +111,10 @@ export class S3Fifo<Node extends QueueNode> {
     return this.bounds.bytesMax / 4
   }
 
-  /** Adds a node that is in no queue, and evicts entries until the limits are met. Returns false if the node is too large. */
+  /**
+   * Adds a cache entry that is not in an eviction queue yet, and evicts entries until the cache's limits are met.
+   * Returns false if the entry is too large.
+   */
   add(node: Node): boolean {
     if (node.size > this.sizeMax) return false
     node.frequency = 0
@@ -148,8 +151,8 @@ export class S3Fifo<Node extends QueueNode> {
   }
 
   /**
-   * Removes a node for a reason other than eviction. If the node was in the main queue and its key is added again soon,
-   * it returns directly to the main queue.
+   * Removes a cache entry for a reason other than eviction. If the entry was in the main queue of the S3-FIFO eviction
+   * policy and its key is added again soon, it returns directly to the main queue.
    */
   remove(node: Node): void {
     if (node.queue === null) return
@@ -157,7 +160,7 @@ export class S3Fifo<Node extends QueueNode> {
     unlink(node.queue, node)
   }
 
-  /** Iterates over the main queue and then the small queue, each from the newest node to the oldest. */
+  /** Iterates over the cache entries in S3-FIFO's main queue and then in its small queue, each from the newest entry to the oldest. */
   *nodes(): Generator<Node> {
     for (const queue of [this.#main, this.#small]) {
       for (let node = queue.newest; node !== null; node = node.older) yield node as Node

@@ -67,7 +67,10 @@ function write(value: unknown, serializer: Serializer): Uint8Array {
   }
 }
 
-/** Decodes a value from the shared store. Returns null if the bytes were encoded with a different `name`, or are corrupt. */
+/**
+ * Decodes a value from the shared store. Returns null if the bytes are corrupt, or were encoded in a format other than
+ * the one that `name` identifies.
+ */
 export function unpack(bytes: Uint8Array, serializer: Serializer, name: string): Envelope | null {
   try {
     const body = asBuffer(bytes)

@@ -19,7 +19,10 @@ export class GuardedStore {
   readonly #timeoutMs: number
   /** The error of the last call, or null if the last call succeeded. */
   lastError: unknown = null
-  /** Set later than the cache's own closed state, because a closing cache still calls the store to release its leases. */
+  /**
+   * This flag is set only after the cache has marked itself as closed, because a closing cache still calls the shared
+   * store to release its leases.
+   */
   #isClosed = false
 
   constructor(driver: CacheStore, core: CacheCore, onRecovered: () => void) {
@@ -141,8 +144,8 @@ export class CircuitBreaker {
   }
 
   /**
-   * Returns true if a call may be made. Each time it returns true, the caller must later call either `recordSuccess` or
-   * `recordFailure` once.
+   * Returns true if the circuit breaker allows a call. Each time it returns true, the caller must later call either
+   * `recordSuccess` or `recordFailure` once.
    */
   allowsCall(): boolean {
     if (!this.isOpen) return true

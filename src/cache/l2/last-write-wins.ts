@@ -12,7 +12,7 @@ interface Write<Stored, End> {
   readonly raisesFloor: boolean
   /** Sends the value to the store. Rejects if there is no value that could be stored. */
   store(): Promise<Stored>
-  /** Announces the write to all nodes. If `stored` is null, it only invalidates the previous value. */
+  /** Announces the cache write to all nodes. If `stored` is null, the announcement only invalidates the key's previous value. */
   finish(stored: Stored | null): Promise<End>
 }
 
@@ -59,15 +59,16 @@ export class LastWriteWins<Stored, End> {
     superseded?.result.resolve(
       queued.result.promise.then(
         (result) => {
-          // The superseded write must still invalidate the key in two cases. Either it raises the version floor and the later
-          // write does not. Or it has no version, and the store rejected the later write and kept the old value.
+          // A cache write that a later write has superseded must still invalidate the key in two cases. Either the superseded
+          // write raises the version floor and the later write does not. Or the superseded write has no version, and the store
+          // rejected the later write and kept the old value.
           const mustFinish = superseded.raisesFloor ? !queued.raisesFloor : queued.raisesFloor && result === null
           return mustFinish ? superseded.finish(null) : null
         },
         (error: unknown) => {
           if (!queued.hasFailed) throw error
-          // The later write failed, so nothing replaced the superseded write. The superseded value may be lost, but older values
-          // must still be invalidated.
+          // The later write to this cache key failed, so nothing replaced the write that was skipped in its favour. The skipped
+          // value may be lost, but older values must still be invalidated.
           return superseded.finish(null)
         },
       ),

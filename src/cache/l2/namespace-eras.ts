@@ -15,19 +15,28 @@ import type { Serializer } from './codec.ts'
 import { newToken } from './record.ts'
 import type { GuardedStore } from './guarded-store.ts'
 
-/** The era that one store last returned for the namespace. */
+/**
+ * The era that one shared store last returned for the cache namespace. An era is a random token that changes whenever
+ * the namespace is cleared.
+ */
 interface EraState {
   readonly era: string
-  /** The serializer id and the namespace era. A stored value is read only if its header contains this string. */
+  /**
+   * The serializer id and the namespace's era (the random token that `clear()` changes). A stored value is read only if
+   * its header contains this string.
+   */
   readonly format: string
   readonly fetchedAt: number
-  /** The number of times that L1 had been emptied when the fetch of this era started. */
+  /**
+   * The number of times that the in-process cache (L1) had been emptied when this process started to fetch the
+   * namespace's era (a token that `clear()` changes).
+   */
   readonly flushes: number
 }
 
 /**
- * How long a fetched namespace era is cached while the bus is connected. Fetching it regularly also prevents it from
- * expiring in the store.
+ * How long a namespace's era (a token in the shared store that `clear()` changes) is cached while the invalidation bus
+ * is connected. Fetching the era regularly also prevents it from expiring in the store.
  */
 const eraTtlMs = 60_000
 
@@ -55,14 +64,18 @@ export class NamespaceEras {
     return results.every(Boolean)
   }
 
-  /** Returns true if this store has our serializer registered for the namespace, and the namespace's era is known. Never rejects. */
+  /**
+   * Returns true if this store has our serializer registered for the cache namespace, and the namespace's era (a token
+   * that `clear()` changes) is known. Never rejects.
+   */
   ensureEra(store: GuardedStore): true | Promise<boolean> {
     const known = this.#eras.get(store)
-    // While the bus is disconnected, a `clear()` may have completed at any time, even after a pending fetch was sent. So always
-    // start a new fetch.
+    // While the invalidation bus is disconnected, a `clear()` of the cache may have completed at any time, even after a pending
+    // fetch was sent. So always fetch the namespace's era (a token that `clear()` changes) again.
     if (!this.#core.isTrusted()) return this.#fetch(store, known)
     if (known !== undefined && this.#isRecent(known, 1)) {
-      // Refresh the era in the background before it expires, so that no hit has to wait for the fetch.
+      // Refresh the cached era (a token that changes whenever the namespace is cleared) in the background before it expires, so
+      // that no cache hit has to wait for the fetch.
       if (!this.#isRecent(known, 0.5)) detach(this.#fetchOnce(store, known))
       return true
     }
@@ -70,8 +83,9 @@ export class NamespaceEras {
   }
 
   /**
-   * Shares one fetch of the namespace era among concurrent callers. A fetch that started before L1 was emptied is not
-   * shared, because it may return the era from before a `clear()`.
+   * Lets concurrent callers share one fetch of the namespace's era (a token that `clear()` changes). A fetch that
+   * started before the in-process cache (L1) was emptied is not shared, because it may return the era from before a
+   * `clear()`.
    */
   #fetchOnce(store: GuardedStore, known: EraState | undefined): Promise<boolean> {
     const { flushes } = this.#local
@@ -85,8 +99,9 @@ export class NamespaceEras {
   }
 
   /**
-   * Returns true if L1 has not been emptied since the era was fetched, and the fetch is less than `periods` TTLs old. A
-   * `clear()` can then have been missed only within that time.
+   * Returns true if the in-process tier (L1) has not been emptied since the namespace's era was fetched, and the fetch
+   * is less than `periods` TTLs old. The era is a token that each `clear()` changes, so a `clear()` can then have been
+   * missed only within that time.
    */
   #isRecent({ fetchedAt, flushes }: EraState, periods: number): boolean {
     const ttlMs = this.#core.isBusConnected() ? eraTtlMs : this.#core.limits.l1TtlMsWithoutBus
@@ -97,8 +112,8 @@ export class NamespaceEras {
     const { namespace, flushes } = this.#local
     const fetchedAt = this.#core.now()
     const serializerId = this.#serializer.id
-    // If the store has lost the namespace era, restore the era that this process fetched recently. The values stored under that
-    // era are still valid.
+    // If the store has lost the namespace's era (the random token that `clear()` changes), restore the era that this process
+    // fetched recently. The values stored under that era are still valid.
     const proposed = known !== undefined && this.#isRecent(known, 2) ? known.era : newToken()
     const found = await store.call((driver) =>
       Promise.all([driver.claim(namespace, serializerId), driver.mark(`${namespace}:${allKeysTag}`, proposed)]),
@@ -121,8 +136,9 @@ export class NamespaceEras {
   }
 
   /**
-   * Returns the format name for values in this store. Until the store has returned its era, the name contains no era.
-   * No stored value can then be read, and a value written with that name is never read.
+   * Returns the format name for cached values in this store: the serializer's id and the namespace's era (a random
+   * token that `clear()` changes). Until the store has returned its era, the name contains no era. No stored value can
+   * then be read, and a value written with that name is never read.
    */
   formatOf(store: GuardedStore): string {
     return this.#eras.get(store)?.format ?? this.#serializer.id

@@ -20,7 +20,7 @@ import type { GuardedStore } from './guarded-store.ts'
 import { NamespaceEras } from './namespace-eras.ts'
 
 export interface SharedValue {
-  /** Null if the store has no value that this namespace can decode. */
+  /** The cached value. Null if the shared store has no value that this cache namespace can decode. */
   readonly content: Omit<EntryContent, 'seals'> | null
   readonly tags: readonly { readonly tag: string; readonly stamp: string }[]
   readonly floor: number
@@ -28,7 +28,10 @@ export interface SharedValue {
   readonly belowSince: number
 }
 
-/** The right to load a key, and the format name with which the loaded value must be written. */
+/**
+ * The right to load a cache key. `format` names the serializer and the generation of the namespace, and must be written
+ * with the loaded value.
+ */
 export interface LoadLease {
   readonly state: 'leased'
   readonly token: string
@@ -52,7 +55,7 @@ interface PutResult {
 
 /** A `set` call that is in progress. */
 export interface PendingSet {
-  /** Created by `InFlightLoads.trackSet`. It records the invalidations that arrive during the `set`. */
+  /** Records the invalidations that arrive during the cache's `set` call. Created by `InFlightLoads.trackSet`. */
   readonly flight: Flight
   readonly version: number | null
   /** The invalidations to send to the other nodes. */
@@ -156,8 +159,9 @@ export class SharedNamespace {
   }
 
   /**
-   * Releases a lease without storing a value. If no bus is connected to deliver invalidations, the result also shows
-   * whether the key was invalidated during the load, as the result of a fill would.
+   * Releases a key's load lease (the right to fill the key) without caching a value. If no bus is connected to deliver
+   * invalidations, the result also shows whether the key was invalidated during the load, as an attempt to store the
+   * value would.
    */
   #releaseUnfilled(key: string, token: string, version: number): Promise<FillAnswer | null> {
     if (this.#core.isBusConnected()) return this.release(key, token).then(() => 'too-large')
@@ -179,16 +183,16 @@ export class SharedNamespace {
   }
 
   /**
-   * Stores the value of a `set`, and publishes `changes`, the invalidations from `orderAfterSets`. If the value has a
-   * version, the key's version floor is raised to it. Returns null if the store has a newer value. Rejects if it cannot
-   * confirm that no older value is served.
+   * Stores the value of a cache `set`, and publishes `changes`, the invalidations for the other nodes (from
+   * `orderAfterSets`). If the value has a version, the key's version floor is raised to it. Returns null if the store
+   * has a newer value. Rejects if it cannot confirm that no older value is served.
    */
   set({ flight, version, changes }: PendingSet, value: unknown, freshMs: number, settings: Settings): Promise<LoadResult | null> {
     const store = (): Promise<PutResult> => this.#put(flight, version, value, freshMs, settings)
     const finish = async (stored: PutResult | null): Promise<LoadResult | null> => {
       const isBelowFloor = stored?.result === 'below-floor'
-      // If the store has applied the write, only the other nodes need to be notified. If that fails, deliver the change like a
-      // normal invalidation, which is retried until it succeeds.
+      // If the shared store has applied the `set`, only the other nodes need to be notified. If that fails, deliver the change
+      // like a normal invalidation, which is retried until it succeeds.
       const isPublished =
         (isBelowFloor || stored?.result === 'stored') &&
         (await this.#invalidator.publish(this.#local.namespace, changes).then(
@@ -215,7 +219,10 @@ export class SharedNamespace {
     return { changes: change.version === null ? [change] : [{ ...change, version: null }, change], stored }
   }
 
-  /** Writes the value of a `set` to the store, if the store can accept the value and none of its tags has changed since the call. */
+  /**
+   * Writes the value of a `cache.set` call to the shared store, if the store can accept the value and none of the
+   * value's tags has changed since that call.
+   */
   async #put(flight: Flight, version: number | null, value: unknown, freshMs: number, settings: Settings): Promise<PutResult> {
     const { key, tags } = flight
     const name = this.#storeKey(key)
@@ -257,13 +264,14 @@ export class SharedNamespace {
     if (tags.length === 0) return emptyList
     const known = this.#core.isBusConnected() ? this.#local.tags.known(tags) : null
     if (known !== null) return known
-    // If the store is unavailable, use snapshots that are local to this process. They become invalid when the store is available again.
+    // If the shared cache store is unavailable, record the state of the tags in snapshots that are local to this process. These
+    // snapshots become invalid when the store is available again.
     return (await this.#fetchTagMarks(tags)) ?? this.#local.seal(tags)
   }
 
   /**
-   * Returns the tag snapshots of a stored value. Returns null if one of its tags has been invalidated, or if the state
-   * of a tag cannot be read.
+   * Returns snapshots of the invalidation state of a cached value's tags. Returns null if one of its tags has been
+   * invalidated, or if the state of a tag cannot be read.
    */
   async validSnapshotsOf({ content, tags }: SharedValue): Promise<readonly TagSnapshot[] | null> {
     const names = tags.map(({ tag }) => tag)
@@ -300,8 +308,9 @@ export class SharedNamespace {
   }
 
   /**
-   * Returns true if the store may be queried for a key or tag. It may not be queried while it has yet to receive an
-   * invalidation that drops the key or tag, or before our serializer is registered for the namespace.
+   * Returns true if the shared cache store may be queried for a key or tag. It may not be queried while it has yet to
+   * receive an invalidation that drops the key or tag, or before this cache's serializer is registered for the
+   * namespace.
    */
   #isUsable(kind: 'key' | 'tag', name: string, store: GuardedStore): boolean | Promise<boolean> {
     const { namespace } = this.#local
@@ -317,8 +326,8 @@ export class SharedNamespace {
   async #fetchTagMarks(tags: readonly string[]): Promise<readonly TagSnapshot[] | null> {
     const { tags: local } = this.#local
     for (let read = 0; read < markReadsMax; read++) {
-      // Read the change count before calling `#isUsable`. An invalidation is then either already pending, which `#isUsable`
-      // detects, or it changes the count afterwards.
+      // Read the tags' invalidation count before calling `#isUsable`. A concurrent invalidation is then either already waiting to
+      // be delivered, which `#isUsable` detects, or it changes the count afterwards.
       const before = local.changesOf(tags)
       for (const tag of tags) {
         if (!(await this.#isUsable('tag', tag, this.#shards.storeFor(this.#storeKey(tag))))) return null

@@ -58,7 +58,10 @@ class DeadlineQueue {
   }
 }
 
-/** The maximum number of distinct timeout durations that get a queue. A wait with any other duration gets its own timer. */
+/**
+ * The maximum number of distinct timeout durations whose waits are queued behind one shared timer per duration. A wait
+ * with any other duration gets its own timer.
+ */
 const queuesMax = 32
 
 export class Deadlines {

@@ -60,16 +60,17 @@ export class Filler {
     this.#mustRevalidate = core.bus === null && core.l1 && shared !== null
   }
 
-  /** Returns the entry as a stale value if it may be served without checking the shared store. Otherwise returns null. */
+  /** Returns the cache entry as a stale value if it may be served without checking the shared store. Otherwise returns null. */
   staleIfTrusted(entry: Entry, now: number): StaleValue | null {
-    // During the pause after a failed load, the entry can be trusted, because the store has just been checked.
+    // During the pause before a failed load is retried, the L1 entry can be trusted, because the shared store has just been checked.
     const known = this.#mustRevalidate ? now < entry.retryAt : this.#core.isTrusted()
     return known ? this.#local.staleOf(entry, now) : null
   }
 
   /**
-   * Returns the key's L1 entry as a stale value when the store cannot be checked, because it is unavailable or a limit
-   * has been reached. The L1 entry is then the best information available.
+   * Returns the key's entry in the in-process cache (L1) as a stale value when the shared store cannot be checked,
+   * because the store is unavailable or a limit of the cache has been reached. The L1 entry is then the best
+   * information available.
    */
   staleWithoutStore(key: string): StaleValue | null {
     const entry = this.#mustRevalidate ? this.#local.index.get(key) : undefined
@@ -149,7 +150,7 @@ export class Filler {
         if (found !== null) return found
       }
       flight.answering = false
-      // If the store did not respond to the read, do not request a lease, which could add a second timeout.
+      // If the shared store did not respond to the read, do not ask it for a lease to load the key, because that call could time out too.
       if (read === null) return this.#loadWithoutStore(flight, loader, settings)
     }
     return this.#core.lifetime.track(this.#fillWithLease(shared, flight, loader, settings, purpose))
@@ -181,11 +182,13 @@ export class Filler {
         return found
       }
       flight.answering = false
-      // Another load of this key already holds the lease, so the early refresh has nothing to do.
+      // Another load of this key already holds the load lease (the right to fill the key), so refreshing the cached value early
+      // is unnecessary.
       if (purpose === 'refresh' && lease.state === 'wait' && flight.waiters === 0) {
         detach(lease.filled(0))
         flight.open = false
-        // Postpone further refreshes. Otherwise every hit would query the store again until the other load finishes.
+        // Postpone further early refreshes of this entry. Otherwise every cache hit would query the shared store again, until the
+        // load that holds the key's lease finishes.
         const entry = this.#local.index.get(key)
         if (entry !== undefined) entry.retryAt = Math.min(this.#core.now() + this.#core.limits.leaseMs, entry.freshUntil)
         return { value: undefined, shouldRefresh: false }
@@ -201,7 +204,7 @@ export class Filler {
           `The load of cache key ${JSON.stringify(key)} by another process did not finish within loadTimeoutMs (${settings.loadTimeoutMs}).`,
         )
       // The store reported a hit by expiry time and version floor, but one of the value's tags has been invalidated. Request the
-      // lease despite the hit.
+      // lease for loading the key despite the hit.
       refresh = lease.state === 'hit'
     }
   }
@@ -221,7 +224,7 @@ export class Filler {
     snapshots: readonly TagSnapshot[] | null,
     settings: Settings,
   ): FillResult | null {
-    // A tag may have been invalidated since the snapshots were checked.
+    // One of the cached value's tags may have been invalidated since the snapshots of those tags were checked.
     const validSnapshots = snapshots !== null && areTagsValid(snapshots, Number.MAX_SAFE_INTEGER) ? snapshots : null
     flight.seals = validSnapshots ?? noSnapshots
     if (content === null || validSnapshots === null) {
@@ -232,7 +235,8 @@ export class Filler {
     const requiredVersion = Math.max(this.#local.floorOf(flight.key, validSnapshots), flight.minVersion, floor)
     if (!areTagsValid(validSnapshots, content.version) || content.version < requiredVersion || content.freshUntil <= now) {
       if (this.#mustRevalidate) {
-        // If the load fails, the L1 entry is served as a stale value for a while. So the L1 entry must match the value in the store.
+        // If the load fails, the entry in the in-process cache (L1) is served as a stale value for a while. So that entry must
+        // match the value in the shared store.
         this.#local.forget(flight.key)
         if (content.version >= floor && this.#local.storable(flight, content.version, validSnapshots))
           this.#local.put(flight.key, shared.limitL1Ttl({ ...content, seals: validSnapshots }), settings.earlyRefresh)
@@ -267,8 +271,9 @@ export class Filler {
       const replaces = lease.read.content === null || snapshots === null
       let loaded = await this.#load(flight, loader, settings, lease.read.floor)
       if (this.#core.isBusConnected()) {
-        // There is no need to wait for the store's response. If the store has an invalidation that the bus has not delivered yet,
-        // all waiting gets started before that invalidation completed.
+        // There is no need to wait until the shared store confirms the write. The store may have an invalidation that the bus has
+        // not delivered to this process yet, but every `get` call that waits for this load began before that invalidation
+        // completed.
         const fill = shared.fill(flight.key, lease, loaded, settings, replaces)
         loaded = fill.loaded
         this.#storeInL1(flight, loaded, settings)
@@ -282,8 +287,8 @@ export class Filler {
         const result = await fill.result
         if (result === 'below-floor' || result === 'superseded') {
           this.#core.stats.refusedFills++
-          // The store refused the value, so load once more. New callers must start a separate load. For the callers that are
-          // already waiting, a load that starts now is recent enough.
+          // The shared store refused the loaded value as outdated, so load once more. New callers must start a separate load. For
+          // the callers that are already waiting, a load that starts now is recent enough.
           if (!isLastAttempt) {
             flight.open = false
             flight.answering = false
@@ -328,14 +333,15 @@ export class Filler {
       }
       const loadMs = now() - startedAt
       this.#publishLoadEvent(loadMs, true)
-      // Without a bus and L1, no more callers may join this load. A later caller may know of an invalidation that the tag
-      // snapshots do not reflect.
+      // If the cache has neither an invalidation bus nor an in-process tier (L1), no more callers may join this load. A later
+      // caller may know of a tag invalidation that this load's snapshots of the tags do not reflect.
       flight.answering = this.#missesInvalidations
       if (this.#missesInvalidations) flight.overtaken = hasChangedTag(await this.#snapshotTagsSince(settings.tags, startedAt))
       if (!(result instanceof Cached)) return { value: result, version: floor, freshMs: ttlOf(result, settings), loadMs, seals: snapshots }
       const { value, about } = result as Cached<unknown>
       const declaredTags = await this.#snapshotTagsSince(about.tags ?? [], startedAt)
-      // The tags that the load declared in its result may have their own version floors, which the load could not know in advance.
+      // The cache tags that the load function returned with its value may have their own version floors, which were not known
+      // before the load.
       known = Math.max(known, highestTagFloor(declaredTags))
       flight.overtaken ||= hasChangedTag(declaredTags)
       const version = about.version ?? Math.max(floor, known)
@@ -364,7 +370,10 @@ export class Filler {
     return this.#shared === null ? this.#local.seal(tags) : this.#shared.snapshotTags(tags)
   }
 
-  /** Returns snapshots of the tags of a finished load. A tag that changed after the load started gets `invalidStamp`. */
+  /**
+   * Returns snapshots of the cache tags of a finished load. A tag that changed after the load started gets
+   * `invalidStamp`, which makes its snapshot invalid.
+   */
   async #snapshotTagsSince(tags: readonly string[], startedAt: number): Promise<readonly TagSnapshot[]> {
     return tags.length === 0 ? noSnapshots : this.#local.tags.chosen(await this.#snapshotTags(tags), startedAt)
   }

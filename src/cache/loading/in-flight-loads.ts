@@ -19,8 +19,8 @@ export class InFlightLoads {
   readonly #pendingSets = new Set<Flight>()
 
   /**
-   * Returns a load of the key that a new caller may join, or null. If `trusted` is false, any invalidation may have
-   * been missed, so the caller may join only a load that has not started yet.
+   * Returns an in-flight load of the cache key whose result a new caller may share, or null. If `trusted` is false, any
+   * invalidation may have been missed, so the caller may share only a load that has not started yet.
    */
   joinable(key: string, minVersion: number, trusted: boolean): Flight | null {
     const flights = this.#keys.get(key)
@@ -60,8 +60,8 @@ export class InFlightLoads {
   }
 
   /**
-   * Registers a `set` as a `Flight` that no caller can join. Its only purpose is to record the invalidations that
-   * arrive during the `set`.
+   * Registers a cache `set` as if it were an in-flight load (a `Flight`) that no caller can share. Its only purpose is
+   * to record the invalidations that arrive during the `set`.
    */
   watch(key: string, tags: readonly string[], core: FlightDependencies): Flight {
     const flight = new Flight(key, 0, core)
@@ -82,7 +82,8 @@ export class InFlightLoads {
     if (index >= 0) flights.loading.splice(index, 1)
     const next = flights.waiting
     if (next !== null) {
-      // Count only real loads, because a finished `set` does not free a slot for the queued load.
+      // Count only real loads toward the limit of concurrent loads per key, because a finished `set` does not make room for the
+      // queued load.
       if (flights.loading.filter((each) => !this.#pendingSets.has(each)).length >= flightsPerKeyMax) return
       flights.waiting = null
       flights.loading.push(next.flight)
@@ -95,8 +96,8 @@ export class InFlightLoads {
   raise(key: string, version: number): void {
     const flights = this.#keys.get(key)
     if (flights === undefined) return
-    // Discard the queued load's stale value if it is below the new version floor. Callers can still join that load, and would be
-    // offered the value as if it were not below the floor.
+    // Discard the stale value that the queued load offers to its callers, if that value is below the new version floor. Callers
+    // can still join that load, and would be offered the value as if it were not below the floor.
     const next = flights.waiting?.flight
     if (next?.stale?.belowSince === 0 && next.stale.version < version) next.stale = null
     for (const flight of flights.loading) {

@@ -65,7 +65,10 @@ export interface LoadResult {
 
 export interface Loader {
   readonly load: Load<unknown>
-  /** True if the key is loaded together with other keys in one call. The call counts toward `loadsMax`, and the single key does not. */
+  /**
+   * True if the key is loaded together with other keys in one call of the load function. That call counts as one load
+   * toward the limit `loadsMax`, and the individual keys do not count.
+   */
   readonly batched?: boolean
   /** Called as soon as it is certain that this key will not be loaded now, so that the other keys of its batch need not wait for it. */
   readonly onSkip?: () => void

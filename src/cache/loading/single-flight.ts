@@ -20,7 +20,7 @@ import { type TagSnapshot, areTagsValid, areTagsUnchanged } from '../invalidatio
 
 const noTags: readonly string[] = Object.freeze([])
 
-/** A value that has expired or is below its version floor, but may still be served as a fallback. */
+/** A cached value that has expired or is below its version floor, but may still be served in place of a fresh value. */
 export interface StaleValue {
   readonly value: unknown
   readonly version: number
@@ -38,8 +38,8 @@ export interface StaleValue {
  */
 export function acceptsStale(stale: StaleValue, settings: Settings, withinMs: number, now: number): boolean {
   if (stale.version < settings.minVersion) return false
-  // One of the value's tags may have been invalidated since the value was found. If the value was already below a tag's version
-  // floor at that time, `belowSince` records it.
+  // One of the stale value's tags may have been invalidated since the value was read from the cache. `belowSince` is set if the
+  // value was already below a tag's version floor when it was read.
   if (stale.seals !== null && !areTagsValid(stale.seals, stale.belowSince > 0 ? Number.MAX_SAFE_INTEGER : stale.version)) return false
   if (stale.belowSince > 0 && now - stale.belowSince >= settings.staleAfterRaiseMs) return false
   return now < stale.freshUntil || now - stale.freshUntil < withinMs
@@ -48,12 +48,12 @@ export function acceptsStale(stale: StaleValue, settings: Settings, withinMs: nu
 /** A caller that waits for an in-flight load. `onTimeout` is called when its `hardTimeoutMs` expires. */
 class Waiter implements TimedWait {
   isDone = false
-  /** The number of load attempts that had already started when this caller joined. */
+  /** The number of attempts to load the key that had already started when this caller began to wait for the load. */
   joinedAfter = 0
   readonly settings: Settings
   readonly resolve: (value: unknown) => void
   readonly reject: (error: unknown) => void
-  /** Finds or starts another load for this caller. */
+  /** Joins or starts another load of the cache key for this caller. */
   readonly goOn: Rejoin
   flight: Flight
   softTimer: NodeJS.Timeout | undefined = undefined
@@ -72,10 +72,10 @@ class Waiter implements TimedWait {
   }
 }
 
-/** Returns the load that a caller should join next, or an error if no load can be joined or started. */
+/** Returns the in-flight cache load that a caller should wait for next, or an error if no load can be joined or started. */
 type Rejoin = () => Flight | HeadraceError
 
-/** The parts of the cache that a `Flight` needs. */
+/** The parts of the cache that a `Flight` (an in-flight load of one key) needs. */
 export interface FlightDependencies {
   readonly stats: CacheStats
   readonly deadlines: Deadlines
@@ -88,7 +88,7 @@ export class Flight {
   minVersion: number
   open = true
   cut = false
-  /** The snapshots of the tags from when the latest read started. Null before the first read. */
+  /** The state of the value's cache tags when the latest read of the value started. Null before the first read. */
   seals: readonly TagSnapshot[] | null = null
   /** The highest version to which the key's version floor was raised during this load. */
   raisedTo = 0
@@ -96,11 +96,12 @@ export class Flight {
   /** The number of times that the load function has been called. */
   loads = 0
   overtaken = false
-  /** The tags of the value being stored, if this object tracks a `set`. */
+  /** The cache tags of the value being stored, if this object represents a cache `set` instead of a load. */
   tags: readonly string[] = noTags
   /**
-   * True from the moment when the shared store is queried until its response turns out to be unusable. Used when no bus
-   * reports invalidations: a caller that arrives during this time needs a newer response, and must not join.
+   * True from the moment when this load queries the shared cache store until the store's response turns out to be
+   * unusable. Used when no bus reports invalidations: a caller that arrives during this time needs a newer response,
+   * and must not share this load.
    */
   answering = false
   #controller: AbortController | null = null
@@ -108,7 +109,10 @@ export class Flight {
   readonly #core: FlightDependencies
   readonly #toShareable: (value: unknown) => unknown
 
-  /** `toShareable` converts a value into the stored form that `valueForReader` expects. */
+  /**
+   * `toShareable` converts a loaded value into the form that several callers can share, from which `valueForReader`
+   * derives each caller's value.
+   */
   constructor(key: string, minVersion: number, core: FlightDependencies, toShareable = (value: unknown): unknown => value) {
     this.#toShareable = toShareable
     this.key = key
@@ -140,8 +144,8 @@ export class Flight {
   }
 
   /**
-   * Lowers the load's minimum version to `version` and returns true, if at least one waiting caller accepts that
-   * version. A caller must not fail because another caller needs a higher version.
+   * Lowers the minimum version that this cache load must return to `version`, and returns true, if at least one waiting
+   * caller accepts that version. A caller must not fail because another caller needs a higher version.
    */
   settlesFor(version: number): boolean {
     if (![...this.#waiters].some(({ settings }) => settings.minVersion <= version)) return false
@@ -189,8 +193,9 @@ export class Flight {
   }
 
   /**
-   * Returns the value to every waiting caller for which it is recent enough, and moves the other callers to another
-   * load. Call this only after the load has been removed from `InFlightLoads`, so that no caller can join it again.
+   * Returns the loaded value to every waiting caller for which it is recent enough, and makes the other callers wait
+   * for another load of the key. Call this only after the load has been removed from `InFlightLoads`, so that no caller
+   * can join it again.
    */
   resolve(loaded: unknown): void {
     const value = this.#waiters.size > 1 ? this.#toShareable(loaded) : loaded

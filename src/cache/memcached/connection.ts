@@ -32,7 +32,7 @@ export interface MemcachedOptions extends OldMemcachedOptions {
   readonly itemBytesMax?: number | undefined
 }
 
-/** Memcached limits keys to 250 bytes. The difference is reserved for bytes that are added to the key. */
+/** Memcached limits keys to 250 bytes. This limit is lower, to leave room for bytes that are added to the key. */
 const keyBytesMax = 240
 /** Memcached interprets a larger expiration value as a Unix timestamp instead of a duration. */
 const relativeSecondsMax = 30 * 86_400

@@ -35,7 +35,7 @@ const claimKeepMs = 30 * 86_400_000
 const attemptsMax = 100
 const retryPauseMsMax = 4
 
-/** A caller that waits for another load polls after 4 ms, and then doubles the interval each time, up to 64 ms. */
+/** A caller that waits for another client to load a cache key polls after 4 ms, and then doubles the interval each time, up to 64 ms. */
 const pollIntervalMs = 4
 const pollIntervalMsMax = 64
 
@@ -43,7 +43,7 @@ const pollIntervalMsMax = 64
 const itemOverheadBytes = 512
 
 interface RecordUpdate<T> {
-  /** The new record to write, or null to leave the record unchanged. */
+  /** The new cache record to write, or null to leave the stored record unchanged. */
   readonly record: CacheRecord | null
   readonly keepMs: number
   readonly result: T
@@ -53,7 +53,7 @@ interface LeaseStep {
   readonly record: CacheRecord
   readonly state: LeaseAnswer['state']
   readonly leftMs: number
-  /** The token of the current lease holder. */
+  /** The token of the client that currently holds the lease to load this key. */
   readonly holder: string
 }
 
@@ -173,8 +173,8 @@ class MemcachedCacheStore implements CacheStore {
             raise(record, version, now)
             return { record, keepMs: this.#ttlMsOf(record, now), result: undefined }
           }
-          // Write an empty record even if none exists. There is no lease to revoke then, but a concurrent `set` may also have
-          // found no record, and its write must conflict.
+          // Write an empty cache record even if the key has none. There is no load lease to revoke then, but a concurrent `set`
+          // may also have found no record, and its compare-and-swap must fail.
           return { record: { ...emptyRecord(), floor: record.floor }, keepMs: found ? this.#floorKeepMs : emptyKeepMs, result: undefined }
         })
       }),
@@ -224,7 +224,10 @@ class MemcachedCacheStore implements CacheStore {
     throw this.#contentionError(key)
   }
 
-  /** Clears the value and the lease after a value turned out to be too large, so that other callers stop waiting for it. */
+  /**
+   * Clears a cache key's value and the lease for loading it after a loaded value turned out to be too large, so that
+   * other callers stop waiting for that value.
+   */
   async #resetRecord(key: string): Promise<void> {
     await this.#update(key, ({ floor }) => {
       const record = { ...emptyRecord(), floor }
@@ -240,7 +243,11 @@ class MemcachedCacheStore implements CacheStore {
     return Math.max(freshUntil - now + this.#staleKeepMs, emptyKeepMs, floor > 0 ? this.#floorKeepMs : 0)
   }
 
-  /** Reads or updates the state of a tag, which is stored as the text "stamp floor changed-at". */
+  /**
+   * Reads or updates the invalidation state of a cache tag (see `TagMark`). The state is stored as the text "stamp
+   * floor changed-at": a token that changes to invalidate the tagged entries, the version floor, and the time of the
+   * last invalidation.
+   */
   async #mark(tag: string, proposed: string, to: number | 'read' | 'cut'): Promise<TagMark> {
     const name = `t:${tag}`
     for (let attempts = 0; attempts < attemptsMax; attempts++) {

@@ -18,8 +18,8 @@ interface PendingAck {
   /** The nodes that have not acknowledged yet, each with the time at which its trust lease expires. */
   readonly nodes: Map<string, number>
   /**
-   * Until the time `until`, the publisher also needs acknowledgements from `needed` nodes, whether or not the server
-   * listed those nodes.
+   * Until the time `until`, the publisher of the invalidation also needs acknowledgements from `needed` nodes, whether
+   * or not those nodes are on the Redis server's list of nodes that must acknowledge.
    */
   readonly unlisted: { readonly needed: number; readonly until: number; readonly acknowledged: Set<string> }
   readonly done: Deferred<void>
@@ -28,8 +28,8 @@ interface PendingAck {
 export class BusAcknowledgements {
   readonly #waits = new Set<PendingAck>()
   /**
-   * The last message that each node has acknowledged. It is recorded because an acknowledgement can arrive before the
-   * server's reply to the publish. Message numbers restart with each epoch.
+   * The last invalidation message that each node has acknowledged. It is recorded because an acknowledgement can arrive
+   * before Redis's reply to the publish. Message numbers restart with each epoch of the invalidation bus.
    */
   readonly #applied = new Map<string, { readonly epoch: string; readonly number: number }>()
   readonly #lifetime: Lifetime
@@ -40,8 +40,8 @@ export class BusAcknowledgements {
   }
 
   /**
-   * Resolves when every node has acknowledged the message or lost its trust lease. Rejects if the bus is closed first,
-   * because other nodes may then still serve the old value.
+   * Resolves when every node has either acknowledged the invalidation, or lost the lease that lets it trust its
+   * in-process cache. Rejects if the bus is closed first, because other nodes may then still serve the old value.
    */
   until(
     epoch: string,
@@ -52,7 +52,8 @@ export class BusAcknowledgements {
     const acknowledged = new Set<string>()
     for (const [node, applied] of this.#applied) {
       if (applied.epoch === epoch && applied.number >= number) acknowledged.add(node)
-      // This acknowledgement is too old for later messages too, and its node may have left permanently, so delete it.
+      // This acknowledgement is for an earlier invalidation, so it cannot confirm any later one either. Delete it, because the
+      // node that sent it may have left permanently.
       else this.#applied.delete(node)
     }
     const pendingNodes = new Map([...nodes].filter(([node]) => !acknowledged.has(node)))

@@ -14,8 +14,9 @@
  */
 
 /**
- * The start of both scripts. ARGV: the client, the name for a new epoch if one is needed, trustMs, and the epoch and
- * number of the last message that the client has seen.
+ * The start of both Lua scripts of the invalidation bus. ARGV: the client, the name for a new epoch of the bus if one
+ * is needed, trustMs (how long the client may trust its in-process cache), and the epoch and number of the last message
+ * that the client has seen.
  */
 const prelude = `
 local B = KEYS[1]
@@ -29,14 +30,18 @@ if not epoch or (epoch == ARGV[4] and tonumber(redis.call('HGET', B, 's')) < ton
 end
 `
 
-/** Renews the client's trust lease. Returns the epoch and the number of the last message. */
+/**
+ * Renews the lease during which the client may trust its in-process cache. Returns the invalidation bus's epoch and the
+ * number of its last message.
+ */
 const renew = `
 redis.call('HSET', B, 'n' .. ARGV[1], text(now + tonumber(ARGV[3])))
 return { epoch, tonumber(redis.call('HGET', B, 's')) }
 `
 
 /**
- * Numbers and publishes a message. ARGV: the arguments of `prelude`, then the message. Returns:
+ * Numbers and publishes an invalidation message. A trust lease is the time during which a client may rely on its cached
+ * values. ARGV: the arguments of `prelude`, then the message. Returns:
  * - the epoch and the number of the message,
  * - how long trust leases from before this epoch may still last,
  * - the number of subscribers that received the message,

@@ -51,7 +51,10 @@ export interface RedisCacheBusOptions extends RedisConnectionOptions {
   readonly trustMs?: number | undefined
 }
 
-/** The time at which a trust lease expires, on both clocks: `performance.now()` and `Date.now()`. */
+/**
+ * The time at which a node's trust lease (its permission to rely on its in-process cache) expires, on both clocks:
+ * `performance.now()` and `Date.now()`.
+ */
 interface Trust {
   readonly until: number
   readonly untilDate: number
@@ -79,23 +82,32 @@ class RedisCacheBus implements CacheBus {
   readonly #acknowledgements = new BusAcknowledgements(this.#lifetime)
   #listener: BusListener | null = null
   #subscription: RedisSubscription | null = null
-  /** The current session, which is one uninterrupted period of being subscribed. Null while this node is not subscribed. */
+  /**
+   * The current session, which is one uninterrupted period of being subscribed to the invalidation bus. Null while this
+   * node is not subscribed.
+   */
   #session: { renewal: Promise<void> | null } | null = null
-  /** The current epoch of the bus. Null from the start of a session until the server has reported the epoch. */
+  /**
+   * The current epoch of the invalidation bus: a random name for one sequence of message numbers. Null from the time
+   * this node subscribes until the server has reported the epoch.
+   */
   #epoch: string | null = null
-  /** The epoch to which `#lastSeenNumber` belongs. */
+  /** The epoch of the invalidation bus in which this node saw its last message number (`#lastSeenNumber`). */
   #lastEpoch = ''
-  /** The first epoch that this node saw. Any other epoch has replaced an earlier epoch, from which nodes may still hold trust leases. */
+  /**
+   * The first epoch of the invalidation bus that this node saw. Any other epoch has replaced an earlier one, and nodes
+   * may still rely on their in-process caches under leases from that earlier epoch.
+   */
   #firstEpoch: string | null = null
   #lastSeenNumber = 0
   #trust: Trust | null = null
   #isConnected = false
   #hasMissedMessages = true
-  /** A renewed trust lease that takes effect when all messages up to `number` have arrived. */
+  /** A renewal of the lease during which this node may trust its L1. It takes effect when all bus messages up to `number` have arrived. */
   #pendingTrust: { readonly number: number; readonly trust: Trust; readonly requestedAt: number } | null = null
   /**
-   * The acknowledgements to send, collected during one turn of the event loop. Maps each publisher to the epoch and
-   * number of the last applied message.
+   * The acknowledgements of cache invalidations to send, collected during one turn of the event loop. Maps each
+   * publisher to the bus epoch and the sequence number of its last message that this node has applied.
    */
   readonly #pendingAcks = new Map<string, string>()
 
@@ -165,8 +177,8 @@ class RedisCacheBus implements CacheBus {
     const now = performance.now()
     const nodes = new Map<string, number>()
     for (let index = 0; index + 1 < trusted.length; index += 2) nodes.set(String(trusted[index]), now + Number(trusted[index + 1]))
-    // The server's count of receivers omits subscribers on other nodes of a Redis cluster, and nodes that still hold a trust
-    // lease from the previous server.
+    // The server's count of receivers omits subscribers on other servers of a Redis cluster. It also omits nodes that still rely
+    // on their in-process cache under a lease from the previous server.
     const uncounted = this.#connection.cluster || (this.#listener?.strict === true && epoch !== (this.#firstEpoch ?? epoch))
     const needed = uncounted ? Number.POSITIVE_INFINITY : Number(receiverCount) - (this.#session === null ? 0 : 1)
     await this.#acknowledgements.until(epoch, Number(number), nodes, { needed, until: now + Number(previousEpochTrustMs) })
@@ -224,7 +236,8 @@ class RedisCacheBus implements CacheBus {
 
   #sendAcks(): void {
     for (const [publisher, applied] of this.#pendingAcks) {
-      // Errors can be ignored. If an acknowledgement is lost, the publisher only waits until this node's trust lease expires.
+      // Errors can be ignored. If an acknowledgement is lost, the publisher of the invalidation only waits until this node's
+      // trust lease (the time for which it may rely on its in-process cache) expires.
       this.#connection
         .call('acknowledging an invalidation', (client) => client.publish(this.#ackChannelPrefix + publisher, `${applied} ${this.#client}`))
         .catch(() => {})
@@ -238,8 +251,9 @@ class RedisCacheBus implements CacheBus {
   }
 
   /**
-   * Renews the trust lease, with at most one renewal in flight. A response counts only in the session that sent the
-   * request, because this node removes itself from the server's list when a session ends.
+   * Renews the trust lease, during which this node may rely on its in-process cache. At most one renewal is in flight.
+   * A response counts only in the Redis session that sent the request, because this node removes itself from the list
+   * of lease holders in Redis when a session ends.
    */
   #renew(): Promise<void> | undefined {
     const session = this.#session
@@ -288,8 +302,8 @@ class RedisCacheBus implements CacheBus {
   }
 
   /**
-   * Reconnects when messages that the server has numbered do not arrive. The subscription is then broken, although no
-   * error was reported.
+   * Reconnects when invalidation messages that Redis has already given sequence numbers do not arrive. The subscription
+   * is then broken, although no error was reported.
    */
   #resubscribe(): void {
     this.#endSession('messages do not arrive')
@@ -313,8 +327,8 @@ class RedisCacheBus implements CacheBus {
   }
 
   /**
-   * Removes this node from the server's list, so that publishers do not wait for it. If this fails, publishers wait
-   * until this node's trust lease expires.
+   * Removes this node from the node list in Redis, so that publishers of invalidations do not wait for it. If this
+   * fails, publishers wait until the lease that lets this node trust its in-process cache expires.
    */
   async #deregister(): Promise<void> {
     // Use a plain command instead of a script. A script that the server has not cached is resent, and could then run after the

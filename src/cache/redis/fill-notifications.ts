@@ -7,7 +7,7 @@ import type { RedisConnection } from '../../connections/redis/connection.ts'
 import { RedisSubscription } from '../../connections/redis/subscription.ts'
 import { Wakeup } from '../../std/async/wakeup.ts'
 
-/** The polling interval that is used while the subscription to fill notifications is not active. */
+/** The polling interval that is used while this client is not subscribed to the notifications that another client has loaded a key. */
 const pollIntervalMs = 50
 
 /**
@@ -15,7 +15,7 @@ const pollIntervalMs = 50
  * that arrives before the store's response is not lost.
  */
 export interface Waiter {
-  /** Resolves when the notification arrives, or after `forMs`. Never rejects. */
+  /** Resolves when the notification arrives that the cache key has been filled, or after `forMs`. Never rejects. */
   wait(forMs: number, signal?: AbortSignal): Promise<void>
   unregister(): void
 }
@@ -55,7 +55,8 @@ export class FillNotifications {
       if (waiters.size === 0 && this.#waiters.get(key) === waiters) this.#waiters.delete(key)
     }
     const wait = async (forMs: number, signal?: AbortSignal): Promise<void> => {
-      // Avoid creating a timer when `forMs` is 0. Every early refresh that finds another load in progress passes 0.
+      // Avoid creating a timer when `forMs` is 0. Every refresh of a cached value before its expiry passes 0 if another client is
+      // already loading the key.
       if (forMs > 0) await wakeup.wait({ signal, ms: isListening ? forMs : Math.min(forMs, pollIntervalMs) })
       unregister()
     }

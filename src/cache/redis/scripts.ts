@@ -12,8 +12,8 @@
 import { recordFormat } from '../l2/record.ts'
 
 /**
- * The Lua helpers that the record scripts share. `write` saves the record's header, and ensures that the record lives
- * for at least `keep` more milliseconds.
+ * The Lua helpers that all scripts for a cache key's record in Redis share. `write` saves the record's header, and
+ * ensures that the record lives for at least `keep` more milliseconds.
  */
 const prelude = (channel: string): string => `
 local K = KEYS[1]
@@ -94,10 +94,11 @@ return { 1, now, leaseMs, head() .. string.sub(record, 67) }
 `
 
 /**
- * Stores a value. Storing it never shortens the retention of the key's version floor.
+ * The script that stores a cached value. Storing it never shortens the retention of the key's version floor.
  *
- * ARGV: token or '', version or '', raise, freshMs, keepMs, body, minimum retention of a floor, deadline or '',
- * replaces. Returns the result (1 stored, 2 below the floor, 3 superseded) and the server's time.
+ * ARGV: the load's lease token or '', version or '', whether to raise the floor, freshMs, keepMs, body, minimum
+ * retention of a floor, deadline or '', whether the value may replace a higher version. Returns the result (1 stored, 2
+ * below the floor, 3 superseded) and the server's time.
  */
 const fill = `
 read(false)
@@ -162,8 +163,8 @@ return 1
 `
 
 /**
- * Reads or updates the state of a tag, which is stored as the text "stamp floor changed-at". The first storage format
- * has no "changed-at".
+ * Reads or updates the state of a cache tag, which is stored as the text "stamp floor changed-at". The stamp changes
+ * with every invalidation that has no version. The first storage format has no "changed-at".
  *
  * ARGV: the operation (a version to raise the floor, '' to change the stamp, or '?' to read), a new stamp, keepMs.
  * Returns the stamp, the version floor, and the milliseconds since the last change.

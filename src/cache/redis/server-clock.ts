@@ -7,7 +7,10 @@
  * clock was adjusted or another server has taken over. The new sample then replaces the estimate.
  */
 const sampleTtlMs = 60_000
-/** The tolerance for the drift between two clocks during `sampleTtlMs`, and for the rounding of the server's time to whole milliseconds. */
+/**
+ * The tolerance for the drift between the local clock and Redis's clock while one time sample is in use
+ * (`sampleTtlMs`), and for the rounding of the server's time to whole milliseconds.
+ */
 const driftMs = 10
 
 export class ServerClock {

@@ -37,7 +37,7 @@ export interface RedisCacheOptions extends RedisConnectionOptions {
   readonly prefix?: string | undefined
 }
 
-/** How long a record without a value is retained, unless its version floor must be retained longer. */
+/** How long Redis retains the state of a cache key that has no value, unless the key's version floor must be retained longer. */
 const emptyKeepMs = 60_000
 const tagKeepMs = 7 * 86_400_000
 const claimKeepMs = 30 * 86_400_000

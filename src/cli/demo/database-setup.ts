@@ -32,7 +32,7 @@ export interface DatabaseSetup {
   close(): Promise<void>
 }
 
-/** How long transactions may remain in doubt after the sale, in milliseconds. */
+/** How long transactions may remain in doubt after the demo's flash sale has ended, in milliseconds. */
 const inDoubtTimeoutMs = 5_000
 const inDoubtPollMs = 100
 const databasesMax = 3

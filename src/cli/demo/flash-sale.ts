@@ -128,8 +128,8 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
 
     const record = new OrderRecords(plan.orders)
     const statistics = new ResponseStatistics()
-    // All kills happen before the rolling restart begins, so that any request that fails during the restart can be attributed to
-    // the restart.
+    // The demo finishes killing processes before the rolling restart begins, so that any request that fails during the restart
+    // can be attributed to the restart.
     const killedUntil = options.rollingRestart ? Math.floor(plan.orders / 2) : plan.orders
     const killer = new NodeKiller(nodes, options.kills, killedUntil, random.fork('kills'))
     const databaseKiller = new NodeKiller(roundRobin(databases.servers), options.databaseKills, killedUntil, random.fork('database kills'))
@@ -153,7 +153,7 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
     listener.ordered()
     signal.throwIfAborted()
 
-    // A rolling restart slows the orders on purpose, so only the responses before it count.
+    // A rolling restart slows the orders on purpose, so only the responses before the restart count towards the measured throughput.
     const times = [orderedAt, ...record.completedAt.toSorted().subarray(0, killedUntil)]
     const kills = killers.flatMap((each) => each.kills)
 

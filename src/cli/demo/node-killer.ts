@@ -1,5 +1,5 @@
 /**
- * Kills and restarts a node at random points that are spread over a run.
+ * Kills and restarts a node at random points that are spread over a demo.
  *
  * Each kill point is a number of completed commands, so a seed gives the same points on fast and slow machines. A short
  * random delay precedes each kill, so that the kill does not always happen right after a response.
@@ -35,7 +35,7 @@ export function roundRobin(targets: readonly Killable[]): Killable {
   }
 }
 
-/** The maximum random delay between triggering a kill and performing it, in milliseconds. */
+/** The maximum random delay between deciding to kill a node and killing it, in milliseconds. */
 const killJitterMsMax = 40
 
 export class NodeKiller {
@@ -49,7 +49,7 @@ export class NodeKiller {
   constructor(node: Killable, kills: number, commands: number, random: Random) {
     this.#node = node
     this.#random = random
-    // Divide the run into equal parts, and place one kill in each part, not too close to the part's start or end.
+    // Divide the demo's commands into equal parts, and kill the node once in each part, not too close to the part's start or end.
     this.#killPoints = Array.from({ length: kills }, (_, index) => Math.floor((commands * (index + 0.1 + 0.8 * random.next())) / kills))
   }
 
@@ -58,7 +58,10 @@ export class NodeKiller {
     return this.#isDown
   }
 
-  /** Receives the number of completed commands, and triggers a kill if that number has reached the next kill point. */
+  /**
+   * Receives the number of completed commands, and triggers a kill of the node if that number has reached the count at
+   * which the next kill is planned.
+   */
   onCompleted(count: number): void {
     while (this.#killPoints.length > 0 && count >= (this.#killPoints[0] as number)) {
       this.#killPoints.shift()

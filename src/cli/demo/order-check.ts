@@ -30,7 +30,8 @@ function writtenOutOfOrder(rows: readonly OrderRow[]): string[] {
 function completedOutOfOrder(plan: SalePlan, record: OrderRecords): string[] {
   const violations: string[] = []
   for (const indexes of decidedPerSku(plan, record)) {
-    // Iterate by increasing position. An order must not have received its response before an order with a lower position was sent.
+    // Iterate in the sequence in which the orders were applied (by increasing position). An order must not have received its
+    // response before an order with a lower position was sent.
     let latestSent = Number.NEGATIVE_INFINITY
     for (const index of indexes) {
       if ((record.completedAt[index] as number) < latestSent) violations.push(orderId(index))
@@ -40,7 +41,7 @@ function completedOutOfOrder(plan: SalePlan, record: OrderRecords): string[] {
   return violations
 }
 
-/** Returns the indexes of each SKU's committed and rejected orders, sorted by position. */
+/** Returns the indexes of each SKU's committed and rejected orders, sorted by the command position in their outcomes. */
 function decidedPerSku(plan: SalePlan, record: OrderRecords): number[][] {
   const perSku: number[][] = plan.items.map(() => [])
   for (let index = 0; index < plan.orders; index++) {

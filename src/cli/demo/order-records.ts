@@ -11,7 +11,7 @@ const kinds: readonly RecordedKind[] = ['none', 'committed', 'rejected', 'failed
 
 export class OrderRecords {
   readonly orders: number
-  /** The position from each order's outcome, by order index. NaN if the order has no position. */
+  /** The position (the command's sequence number) from each order's outcome, by order index. NaN if the order has no position. */
   readonly positionOf: Float64Array
   /** The times at which each order was first sent and received its last response, in milliseconds on the monotonic clock. */
   readonly sentAt: Float64Array

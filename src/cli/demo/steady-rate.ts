@@ -1,6 +1,6 @@
 /**
- * Computes the throughput of the sale while no process is down. The overall throughput of a short sale mostly measures
- * how long the restarts take.
+ * Computes the throughput of the demo's flash sale while no process is down. The overall throughput of a short sale
+ * mostly measures how long the killed processes take to restart.
  */
 import type { Kill } from './node-killer.ts'
 

@@ -7,7 +7,7 @@ import { type DeadLetterFilter, formatFilter, matchesFilter } from './dead-lette
 
 export interface ErrorGroup {
   readonly code: string
-  /** The pattern that the group's error messages share, with # in place of ids and numbers. */
+  /** The pattern that the error messages of these dead letters share, with # in place of ids and numbers. */
   readonly error: string
   count: number
   /** The number of dead letters in the group that block their keys. */
@@ -22,13 +22,16 @@ export interface ErrorGroup {
 
 export interface ErrorGroups {
   readonly groups: readonly ErrorGroup[]
-  /** The number of dead letters that match the filter. It includes dead letters that are in no group because `groupsMax` was reached. */
+  /**
+   * The number of dead letters that match the filter. It includes dead letters that were not grouped by their error
+   * because the limit on such groups (`groupsMax`) was reached.
+   */
   readonly matching: number
 }
 
 /**
- * Limits on the number of groups that are counted, the number of groups that are printed, the command names printed per
- * group, and the characters printed per error message.
+ * Limits for grouping dead letters by their error: the number of groups that are counted, the number of groups that are
+ * printed, the command names printed per group, and the characters printed per error message.
  */
 const groupsMax = 10_000
 const printedGroupsMax = 20
@@ -72,8 +75,9 @@ export async function groupByError(
 export const groupToJson = (group: ErrorGroup): unknown => ({ ...group, commands: Object.fromEntries(group.commands) })
 
 /**
- * Formats the groups for printing. No line begins with a bare number, so a script that reads positions from the first
- * column cannot mistake a count for a position. `isPartial` is true if more dead letters may match than were grouped.
+ * Formats the groups of dead letters for printing. No line begins with a bare number, so a script that reads dead
+ * letter positions from the first column cannot mistake a count for a position. `isPartial` is true if more dead
+ * letters may match the filter than were grouped.
  */
 export function formatGroups(
   { style }: Terminal,

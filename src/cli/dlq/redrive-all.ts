@@ -32,13 +32,19 @@ export interface RedriveOptions {
   readonly stalledMsMax?: number
 }
 
-/** The default for `stalledMsMax`. It is longer than the time that a node waits for an owner to become available. */
+/**
+ * The default for `stalledMsMax`, the time for which a redrive may make no progress. It is longer than the time that a
+ * node waits for an owner to become available.
+ */
 const stalledMsDefault = 60_000
-/** The maximum number of dead letters per run. It is limited because the whole list is held in memory. */
+/**
+ * The maximum number of dead letters that one `headrace dlq redrive --all` handles. It is limited because the whole
+ * list is held in memory.
+ */
 const runDeadLettersMax = 2_000_000
 /**
- * Each pass over the dead letters begins with small pages. New commands for a key wait behind that key's redriven
- * commands, which may all fail again.
+ * Each pass over the dead letters begins by redriving only a few per request, because new commands for a key wait
+ * behind that key's redriven commands, which may all fail again.
  */
 const pageSizeMin = 8
 const pageSizeMax = 1_000
@@ -104,7 +110,7 @@ export async function redriveAll(
   return isTruncated ? exitCodes.failed : exitCodes.ok
 }
 
-/** Sets `frees` on every dead letter whose key will be unblocked by this run. */
+/** Sets the `frees` flag on every dead letter whose key will be unblocked by this `redrive --all`. */
 function markUnblockedKeys(deadLetters: readonly RedriveItem[]): RedriveItem[] {
   const unblockedKeys = new Set(deadLetters.filter(({ blocks }) => blocks).map(({ key }) => key))
   return deadLetters.map((deadLetter) => (unblockedKeys.has(deadLetter.key) ? { ...deadLetter, frees: true } : deadLetter))
@@ -184,7 +190,7 @@ class RedriveRun {
   async runPass(deadLetters: readonly RedriveItem[], matched: number): Promise<RedriveItem[]> {
     const deferred: RedriveItem[] = []
     const deferredKeys = new Set<string>()
-    /** The dead letters that have been taken from the list, but that the owner has not processed yet. */
+    /** The dead letters that have been taken from the list to redrive, but that the owner has not processed yet. */
     let next: RedriveItem[] = []
     let size = pageSizeMin
     const deferIfBlocked = (deadLetter: RedriveItem): boolean => deferredKeys.has(deadLetter.key) && deferred.push(deadLetter) > 0

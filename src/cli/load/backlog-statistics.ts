@@ -8,7 +8,7 @@ import type { NodeSample, Observation } from './metrics-poller.ts'
 export interface BacklogRun {
   /** The target rate in commands per second. Null in a closed-loop run, which has no target rate. */
   readonly rate: number | null
-  /** The average number of commands that the run sent per second. */
+  /** The average number of commands that the load test sent per second. */
   readonly sentPerSecond: number
 }
 
@@ -36,7 +36,7 @@ export interface BacklogStatistics {
      */
     readonly growthPerSecond: number | null
   }
-  /** The model's predictions. Null if the model does not apply to the run, in which case `why` contains the reason. */
+  /** The predictions of the batching model. Null if the model does not apply to this load test, in which case `why` contains the reason. */
   readonly predicted: {
     readonly batchCommands: number
     readonly batchMs: number
@@ -46,8 +46,8 @@ export interface BacklogStatistics {
   } | null
   readonly why: string | null
   /**
-   * The maximum throughput in commands per second, which is reached with full batches. Null if the run's batches were
-   * too small, or too similar in size, for an estimate.
+   * The maximum throughput in commands per second, which is reached with full batches. Null if the load test's batches
+   * were too small, or too similar in size, for an estimate.
    */
   readonly capacityPerSecond: number | null
   /** The duration of a batch as a function of its size. Null if the function could not be fitted to the samples. */
@@ -57,8 +57,8 @@ export interface BacklogStatistics {
 }
 
 /**
- * The overload thresholds. A run counts as overloaded if the fraction of commands that were refused, not served or not
- * sent exceeds the corresponding threshold.
+ * The overload thresholds. A load test counts as overloaded if the fraction of commands that were refused, not served
+ * or not sent exceeds the corresponding threshold.
  */
 const refusedFractionMax = 0.01
 const unservedFractionMax = 0.05
@@ -126,7 +126,7 @@ function estimateCapacity(
   return batchCommands < batchCommandsMax / 2 ? null : (lanes * batchCommands * 1_000) / batchMs
 }
 
-/** Returns the reason why the run has no steady state that the model could predict, or null if the run has a steady state. */
+/** Returns the reason why the load test has no steady state that the batch model could predict, or null if the test has a steady state. */
 function explainNoSteadyState(
   { first, last, between }: Observation,
   { rate, sentPerSecond }: BacklogRun,

@@ -12,8 +12,8 @@ export interface CacheRun {
   /** The number of queries for which the node returned a successful response. */
   readonly reads: number
   /**
-   * For each key, how often the run's queries read the key and how often its commands wrote the key. Null if there were
-   * too many keys to count.
+   * For each key, how often the load test's queries read the key and how often its commands wrote the key. Null if
+   * there were too many keys to count.
    */
   readonly keyCounts: readonly KeyCounts[] | null
   /** The time to live of a cached query result. Null if the query is not cached. */
@@ -22,7 +22,10 @@ export interface CacheRun {
 
 export interface KeyCounts {
   readonly reads: number
-  /** The number of commands whose input contains this key. It is 0 for all keys if the commands cannot be matched to keys. */
+  /**
+   * The number of commands whose input contains the query parameters that form this cache key. It is 0 for all keys if
+   * the commands cannot be matched to keys.
+   */
   readonly writes: number
 }
 
@@ -36,7 +39,7 @@ export interface CacheStatistics {
     readonly floorsRaisedPerSecond: number
     readonly evictions: number
   } | null
-  /** The model's predictions. Null if the model does not apply to the run, in which case `why` contains the reason. */
+  /** The predictions of the cache model. Null if the model does not apply to this load test, in which case `why` contains the reason. */
   readonly predicted: { readonly hitRatio: number; readonly loadsPerSecond: number; readonly loadsAvoidedPerSecond: number } | null
   readonly why: string | null
   /** The number of distinct keys that were queried. Null if there were too many keys to count. */
@@ -92,7 +95,7 @@ export function cacheStatistics(observation: Observation | null, run: CacheRun):
     last.batchCommands - first.batchCommands,
   )
   const keys: DrawnKey[] = keyCounts.map(({ reads: keyReads }, index) => ({ reads: keyReads, falls: invalidations[index] as number }))
-  // Assume that the entries that were cached before the run come from an earlier run with the same keys.
+  // Assume that the entries that were cached before this load test come from an earlier test with the same keys.
   const warmShare = Math.min(1, first.cache.entries / Math.max(1, keys.length))
   const prediction = predictCache({ keys, seconds, loadMs, warmShare, capacity: Math.max(1, capacity), ttlMs })
   return {
@@ -119,8 +122,8 @@ export function invalidationsPerKey(keyCounts: readonly KeyCounts[], floorsRaise
   const writes = keyCounts.reduce((sum, key) => sum + key.writes, 0)
   const reads = keyCounts.reduce((sum, key) => sum + key.reads, 0)
   if (floorsRaised <= 0) return keyCounts.map(() => 0)
-  // The keys that other clients' commands invalidate are unknown, so assume that invalidations are distributed over the keys like
-  // the reads.
+  // It is unknown which cache keys the commands of other clients invalidate. Assume that each key's share of the invalidations
+  // equals its share of the reads.
   if (writes === 0 || batches <= 0) return keyCounts.map((key) => (floorsRaised * key.reads) / reads)
   const commandsPerBatch = commands / batches
   const possible = keyCounts.map((key) => -batches * Math.expm1(commandsPerBatch * Math.log1p(-Math.min(key.writes / writes, 1 - 1e-12))))

@@ -10,8 +10,9 @@ import type { Random } from '../../std/random.ts'
 import type { CompletedJob, Job } from './response.ts'
 
 /**
- * The maximum number of commands between a command and its repeat. This bounds memory use: the number of delayed
- * repeats is roughly this limit times the fraction of commands that are repeated.
+ * The maximum number of commands that are sent between a command and its repeat (a second request with the same id).
+ * This bounds memory use: the number of delayed repeats is roughly this limit times the fraction of commands that are
+ * repeated.
  */
 const delayCommandsMax = 2_000
 
@@ -69,7 +70,10 @@ export class IdempotencyCheck {
     else bucket.push(repeatJob)
   }
 
-  /** Called when command `index` is sent. Marks the repeats that were delayed until this command as ready to send. */
+  /**
+   * Called when command `index` is sent. Marks as ready to send the deliberate duplicates of earlier commands that were
+   * delayed until this command.
+   */
   releaseDue(index: number): void {
     const bucket = this.#delayed.get(index)
     if (bucket === undefined) return
@@ -77,7 +81,10 @@ export class IdempotencyCheck {
     for (const job of bucket) this.#ready.push(job)
   }
 
-  /** Marks all delayed repeats as ready to send. Called when the run has no more new commands. */
+  /**
+   * Marks all delayed repeats (commands that are resent to check idempotency) as ready to send. Called when the load
+   * run has no more new commands.
+   */
   releaseAll(): void {
     for (const index of [...this.#delayed.keys()].sort((a, b) => a - b)) this.releaseDue(index)
   }

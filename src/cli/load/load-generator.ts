@@ -80,9 +80,9 @@ class LoadGenerator {
   #issued = 0
   #queries = 0
   #exhausted = false
-  /** True while a promise returned by `options.next` is pending. */
+  /** True while the load generator waits for the next input, which `options.next` returned as a promise. */
   #isAwaitingInput = false
-  /** A job whose input arrived asynchronously from `options.next`, and that has not been sent yet. */
+  /** A request of the load run whose input arrived asynchronously from `options.next`, and that has not been sent yet. */
   #awaitedJob: Job | undefined
   #timer: NodeJS.Timeout | null = null
   #resolve: ((result: LoadResult) => void) | null = null
@@ -107,8 +107,8 @@ class LoadGenerator {
   }
 
   /**
-   * Sends the commands whose scheduled time has come on the free connections. Finishes the run when nothing is left to
-   * send or in flight.
+   * Uses the free connections to send the commands whose scheduled time has come. Finishes the load test when nothing
+   * is left to send or in flight.
    */
   readonly #pump = (): void => {
     try {
@@ -145,7 +145,10 @@ class LoadGenerator {
     })
   }
 
-  /** Returns the commands for the next request: first the repeats that are ready, then the new commands whose scheduled time has come. */
+  /**
+   * Returns the commands for the next request: first those that are ready to be resent to check idempotency, then the
+   * new commands whose scheduled time has come.
+   */
   #takeDueJobs(): Job[] {
     const jobs: Job[] = []
     const max = this.#options.sender.commandsMax
@@ -177,7 +180,8 @@ class LoadGenerator {
     if (input === null) return this.#endAndTakeRepeat()
     if (typeof input === 'string') return this.#issue(index, input, dueAt)
     this.#isAwaitingInput = true
-    // The input source may stay silent for a long time. The timeout makes sure that the run still ends after its duration.
+    // The source of the command inputs may stay silent for a long time. The timeout makes sure that the load test still ends
+    // after its duration.
     const remainingMs = Math.max(this.#startedAt + durationMs - now, inputWaitMsMin)
     const bounded = remainingMs > timerMsMax ? input : withTimeout(input, remainingMs, () => null)
     bounded

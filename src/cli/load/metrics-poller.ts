@@ -50,7 +50,7 @@ export interface CacheSample {
 export interface Observation {
   readonly first: NodeSample
   readonly last: NodeSample
-  /** The samples taken during the run, between `first` and `last`, in chronological order. */
+  /** The metrics samples taken during the load test, between `first` and `last`, in chronological order. */
   readonly between: readonly NodeSample[]
 }
 

@@ -24,8 +24,8 @@ interface PreflightTargets {
 type Paths = Readonly<Record<string, { readonly get?: Readonly<Record<string, unknown>> }>>
 
 /**
- * Checks that the node is reachable and has the command and the query. Returns the query's description, or null if the
- * run has no query. Throws 'node-unreachable', 'command-unknown' or 'query-unknown'.
+ * Checks that the node is reachable, and defines the command and the query of the load test. Returns the query's
+ * description, or null if the load test has no query. Throws 'node-unreachable', 'command-unknown' or 'query-unknown'.
  */
 export async function runPreflight(
   transport: Transport,
@@ -75,7 +75,8 @@ function parseQueryDescription(name: string, get: Readonly<Record<string, unknow
   const list = Array.isArray(get?.['parameters']) ? (get['parameters'] as Parameter[]) : []
   const parameters = list.filter((each) => each.in === 'query' && typeof each.name === 'string' && each.name !== '$input')
   const cache = get?.['x-headrace-cache'] as { readonly ttlMs?: unknown } | undefined
-  // The parameter list is also empty if the app's schema library cannot describe its schemas, so treat an empty list as unknown.
+  // A query's parameter list is empty not only if it has no parameters, but also if the app's schema library cannot describe its
+  // schemas. So treat an empty list as unknown.
   const hasParameters = parameters.length > 0
   return {
     name,

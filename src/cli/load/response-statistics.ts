@@ -125,7 +125,7 @@ export class ResponseStatistics {
     increment(this.#retries, response.status === 0 ? (response.code ?? 'unknown') : `${response.status} ${response.code ?? ''}`.trim())
   }
 
-  /** Summarizes the queries of a run. Call this only on an instance that recorded responses to queries. */
+  /** Summarizes the queries of a load test. Call this only on an instance that recorded responses to queries. */
   readSummary(query: string, result: LoadResult): ReadSummary {
     const { elapsedMs, throughput, answers: responses, retries, latencyMs, histogram } = this.summary(result)
     const { committed: succeeded, problem, transport } = responses

@@ -9,8 +9,8 @@ export type JobKind = 'command' | 'query'
 export interface Job {
   readonly kind: JobKind
   /**
-   * The sequence number of the job, starting at 0 and shared by commands and queries. A repeated command has the same
-   * index as the original.
+   * The sequence number of this request in the load run, starting at 0 and shared by commands and queries. A repeated
+   * command has the same index as the original.
    */
   readonly index: number
   /** The Idempotency-Key of a command. Empty for a query. */

@@ -47,11 +47,11 @@ export interface LoadFlags extends InputFlags, OldLoadFlags {
 const defaultRequests = 10_000
 const defaultBulk = 500
 
-/** The requests that a run sends: only commands, only queries, or a fixed number of queries after each command. */
+/** The requests that a load test sends: only commands, only queries, or a fixed number of queries after each command. */
 interface RequestMix {
   readonly command: string | null
   readonly query: string | null
-  /** The number of queries after each command. It is 0 unless the run sends both commands and queries. */
+  /** The number of queries after each command. It is 0 unless the load run sends both commands and queries. */
   readonly perCommand: number
 }
 
@@ -163,7 +163,7 @@ interface FinishedRun {
   readonly nodes: NodeDistribution | null
 }
 
-/** Prints the results of a run. Returns true if the run had no errors. */
+/** Prints the results of a load test. Returns true if the test had no errors. */
 function printResults(terminal: Terminal, options: LoadFlags, run: FinishedRun): boolean {
   const { mix, result, reads, observation, nodes } = run
   const { command, query } = mix

@@ -22,7 +22,7 @@ export interface SendOptions {
 export interface Sender {
   /** The maximum number of commands in one request. */
   readonly commandsMax: number
-  /** Sends the jobs, and resolves when every job has its final response. */
+  /** Sends the commands or queries, and resolves when each of them has its final response. */
   send(jobs: readonly Job[], options: SendOptions): Promise<void>
 }
 
@@ -156,7 +156,7 @@ function parseBulkLine(line: string): JobResponse {
   return parseResponse(typeof status === 'number' ? status : status === 'pending' ? 202 : 200, line)
 }
 
-/** Combines a sender for commands with a sender for queries. Both senders must send one job per request. */
+/** Combines a sender for commands with a sender for queries. Both senders must send only one command or query per request. */
 export function mixedSender(commands: Sender, queries: Sender): Sender {
   return {
     commandsMax: 1,

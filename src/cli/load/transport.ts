@@ -40,7 +40,10 @@ interface Target {
   isExcluded: boolean
 }
 
-/** The error for a request to an excluded node. It imitates a refused connection, so the client immediately tries another node. */
+/**
+ * The error for a request to a node that is excluded from the load run. It imitates a refused connection, so the client
+ * immediately tries another node.
+ */
 const excludedError = Object.assign(new Error('it is left out'), { code: 'ECONNREFUSED' })
 
 export function createTransport({ urls, connections, requestTimeoutMs, headers: fixedHeaders = {} }: TransportOptions): Transport {

@@ -27,7 +27,7 @@ interface Claim {
   readonly prepared: number
 }
 
-/** The warning about the consequences of releasing the databases, split into lines that fit a terminal. */
+/** The warning about the consequences of releasing the databases of a lost home to a new home, split into lines that fit a terminal. */
 const warning = [
   "The next home has none of the lost home's ids, so it treats every id as new.",
   'A resent command is applied twice, so stop retries and replays before the app',

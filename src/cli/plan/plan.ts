@@ -39,8 +39,8 @@ export interface Plan {
 /** The fraction of the time for which a node is planned to be busy. The rest is headroom for load peaks. */
 export const nodeUtilization = 0.7
 /**
- * If the duration of batches is unknown, wait times are assumed to climb from this fraction of the owner's capacity.
- * The batch model yields one half if batches can grow without limit.
+ * If the duration of batches is unknown, wait times are assumed to start climbing when the load reaches this fraction
+ * of the owner's capacity. The queueing model for batches yields one half if batches can grow without limit.
  */
 const defaultKneeFraction = 0.5
 const reportedLoadFractions = [0.1, 0.25, 0.5, 0.75, 0.9]

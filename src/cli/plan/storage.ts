@@ -10,7 +10,7 @@ import { formatTable, type Terminal } from '../shell/terminal.ts'
 const optionNames = ['outcomesMax', 'outcomeRetentionMs', 'resultBytesMax'] as const
 
 interface HomePlan extends Capacity {
-  /** The options that must be set because their defaults do not fit the plan. */
+  /** The app options that must be set because their defaults do not fit the planned workload. */
   readonly options: { readonly [Name in (typeof optionNames)[number]]?: number }
 }
 

@@ -15,7 +15,7 @@ export interface PublishFlags extends QueueFlags {
   readonly id?: string
   readonly key?: string
   readonly priority?: Priority
-  /** The delivery delay in milliseconds. `wait` is in milliseconds too. */
+  /** The delivery delay in milliseconds. `wait`, the time to wait for the message to finish, is in milliseconds too. */
   readonly delay?: number
   readonly wait?: number
 }

@@ -5,12 +5,15 @@
 import type { RunError, RunRecord } from '../../transaction/orchestrator/journal.ts'
 
 export interface JournalLine {
-  /** The position in the journal of the first record that this line covers, starting at 1. */
+  /** The position in the run's journal of the first record that this output line covers, starting at 1. */
   readonly number: number
-  /** The name of the called step. Empty if the line is about the whole run. */
+  /** The name of the called step. Empty if this line of the displayed journal is about the whole run. */
   readonly step: string
   readonly operation: string
-  /** The numbers of the first and the last attempt that this line covers. Null if the line does not describe a call. */
+  /**
+   * The numbers of the first and the last attempt that this line of output covers. Null if the line does not describe a
+   * call to a saga step.
+   */
   readonly attempts: readonly [number, number] | null
   /** The result of the call, or the event that changed the run. 'open' means that the call started, but no result is recorded. */
   readonly end: 'done' | 'failed' | 'refused' | 'open' | 'forward' | 'back' | 'parked' | 'redriven'
@@ -67,7 +70,7 @@ export function journalLines(records: readonly RunRecord[]): JournalLine[] {
         break
       }
       case 'redriven':
-        // Calls that are made after a redrive get new lines, instead of extending the earlier lines.
+        // Step calls that are made after a redrive get new output lines, instead of extending the lines of the earlier attempts.
         openCalls.clear()
         lines.push({ ...runLevelLine, end: 'redriven', ...(record.at === undefined ? {} : { at: record.at }) })
         break

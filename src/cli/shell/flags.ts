@@ -17,7 +17,7 @@ export function addLimitFlags(command: Command, heading: string, limits: LimitTa
   }
 }
 
-/** Returns the limits from the table that were set on the command line. */
+/** Returns the values that were set on the command line for the limits that `limits` defines. */
 export function pickLimits<Table extends LimitTable>(
   options: Readonly<Record<string, unknown>>,
   limits: Table,

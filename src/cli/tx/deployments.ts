@@ -47,7 +47,10 @@ export interface Deployments {
 }
 
 export interface OpenOptions {
-  /** The name of the deployment to open. Default: all deployments that have prepared branches or decisions in the databases. */
+  /**
+   * The name of the deployment to open, which is the prefix of its transaction ids. Default: all deployments that have
+   * prepared branches or decisions in the databases.
+   */
   readonly deployment?: string | undefined
   /** If true, opens the app's home for writing. This fails while a node is running. */
   readonly writable?: boolean

@@ -16,7 +16,10 @@ import type { Doubt } from '../../transaction/coordinator/in-doubt.ts'
 const claimsMax = 1_000
 
 export interface Advice {
-  /** The verdict that is safe whether or not home still exists. Null if the evidence proves neither verdict. */
+  /**
+   * The way to resolve the in-doubt transaction that is safe whether or not home still exists. Null if the evidence
+   * proves neither commit nor abort.
+   */
   readonly verdict: 'commit' | 'abort' | null
   /** The verdict to use if home is permanently lost. Null if there is not enough evidence for a recommendation. */
   readonly ifHomeIsLost: 'commit' | 'abort' | null

@@ -94,8 +94,8 @@ class WatchedProgram {
   /** Stops the child process, and resolves when it has exited. */
   async stop(reason: 'restart' | 'watcher ends', immediate: AbortSignal): Promise<void> {
     this.#stopping = true
-    // When the watcher exits, it closes the pipe instead of sending a signal. The program may have received the same signal as
-    // the watcher, and only the program can detect that.
+    // When the `--watch` process exits, it closes its pipe to the watched program instead of sending a signal. The program may
+    // already have received the same signal as the `--watch` process, and only the program can detect that.
     if (reason === 'restart') this.#process.kill('SIGTERM')
     else this.#pipe()?.destroy()
     if ((await withTimeout(withAbort(this.#exited, immediate), stopTimeoutMs)) === timedOut)

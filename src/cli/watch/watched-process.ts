@@ -5,12 +5,12 @@ export const watchedVariable = 'HEADRACE_WATCHED'
 export const watcherFd = 3
 
 export interface WatchInfo {
-  /** True if this is a restart, and the previous process was still running when the file changed. */
+  /** True if `--watch` restarted the program after a file changed, and the previous process was still running at that time. */
   readonly again: boolean
 }
 
 const watchedJson = process.env[watchedVariable]
-// Remove the variable so that child processes do not inherit it. The watcher did not start them.
+// Remove the environment variable so that this process's own children do not inherit it. They were not started by `--watch`.
 delete process.env[watchedVariable]
 
 /** The information from the watcher. Null if this process was not started by `--watch`. */

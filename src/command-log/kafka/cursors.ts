@@ -48,13 +48,13 @@ export const positionOf = (topicId: string, { offset, epoch }: Offset): string =
 export class Cursors {
   /** The cursors of all partitions, in the order in which the next fetch serves them. */
   readonly all = new Map<string, Cursor>()
-  /** The entries that `read` has not yet returned to its caller. */
+  /** The log entries that were fetched from Kafka, and that `read` has not yet returned to its caller. */
   entries: LogEntry[] = []
   readonly #startPositions: ReadonlyMap<string, string>
   readonly #maySkipGaps: boolean
   readonly #onSkip: (description: string) => void
   readonly #gaps = new Map<string, string>()
-  /** The `passGap` value that an operator must set to skip the first gap that was found. */
+  /** The `passGap` value that an operator must set to skip the first range of messages that was found missing from a Kafka partition. */
   #token = ''
   #cachedStopError: HeadraceError | null = null
 
@@ -111,8 +111,8 @@ export class Cursors {
   }
 
   /**
-   * Moves a cursor to a new offset. Unless the last entry in `entries` already has the new position, appends an entry
-   * without a message to record it.
+   * Moves the read position in a Kafka partition to a new offset. Unless the last of the entries read so far
+   * (`entries`) already has the new position, appends an entry without a message to record it.
    */
   move(cursor: Cursor, to: Offset): void {
     const { lane, partition } = cursor
@@ -158,7 +158,7 @@ export class Cursors {
     if (!isStored) this.entries.push({ lane, position: positionOf(partition.topicId, from), message: null })
   }
 
-  /** Returns the positions that home will store once all fetched entries are committed. */
+  /** Returns the read position in each Kafka partition that home will store once all fetched entries are committed. */
   #positions(): Map<string, string> {
     const positions = new Map(this.#startPositions)
     for (const { lane, partition, from } of this.all.values()) positions.set(lane, positionOf(partition.topicId, from))

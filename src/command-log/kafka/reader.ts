@@ -42,7 +42,7 @@ export class KafkaReader implements LogReader {
   readonly #options: KafkaReaderOptions
   readonly #cursors: Cursors
   readonly #wakeup = new Wakeup()
-  /** The addresses of the leaders that have a request in flight. */
+  /** The addresses of the Kafka partition leaders that have a request in flight. */
   readonly #busy = new Set<string>()
   /** The time at which the last metadata refresh finished, or null while a refresh is in progress. */
   #refreshedAt: number | null = performance.now()

@@ -81,8 +81,8 @@ export function leaderOf(partition: Partition): Broker {
 const offsetBoundaries = { first: [-2n, 0], end: [-1n, 0], stable: [-1n, 1] } as const
 
 /**
- * Returns the offset at the given boundary for each partition, or an error for a partition whose lookup failed. All
- * partitions must have the same leader.
+ * Returns the first, end or last stable offset (as selected by `boundary`) of each Kafka partition, or an error for a
+ * partition whose lookup failed. All partitions must have the same leader.
  */
 export async function offsetsOf(
   session: Session,

@@ -166,8 +166,8 @@ export class KafkaWriter implements LogWriter {
   }
 
   /**
-   * Sends records to one leader, with one batch per partition in each request. A batch that the broker refuses because
-   * of its content does not use up any sequence numbers.
+   * Sends records to one Kafka leader broker, with one record batch per partition in each request. A record batch that
+   * the broker refuses because of its content does not use up any of the producer's sequence numbers.
    */
   async #produce(partitionRecords: readonly PartitionRecords[]): Promise<void> {
     const options = { ...this.#producer, sequences: this.#sequences, partitionLeaderEpoch: -1 }

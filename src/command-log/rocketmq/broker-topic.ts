@@ -107,7 +107,7 @@ export class BrokerTopic {
       if (performance.now() - this.#joinedAt > joinEveryMs) await this.join()
       return await this.#receive()
     } catch (error) {
-      // Register again before the next request, which may reach a restarted proxy or a different proxy.
+      // Register this consumer again before the next request, which may reach a restarted RocketMQ proxy or a different proxy.
       this.#joinedAt = Number.NEGATIVE_INFINITY
       this.#horizon.recordFailure(performance.now())
       throw error

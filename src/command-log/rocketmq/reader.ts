@@ -22,18 +22,21 @@ import { type Delivery, BrokerTopic, type BrokerTopicOptions } from './broker-to
 const routeRefreshMs = 10_000
 /**
  * The delay before a failed request is retried, in milliseconds. It is also the longest wait of `read`, and the
- * interval between route lookups while there is a failure.
+ * interval between lookups of the topics' routes (their brokers and queues) while there is a failure.
  */
 const retryMs = 500
 /** The longest time that `close` waits for acknowledgements in flight, in milliseconds. */
 const closeMsMax = 1_000
-/** The reader logs a warning if the consumer group stops retrying a message after fewer deliveries than this. */
+/** A warning is logged if the RocketMQ consumer group stops retrying a message after fewer deliveries than this. */
 const deliveriesMin = 1_000
 
 interface ReadState {
   readonly brokerTopic: BrokerTopic
   isBusy: boolean
-  /** A copy of `brokerTopic.settledAt`. It is updated only after the received messages were added to the reader's entries. */
+  /**
+   * The time up to which the broker has redelivered all unacknowledged messages. This copy of `brokerTopic.settledAt`
+   * is updated only after the received messages were added to the reader's entries.
+   */
   settledAt: number
   error: HeadraceError | null
 }
@@ -55,7 +58,7 @@ export class RocketmqReader implements LogReader {
   /** The read state for each pair of topic and broker. */
   #readStates = new Map<string, ReadState>()
   #entries: Delivery[] = []
-  /** The time at which the last route lookup finished, or null while a lookup is in progress. */
+  /** The time at which the last lookup of the topics' routes (their brokers and queues) finished, or null while a lookup is in progress. */
   #refreshedAt: number | null = performance.now()
   #refreshError: HeadraceError | null = null
 

@@ -32,7 +32,7 @@ export interface Stream {
 }
 
 export class Channel {
-  /** The member's name for error messages, in the form 'etcd at host:port'. */
+  /** The name of the etcd cluster member for error messages, in the form 'etcd at host:port'. */
   readonly where: string
   readonly #account: Cluster['account']
   /**
@@ -80,7 +80,7 @@ export class Channel {
     return this.#isRetired
   }
 
-  /** Prevents `retire` from closing the channel until the returned function is called. */
+  /** Keeps the channel open until the returned function is called, even if `retire` takes the channel out of service in the meantime. */
   retain(): () => void {
     this.#users += 1
     return () => {

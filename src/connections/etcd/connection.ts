@@ -69,13 +69,13 @@ interface Attempts<Result> {
   readonly deadline: number
   /** True once the call has finished. An attempt that is still in flight is not retried. */
   isDone: boolean
-  /** Functions that release the channels that are kept open for a late response. */
+  /** Functions that release the connections to etcd that are kept open because a timed-out attempt may still get a response. */
   readonly releases: (() => void)[]
   /** Receives the late response to an attempt that timed out. Null if the call cannot use a late response. */
   readonly onLateResponse: ((response: Result) => void) | null
   /** How long the next attempt waits for its response. */
   nextTimeoutMs: number
-  /** The indexes of the members that could not be reached. Once the set contains all members, the call fails immediately. */
+  /** The indexes of the etcd cluster members that could not be reached. Once the set contains all members, the call fails immediately. */
   readonly unreachable: Set<number>
   hasLostResponse: boolean
   mayBeApplied: boolean
@@ -107,7 +107,7 @@ export class EtcdConnection {
   readonly #cluster: Cluster
   readonly #lifetime = new Lifetime(closed.error)
   readonly #semaphore = new Semaphore(callsMax)
-  /** The channel to each member, indexed by the member's position in the URL. */
+  /** The HTTP/2 channel to each member of the etcd cluster, indexed by the member's position in the URL. */
   readonly #channels: (Channel | undefined)[] = []
   /** Maps the cancel function of each active watch to the channel that the watch uses. */
   readonly #watches = new Map<() => void, Channel>()
@@ -179,8 +179,9 @@ export class EtcdConnection {
   }
 
   /**
-   * Runs one call with retries. `acceptFrom` selects whether a response to any attempt is accepted, or only to the last
-   * attempt. A watch needs the last attempt, because it is useless on a channel that was retired after a timeout.
+   * Runs one etcd call with retries. `acceptFrom` selects whether a response to any attempt is accepted, or only to the
+   * last attempt. A watch needs the last attempt, because the watch is useless on a gRPC channel that was retired after
+   * a timeout.
    */
   #run<Response>(operation: string, acceptFrom: 'any' | 'last', send: Send<Response>): Promise<CallResult<Response>> {
     return this.#lifetime.call(async () => {
@@ -190,7 +191,8 @@ export class EtcdConnection {
         throw notSentError(`${waitingMax} calls are already queued for etcd, so the call for ${operation} was refused.`)
       // Waiting for the semaphore needs no separate timeout, because every call ahead in the queue has an earlier deadline.
       return this.#semaphore.use(() => {
-        // Do not send a queued call that has almost no time left. Its timeout would make a member that is only busy appear unresponsive.
+        // Do not send a queued call that has almost no time left. Its timeout would make an etcd member that is only busy appear
+        // unresponsive.
         if (!mustWait || deadline - performance.now() >= Math.min(firstAttemptMs, this.timeoutMs) / 2)
           return this.#sendWithRetries(operation, acceptFrom, send, deadline)
         throw notSentError(

@@ -103,7 +103,10 @@ export interface TransactionResponse {
   /** True if all comparisons of the transaction were true. */
   readonly succeeded: boolean
   readonly revision: bigint
-  /** One entry for each operation in the branch that etcd executed. The entry of a `get` lists the keys that it found. */
+  /**
+   * One entry for each operation in the list (success or failure) that etcd executed. The entry of a `get` lists the
+   * keys that it found.
+   */
   readonly found: readonly (readonly KeyValue[])[]
 }
 
@@ -162,7 +165,7 @@ export const logIn = (user: string, password: string): Request<string> => ({
 })
 
 export interface WatchResponse {
-  /** The current revision of the member that sent the response. */
+  /** The current etcd revision of the cluster member that sent the response. */
   readonly revision: bigint
   /** The reason why etcd cancelled the watch, or null if the watch is still active. */
   readonly ended: string | null

@@ -13,7 +13,7 @@ const defaultPort = 2379
 const membersMax = 16
 
 export interface Member extends Address {
-  /** The member's address as written in the URL, always including the port. */
+  /** The etcd member's address as written in the URL, always including the port. */
   readonly address: string
   /** The options for `tls.connect`, or null for an unencrypted connection. */
   readonly tls: ConnectionOptions | null

@@ -38,7 +38,7 @@ export interface RunOptions {
    * interrupted commit could report an ambiguous result.
    */
   readonly interruptible?: boolean
-  /** Called just before the statement is sent. Throws if the caller has been closed in the meantime. */
+  /** Called just before the statement is sent. Throws if the object that issued the statement has been closed in the meantime. */
   checkOpen?(): void
 }
 
@@ -54,7 +54,10 @@ export interface ConnectionState {
   packetBytesMax: number
   readOnly: boolean
   lockWaitS: number | null
-  /** The deployment that this session is marked with. Other sessions can look up this mark on the server. */
+  /**
+   * The deployment that this session works for. The session advertises it by holding a named lock, which other sessions
+   * can look up on the server.
+   */
   owner: string | null
   /**
    * The name of a lock that only this session holds, which identifies the session across all servers. Null if the

@@ -56,7 +56,8 @@ const connectionOptionNames = `host port socketPath localAddress stream ssl data
  * call, and keeps the server's default session settings.
  */
 export function connectOutsidePool(driver: MysqlDriver, pool: Pool, connectTimeout: number): Promise<Connection> {
-  // Copy the `stream` option only if it is a function. Otherwise it is a single socket, which belongs to the pool.
+  // Copy the pool's `stream` option only if it is a function that creates a socket. Otherwise the option is a single socket,
+  // which belongs to the pool.
   const options = Object.entries(configOf(pool).connectionConfig ?? {}).filter(
     ([name, value]) => connectionOptionNames.includes(name) && (name === 'stream' ? typeof value === 'function' : Boolean(value)),
   )

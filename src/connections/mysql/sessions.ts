@@ -73,7 +73,7 @@ function sessionSettingsSql(idleS: number, sqlMode: ReadonlySet<string>): string
 
 export interface ServerInfo {
   readonly mariadb: boolean
-  /** The row with the values of `serverInfoColumns`. */
+  /** The result row of the SQL expressions in `serverInfoColumns`, which are queried together with the server's version. */
   readonly row: Row | undefined
 }
 
@@ -175,7 +175,7 @@ export class MysqlSessions implements ConnectionHost {
         lifetime.throwIfClosed()
         this.#acquired.add(connection)
         if (!needsLatestWrites || (await isTrusted(connection, leftMs()))) break
-        // Discard this connection, but keep its slot for the replacement connection.
+        // Discard this connection, but keep its slot in the pool for the replacement connection.
         this.#acquired.delete(connection)
         destroyConnection(coreOf(client))
         connection = null
@@ -193,7 +193,8 @@ export class MysqlSessions implements ConnectionHost {
     const { lifetime, max, closeSpare } = this.#options
     const slot = deferred<void>()
     this.#waiting.add(slot.resolve)
-    // Keep checking for a spare connection, because a branch may be prepared during the wait and then hold its connection for a long time.
+    // Keep checking for a non-essential connection that can be closed, because a branch may be prepared during the wait and then
+    // hold its connection for a long time.
     const stopPolling = lifetime.every(spareEveryMs, 'busy', () => {
       const [first] = this.#waiting
       if (first === slot.resolve) closeSpare()
@@ -208,7 +209,8 @@ export class MysqlSessions implements ConnectionHost {
       closeSpare()
       await withTimeout(withAbort(lifetime.untilClosed(slot.promise), signal, refuse), timeoutMs, refuse)
     } catch (error) {
-      // This caller may have been granted a slot in the same turn of the event loop. In that case, release the slot.
+      // This caller may have been granted a slot in the connection pool in the same turn of the event loop in which its wait
+      // failed. In that case, release the slot.
       if (!this.#waiting.delete(slot.resolve)) this.#releaseSlot()
       // Settle the promise, so that the listeners that were registered for this wait are removed.
       slot.resolve()

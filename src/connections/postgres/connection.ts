@@ -251,7 +251,8 @@ export class PostgresConnection {
 
   /** Marks the session's settings as unknown, because app code that gets the `pg` client may change them. */
   invalidateSettings(): void {
-    // Use an empty string rather than null, because the settings that a branch applied are still in the session.
+    // Use an empty string (unknown settings) rather than null (the server's defaults), because the settings that a branch applied
+    // are still in the session.
     this.#state.settings &&= ''
     this.#state.wasExposed = true
   }

@@ -59,8 +59,8 @@ export class ServerEncoding {
     try {
       return JSON.parse(stored.slice(jsonPrefix.length)) as string
     } catch {
-      // The text is not valid JSON after the prefix. An earlier release stored it as plain text, and it only happens to begin
-      // with the prefix.
+      // The text starts with the prefix that marks JSON-encoded text, but the rest is not valid JSON. So an earlier release
+      // stored it as plain text, and it only happens to begin with that prefix.
       return stored
     }
   }

@@ -140,7 +140,7 @@ function isTypeChange(error: unknown, statement: string | undefined): boolean {
   if (statement?.includes(typesCheck) !== true) return false
   const { code, position } = error as PostgresError
   if (code === '42P21') return position !== undefined
-  // If the error has a position, the missing type or collation is named by the statement itself, and not by a trigger.
+  // If the error has a position in the SQL text, the missing type or collation is named by the statement itself, and not by a trigger.
   return code === '42883' ? errorMessage(error).includes('[] pg_catalog.&& ') : code === '42704' && position !== undefined
 }
 
@@ -313,8 +313,8 @@ export function lostInCommit(name: string, error: unknown): unknown {
  */
 function violatedNames(error: unknown, phase: QueryPhase): string[] | null {
   const code = sqlState(error)
-  // Ignore class 22 during COMMIT and PREPARE. Headrace sends its own statements together with them, and the fence check fails
-  // deliberately by dividing by zero.
+  // Ignore SQLSTATE class 22 (invalid data) during COMMIT and PREPARE. Headrace sends its own statements together with them, and
+  // the fence check fails deliberately by dividing by zero.
   if (code.startsWith('22')) return phase === 'statement' && code !== '22023' && code !== '2200H' ? [] : null
   // A value that is too large for an index also counts as invalid data.
   if (code === '54000') return phase === 'statement' && /^(?:index_form_tuple|_bt_)/.test(textFieldOf(error, 'routine')) ? [] : null

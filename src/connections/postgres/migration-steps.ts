@@ -73,18 +73,19 @@ export const raise = (message: string, ...values: string[]): string =>
  */
 export interface SchemaPlacement extends TableGroup {
   /**
-   * The schema for the tables. The default is the schema that holds the tables for the first schema of the search path,
-   * or the default schema for new tables if there are none yet.
+   * The schema for Headrace's tables. By default, it is the schema where they were already created for the first schema
+   * of the search path. If they do not exist yet, it is the default schema for new tables.
    */
   readonly schema: string | undefined
   /**
-   * Statements that run before a second set of tables is created in `headrace_schema`, when the search path already
-   * leads to a set in `headrace_found[1]`.
+   * Statements that run before a second set of Headrace's tables is created, when the search path already leads to a
+   * set. They can read the new set's schema from the variable `headrace_schema`, and the existing set's schema from
+   * `headrace_found[1]`.
    */
   readonly beforeSecond?: string
   /** Statements that run before the tables are created, if the first schema of the search path has no such tables yet. */
   readonly beforeFirst?: string
-  /** The privileges that the script itself needs on each table. The script fails if row-level security restricts any of them. */
+  /** The privileges that the migration script itself needs on each table. The script fails if row-level security restricts any of them. */
   readonly privileges?: TablePrivileges
 }
 
@@ -150,7 +151,8 @@ perform set_config('search_path', headrace_path, true);`,
  */
 export function postgresScript(tables: Tables, lock: string = stepLocks.others, placement?: SchemaPlacement): string {
   const { steps, fromFirstRelease, beforeUpgrade, functions = '' } = tables
-  // If there is nothing to decide and no version to record, return plain statements, which every migration tool accepts.
+  // If the script has no migration steps to choose between and no version to record, return plain statements, which every
+  // migration tool accepts.
   if (steps.length === 1 && tables.record === undefined && functions === '' && placement === undefined) return (steps[0] as Step).sql
   const record = postgresRecord(tables)
   const { declare = '', enter = '', leave = '' } = placement === undefined ? {} : placementSql(placement)

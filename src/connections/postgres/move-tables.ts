@@ -17,11 +17,11 @@ import {
 } from './schema.ts'
 import { createSchemaSql } from './migration-steps.ts'
 
-/** Runs statements in the transaction that moves the tables, and returns the rows of the last statement. */
+/** Runs statements in the transaction that moves Headrace's tables to another schema, and returns the rows of the last statement. */
 export type Run = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[]>
 
 export interface MovableTables extends TableGroup {
-  /** The advisory lock to hold during the move. It is one of the values in `stepLocks`. */
+  /** The advisory lock to hold while the tables are moved to another schema. It is one of the values in `stepLocks`. */
   readonly lock: string
   /** The tables, views and standalone sequences to move. Relations that do not exist are skipped. */
   readonly relations: readonly string[]
@@ -30,13 +30,16 @@ export interface MovableTables extends TableGroup {
   /** A LIKE pattern for the names of the functions that move with the tables. */
   readonly functions?: string
   /**
-   * True if new tables are created after a move that finds no tables. Such a move is refused if the tables exist in a
-   * schema that the search path does not lead to.
+   * True if new tables will be created when the move to another schema finds no tables to move. Such a move is refused
+   * if the tables do exist, in a schema that the search path does not lead to.
    */
   readonly isExpected?: boolean
   /** Throws if the tables are in use and must not be moved. Called both before and after the tables are locked. */
   refuseInUse?(run: Run, schema: string): Promise<void>
-  /** Returns statements to run after the move, such as a script that updates the schema name inside functions. */
+  /**
+   * Returns statements to run after the tables have moved to another schema, such as a script that updates the schema
+   * name inside functions.
+   */
   setUpSql?(schema: string): string
 }
 
@@ -49,8 +52,8 @@ export interface Move {
 }
 
 /**
- * The roles that hosted databases use for public access. A move does not grant them access to the new schema, which
- * puts the tables out of their reach.
+ * The roles that hosted databases use for public access. When Headrace's tables are moved to a new schema, these roles
+ * are not granted access to it, which puts the tables out of their reach.
  */
 export const publicRoles = "('anon', 'authenticated')"
 

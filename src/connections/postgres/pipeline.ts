@@ -36,7 +36,10 @@ export interface PipelineStatement {
   readonly locks?: object | undefined
   /** True for a helper statement that is appended to a pipeline. Error messages quote the preceding statement instead of the helper. */
   readonly isAuxiliary?: true
-  /** The phase that is used to interpret an error of this statement, if it differs from the phase of the whole pipeline. */
+  /**
+   * The kind of operation, such as 'prepare' or 'commit', that determines how an error of this statement is
+   * interpreted. Set only if it differs from that of the whole pipeline.
+   */
   readonly phase?: QueryPhase
 }
 

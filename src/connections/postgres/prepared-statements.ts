@@ -45,13 +45,19 @@ export class PlanGeneration {
 
 interface CachedStatement {
   readonly name: string
-  /** 'sent' means that the server has not responded yet. 'doubtful' means that the statement may or may not exist on the server. */
+  /**
+   * The state of the prepared statement. 'sent' means that the server has not responded yet. 'doubtful' means that the
+   * statement may or may not exist on the server.
+   */
   state: 'sent' | 'ready' | 'doubtful'
   generation: number
   expiresAt: number
   /** The types of the statement's parameters, or null if the server has not reported them. */
   types: string | null
-  /** The `locks` object of the transaction in which the statement was last parsed. */
+  /**
+   * Identifies the locks that the transaction held when the statement was last parsed. The object stays the same until
+   * that transaction releases a lock.
+   */
   parsedUnder: object | undefined
 }
 
@@ -60,9 +66,15 @@ export interface StatementUse {
   /** The name of the prepared statement. Empty if the statement is not cached. */
   readonly name: string
   readonly parse: boolean
-  /** The cache entry that `confirm` or `markUnconfirmed` updates when the pipeline finishes. Null if no entry needs an update. */
+  /**
+   * The statement's entry in the cache of prepared statements, which is marked as confirmed or unconfirmed when the
+   * pipeline finishes. Null if no entry needs an update.
+   */
   readonly cached: CachedStatement | null
-  /** The cached parameter types. If set, the text is also parsed as an unnamed statement, and the server must infer these same types. */
+  /**
+   * The cached parameter types of the prepared statement. If set, its SQL text is also parsed as an unnamed statement,
+   * and the server must infer these same types.
+   */
   readonly expected?: string
 }
 
@@ -145,8 +157,8 @@ export class PreparedStatements {
   }
 
   /**
-   * Invalidates all cached query plans after a table has changed. In a user-supplied pool, this affects the
-   * `PlanGeneration` of the component that used this connection first.
+   * Invalidates all cached query plans after a table has changed. Several components may share a user-supplied pool.
+   * This then affects the plans (the `PlanGeneration` counter) of the component that used this connection first.
    */
   invalidatePlans(): void {
     this.#plans.invalidate()

@@ -19,11 +19,14 @@ import { sqlLiteral } from '../migration-steps.ts'
 
 /** A group of tables that are always in the same schema. */
 export interface TableGroup {
-  /** The name of the group in error messages, such as 'the tables of the queue'. */
+  /** The name of this group of tables in error messages, such as 'the tables of the queue'. */
   readonly name: string
-  /** The leading table of the group. All other tables of the group are in the same schema as this table. */
+  /** The table that represents this group of tables. All other tables of the group are in the same schema as this table. */
   readonly table: string
-  /** The first column of the leading table. The comment on this column records which schema of the search path the tables belong to. */
+  /**
+   * The first column of the table that represents this group of tables. The comment on this column records which schema
+   * of the search path the tables belong to.
+   */
   readonly column: string
   /** The name of the option that sets the schema, for error messages. */
   readonly option: string
@@ -55,8 +58,8 @@ const leadingTableSql = ({ table }: TableGroup): string =>
   `pg_class c join pg_namespace n on n.oid = c.relnamespace where c.relname = '${table}' and c.relpersistence <> 't'`
 
 /**
- * Returns a SQL condition that is true if `schema` contains the group's tables. In this function and the following
- * ones, `schema` and `base` are SQL expressions.
+ * Returns a SQL condition that is true if `schema` contains the given group of Headrace's tables. In this function and
+ * the following ones, `schema` and `base` are SQL expressions.
  */
 export const hasTables = (group: TableGroup, schema: string): string =>
   `exists (select from ${leadingTableSql(group)} and n.nspname = ${schema})`
@@ -64,9 +67,9 @@ export const hasTables = (group: TableGroup, schema: string): string =>
 const isNoted = (base: string): string => `col_description(c.oid, 1) = '${notePrefix}' || ${base}`
 
 /**
- * Returns a SQL condition that is true if a table's location note can be trusted. That is the case if the table's owner
- * is the current account, may create objects in `base`, or may create schemas. It is also the case if the table is in
- * the default Headrace schema for `base`.
+ * Returns a SQL condition that is true if a table's location note (a comment that assigns the table to the schema
+ * `base`) can be trusted. That is the case if the table's owner is the current account, may create objects in `base`,
+ * or may create schemas. It is also the case if the table is in the default Headrace schema for `base`.
  */
 const isTrusted = (base: string): string => `(pg_get_userbyid(c.relowner) = current_user
   or coalesce(has_schema_privilege(c.relowner, to_regnamespace(quote_ident(${base}))::oid, 'create'), false)
@@ -74,16 +77,17 @@ const isTrusted = (base: string): string => `(pg_get_userbyid(c.relowner) = curr
   or n.nspname::text in ('headrace_' || ${base}, 'headrace_' || md5(${base})) or (n.nspname = 'headrace' and ${base} = 'public'))`
 
 /**
- * Returns a SQL array of the schemas whose tables belong to `base`, a schema of the search path. More than one element
- * means that the tables exist twice, which is an error.
+ * Returns a SQL array of the schemas that hold Headrace's tables for `base`, a schema of the search path. More than one
+ * element means that the tables exist twice, which is an error.
  */
 export const schemasFor = (group: TableGroup, base: string): string =>
   `array(select n.nspname::text from ${leadingTableSql(group)}
   and (n.nspname = ${base} or (${isNoted(base)} and ${isTrusted(base)})) order by 1)`
 
 /**
- * Returns a SQL expression that lists all schemas with a location note for `base`, trusted or not, as text or null. If
- * no note is trusted, the tables may still be this app's, because a REVOKE may have removed their owner's privileges.
+ * Returns a SQL expression that lists, as text or null, all schemas whose tables have a comment that assigns them to
+ * the schema `base`, whether or not the tables' owner is trusted. If no owner is trusted, the tables may still be this
+ * app's, because a REVOKE may have removed their owner's privileges.
  */
 export const notedFor = (group: TableGroup, base: string): string =>
   `(select string_agg(n.nspname::text, ' and ' order by n.nspname) from ${leadingTableSql(group)} and ${isNoted(base)})`
@@ -91,13 +95,16 @@ export const notedFor = (group: TableGroup, base: string): string =>
 export const untrustedOwnerMessage = ({ name }: TableGroup, schemas: string): string =>
   `${name} in ${schemas}, but their owner may create neither schemas nor tables in the search path, so the tables may belong to someone else. If the tables are yours, set the option 'headraceSchema' to their schema. Otherwise drop them.`
 
-/** Returns a SQL expression that lists all schemas that contain the group's tables, as text. Its value is null if there are none. */
+/**
+ * Returns a SQL expression that lists all schemas that contain this group of Headrace's tables, as text. Its value is
+ * null if there are none.
+ */
 export const allSchemas = (group: TableGroup): string =>
   `(select string_agg(n.nspname::text, ' and ' order by n.nspname) from ${leadingTableSql(group)})`
 
 /**
- * A SQL expression for the default schema of new tables. It avoids `headrace` if a role has that name, because the
- * schema would come first in that role's search path and receive all of the role's new tables.
+ * A SQL expression for the default schema of Headrace's new tables. It avoids the schema name `headrace` if a role has
+ * that name, because the schema would come first in that role's search path and receive all of the role's new tables.
  */
 export const defaultSchema = `(case when current_schema() = 'headrace' or (current_schema() = 'public' and to_regrole('headrace') is null) then 'headrace'
   when current_schema() ~ '^[a-z0-9_]{1,54}$' then 'headrace_' || current_schema() else 'headrace_' || md5(current_schema()) end)`
@@ -109,7 +116,7 @@ export const defaultSchema = `(case when current_schema() = 'headrace' or (curre
 export const schemaForNew = `(select case when coalesce(has_schema_privilege(to_regnamespace(wanted)::oid, 'create'), has_database_privilege(current_database(), 'create'))
   then wanted else current_schema()::text end from (select ${defaultSchema} as wanted) as chosen)`
 
-/** Returns a query that locates the group's tables. Pass its single result row to `locationOf`. */
+/** Returns a query that finds the schema that contains a group of Headrace's tables. Pass its single result row to `locationOf`. */
 export const locationSql = (group: TableGroup, named: string | undefined): string =>
   `select ${named === undefined ? 'false' : hasTables(group, nameLiteral(named))} as is_named, ${schemaForNew} as for_new,
   found.base, to_json(found.schemas)::text as schemas, found.noted
@@ -123,17 +130,18 @@ export interface TableLocation {
   readonly schema: string
   readonly isMade: boolean
   /**
-   * `byPath` lists the schemas of the tables that are found through the search path. `base` is the schema of the search
-   * path that those tables belong to.
+   * `byPath` lists the schemas in which the search path finds Headrace's tables. `base` is the schema on the search
+   * path that those tables belong to, even if they are stored in another schema.
    */
   readonly byPath: readonly string[]
   readonly base: string | null
 }
 
 /**
- * Returns the location of the tables, given the result row of `locationSql`. Throws 'tables-outdated' if the search
- * path leads to two sets of tables, or only to an untrusted location note. `database` names the database in error
- * messages, for example "PostgreSQL 'shop'".
+ * Returns the location of Headrace's tables, given the result row of `locationSql`. Throws 'tables-outdated' if the
+ * search path leads to two sets of tables, or only to tables with an untrusted location note (a comment that links
+ * moved tables to their original schema). `database` names the database in error messages, for example "PostgreSQL
+ * 'shop'".
  */
 export function locationOf(
   group: TableGroup,

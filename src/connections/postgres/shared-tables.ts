@@ -68,7 +68,10 @@ export function checkSchemaOptions(owner: string, { headraceSchema, schema }: Sc
 const base = "'public'"
 const migrated = { name: 'the tables of Headrace', table: 'headrace_meta', column: 'name', option: 'headraceSchema' }
 
-/** Returns a query that locates the shared tables. Pass its single result row to `sharedLocationOf`. */
+/**
+ * Returns a query that finds the schema of the queue or lock tables, which all programs on a database share. Pass its
+ * single result row to `sharedLocationOf`.
+ */
 export function sharedLocationSql(tables: SharedTables, { headraceSchema, schema = headraceSchema }: SchemaOptions): string {
   const migratedSchema = `(select place from unnest(${schemasFor(migrated, base)}) as place
   where ${hasTables(tables, 'place')} or has_schema_privilege(place, 'create') limit 1)`
@@ -84,8 +87,8 @@ export interface SharedLocation {
 }
 
 /**
- * Returns the location of the shared tables, given the result row of `sharedLocationSql`. Throws 'tables-outdated' if
- * two sets of tables exist, or if a second set would be created.
+ * Returns the location of the queue or lock tables that all programs on a database share, given the result row of
+ * `sharedLocationSql`. Throws 'tables-outdated' if two sets of tables exist, or if a second set would be created.
  */
 export function sharedLocationOf(
   tables: SharedTables,
@@ -144,8 +147,9 @@ if ${schemasFor(tables, base)} <> '{}' and not ${hasTables(tables, base)} and no
 end if; end $name$;`
 
 /**
- * Wraps the script that users put into their own migrations. For the schema `public`, the wrapped script fails with an
- * explanation instead of creating a second set of tables. Like `script`, the result is a single statement.
+ * Wraps the SQL script that users put into their own migrations to create the queue or lock tables. If the script
+ * targets `public` but the tables exist in another schema, the wrapped script fails with an explanation instead of
+ * creating a second set. Like `script`, the result is a single statement.
  */
 export function guardedScript(tables: SharedTables, schema: string, script: string): string {
   if (schema !== 'public') return script
@@ -175,9 +179,10 @@ ${reserveNameSql(tables)}`
 }
 
 /**
- * Like `moveTables`, but for the queue or lock tables. Call it in the same transaction, after Headrace's own tables
- * have been moved. The shared tables follow only the Headrace tables that belong to `public`, never those of another
- * app. Throws 'engine-refused' while programs that use the shared tables are connected.
+ * Moves the queue or lock tables, which all programs on a database share, to another schema. Call it after `moveTables`
+ * has moved Headrace's own tables, in the same transaction. The shared tables move only together with the Headrace
+ * tables that belong to the schema `public`, never with those of another app. Throws 'engine-refused' while programs
+ * that use the shared tables are connected.
  */
 export async function moveSharedTables(run: Run, tables: SharedTables, to: string, database: string): Promise<string[]> {
   const refuseInUse = async (): Promise<void> => {

@@ -141,7 +141,10 @@ export class RedisConnection {
     return this.#trackCall(operation, run(this.client), true)
   }
 
-  /** Applies the timeout and the error translation to a call that was made on a subscriber, or on a client from `masters`. */
+  /**
+   * Applies the timeout and the error translation to a Redis call that was made on a subscriber connection, or on the
+   * client of a single master node (from `masters`).
+   */
   withTimeout<T>(operation: string, work: Promise<T>): Promise<T> {
     return this.lifetime.isClosed ? this.lifetime.untilClosed(work) : this.#trackCall(operation, work, false)
   }

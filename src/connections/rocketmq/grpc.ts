@@ -77,7 +77,7 @@ export class GrpcConnection {
   }
 }
 
-/** Returns null unless the response consists of complete, uncompressed frames. */
+/** Splits a gRPC response into its messages. Returns null unless the response consists of complete, uncompressed frames. */
 function decodeMessages(response: Buffer): Buffer[] | null {
   const decoder = new FrameDecoder(responseBytesMax, Error)
   try {

@@ -131,7 +131,8 @@ export class Session {
       'x-mq-client-id': this.#name,
       'x-mq-request-id': randomUUID(),
       'x-mq-date-time': now,
-      // Send the same language as the official client does. Older proxies reject the value for Node.js.
+      // Send the same client language header as the official RocketMQ client does. Older RocketMQ proxies reject the value that
+      // stands for Node.js.
       'x-mq-language': 'HTTP',
       ...(login && {
         authorization: `MQv2-HMAC-SHA1 Credential=${login.accessKey}, SignedHeaders=x-mq-date-time, Signature=${client.sign(login.secret, now)}`,

@@ -22,7 +22,7 @@ export interface GroupCommitOptions<Note> {
    * spends in the queue.
    */
   readonly timeoutMs: number
-  /** Called after each commit, with the `note` of every call in the committed group. */
+  /** Called after each group commit, with the value (`note`) that the caller attached to each call in the committed group. */
   readonly committed?: (group: readonly { readonly note: Note }[]) => void
 }
 
@@ -50,12 +50,15 @@ export class GroupCommit<Note = void> {
     })
   }
 
-  /** The number of queued calls that have not been assigned to a group yet. */
+  /** The number of queued calls that have not been assigned to a group commit yet. */
   get waiting(): number {
     return this.#calls.length
   }
 
-  /** Runs `run` in the next group's transaction. The commit waits for an fsync only if at least one call in the group is `durable`. */
+  /**
+   * Calls `run` in the transaction of the next group commit. The commit waits for an fsync only if at least one call in
+   * the group is `durable`.
+   */
   call<T>(run: () => T, durable: boolean, note: Note): Promise<T> {
     const result = deferred<unknown>()
     try {
@@ -93,8 +96,8 @@ export class GroupCommit<Note = void> {
       settlers = file.transaction(() => group.map(({ run, result }) => runCall(run, result)))
     } catch (error) {
       if (sqliteError(file.name, error).code !== 'sql-failed') throw error
-      // One call caused the error, and the file itself is fine. Run the group again with a savepoint per call. Savepoints are too
-      // expensive to use for every group.
+      // One call caused the error, and the SQLite file itself is fine. Run all calls of this group commit again, with a savepoint
+      // per call. Savepoints are too expensive to use for every group commit.
       settlers = file.transaction(() => group.map(({ run, result }) => runCall(() => this.#runInSavepoint(run), result)))
     }
     for (const settle of settlers) settle()

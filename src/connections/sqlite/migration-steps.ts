@@ -63,8 +63,8 @@ export function sqliteVersion(database: DatabaseSyncInstance, tables: Tables): n
 }
 
 /**
- * Returns true if a table or index of step 1 is missing. Earlier releases ran step 1 without a transaction, so a killed
- * process may have left the step incomplete.
+ * Returns true if a table or index of migration step 1 is missing. Earlier releases ran step 1 without a transaction,
+ * so a killed process may have left the step incomplete.
  */
 const lacksPart = (database: DatabaseSyncInstance, tables: Tables): boolean =>
   [...sqliteScript(tables).matchAll(/(?:table|index) if not exists (\w+)/g)].some(([, name = '']) => !hasObject(database, name))
@@ -96,7 +96,10 @@ export function runSqliteSteps(database: DatabaseSyncInstance, tables: Tables, w
   }
 }
 
-/** Combines `lacksSteps` and `runSqliteSteps` into a `SetUp`, which can be passed to `setUpFile` or used when opening a file. */
+/**
+ * Returns a `SetUp` that checks a SQLite file for missing migration steps (`lacksSteps`) and runs them
+ * (`runSqliteSteps`). It can be passed to `setUpFile` or used when opening a file.
+ */
 export const stepsSetUp = (tables: Tables, where: string): SetUp => ({
   isDue: (database) => lacksSteps(database, tables, where),
   run: (database) => runSqliteSteps(database, tables, where),

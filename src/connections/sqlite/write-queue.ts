@@ -24,7 +24,7 @@ export interface TurnOptions {
 interface Writer {
   /** The name of the database, for error messages. */
   readonly name: string
-  /** The writer stops waiting for the file when this lifetime ends. */
+  /** The writer stops waiting for the SQLite file when this `Lifetime` is closed. */
   readonly lifetime: Lifetime
 }
 
@@ -83,7 +83,8 @@ async function waitInQueue(
   try {
     await withTimeout(withAbort(lifetime.untilClosed(turn.promise), signal, onAbort), waitMs, onTimeout)
   } catch (error) {
-    // This waiter may have been granted the write turn just as its wait failed. In that case, pass the turn to the next waiter.
+    // This waiter may have been granted its turn to write to the SQLite file just as its wait failed. In that case, pass the turn
+    // to the next waiter.
     if (!queue.waiting.delete(waiter)) grantNextTurn(file)
     // Settle the promise, so that the abort and close listeners of this wait are removed.
     turn.resolve()

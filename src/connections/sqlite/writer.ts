@@ -159,8 +159,8 @@ export class SqliteWriter {
   }
 
   /**
-   * Like `whenFree`, but first waits in the write queue, so that `action` never runs while a transaction of this
-   * process is open across an `await`.
+   * Runs `action` once other processes no longer lock the file, like `whenFree`. But it first waits in this process's
+   * queue of writers, so that `action` never runs while a transaction of this process is open across an `await`.
    */
   async inTurn<T>(waitMs: number, action: () => T): Promise<T> {
     const deadline = performance.now() + waitMs

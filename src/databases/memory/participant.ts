@@ -84,7 +84,8 @@ export class MemoryParticipant implements Participant {
     if (!gidPattern.test(start.gid)) throw new HeadraceError('option-invalid', `'${start.gid}' is not a gid.`)
     if (start.signal?.aborted === true) throw waitAbortedError('a branch')
     await this.#call('begin', start.gid, () => undefined)
-    // Open the session only if the client has received the response, because a real server terminates the session of a lost connection.
+    // Open the simulated session only if the client has received the response to `begin`, because a real server terminates the
+    // session of a lost connection.
     if (this.#isKilled || this.store.down) throw this.#unavailableError()
     const session = this.store.open(start.gid, start.epochs ?? [])
     this.#sessions.add(session)
@@ -300,8 +301,8 @@ export class MemoryParticipant implements Participant {
       throw unknownOutcomeError
     }
     if (fault === 'late') {
-      // In about half of the delayed commits (when `lateMs` is even), the marker and decision rows are already written, and other
-      // sessions must wait for them.
+      // In about half of the commits that the simulation delays (when `lateMs` is even), the marker and decision rows are already
+      // written, and other sessions must wait for these rows.
       const holdsRows = (this.#options.lateMs?.() ?? 0) % 2 === 0
       if (holdsRows) {
         try {
@@ -326,7 +327,7 @@ export class MemoryParticipant implements Participant {
   async #call<T>(call: MemoryCall, gid: string, action: () => T): Promise<T> {
     await this.#simulateRequest(call)
     const fault = this.#fault(call, gid)
-    // The `fault` callback may have killed the client.
+    // The callback that injects faults may have killed this simulated database client.
     if (this.#isKilled) throw this.#unavailableError()
     if (fault === 'refused') throw new HeadraceError('sql-busy', `Memory '${this.name}' is busy.`)
     if (fault === 'lost-before') throw this.#unavailableError()

@@ -48,7 +48,7 @@ export class MemoryStore {
   readonly sessions = new Set<Session>()
   readonly #epochs = new Map<string, number>()
   readonly #locks = new Map<string, Session>()
-  /** For each partition, the sessions that have locked its epoch. */
+  /** For each partition, the sessions that have locked the partition's epoch so that it cannot increase. */
   readonly #epochHolders = new Map<string, Set<Session>>()
   readonly #lastIds = new Map<string, number>()
   #lockReleased: Deferred<void> = deferred()

@@ -344,7 +344,7 @@ export class MysqlBranch implements Branch {
     })
   }
 
-  /** Runs the calls one at a time, in order. The first failure is recorded as a vote to abort. */
+  /** Runs the branch's calls one at a time, in order. The first failure is recorded as a vote to abort the transaction. */
   #enqueue<T>(run: (options: RunOptions) => Promise<T>, { evenAfterFailure = false } = {}): Promise<T> {
     if (this.#state !== 'open') return Promise.reject(closedError(this.participant, this.gid))
     const running = this.#lastCall.then(async () => {

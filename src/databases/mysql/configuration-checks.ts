@@ -90,7 +90,7 @@ async function checkXaSupport(query: QueryFunction, name: string): Promise<Findi
     await query(`xa rollback ${xid}`)
   } catch (error) {
     if (!HeadraceError.is(error) || error.code === 'engine-unavailable') throw error
-    // 'gid-taken' only means that another process is running the same check.
+    // The error 'gid-taken' only means that another process is testing XA support with the same transaction id.
     if (error.code !== 'gid-taken')
       return [
         {

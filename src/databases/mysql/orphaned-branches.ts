@@ -25,9 +25,10 @@ const placeholderGid = 'headrace_known'
 const idleTimeoutS = 2
 
 /**
- * Puts an orphaned branch back on the server's list of prepared branches. Call it for a branch that has written its
- * marker, has not ended, and is not listed. Returns false if the server already knows the name, because another process
- * has recovered the branch or the branch is still in progress. Always closes the connection.
+ * Recovers an orphaned branch, which is still prepared but is missing from MariaDB's list of prepared branches, by
+ * putting it back on that list. Call it for a branch that has written its marker, has not ended, and is not listed.
+ * Returns false if the server already knows the branch's XA id, because another process has recovered the branch or the
+ * branch is still in progress. Always closes the connection.
  */
 export async function recoverOrphanedBranch(
   connection: Connection,
@@ -42,8 +43,8 @@ export async function recoverOrphanedBranch(
     await run(noopInsert)
     await run(`set session wait_timeout = ${idleTimeoutS}`)
     await run(`xa start ${xid}`)
-    // The original branch may have ended before XA START reserved its name. In that case its marker is visible, and nothing needs
-    // to be prepared.
+    // The original branch may have ended before XA START reserved the same name for a second branch. In that case the original's
+    // marker is visible, and the second branch need not be prepared.
     if ((await run(markerRead(layout, gid, participant))).length === 0)
       for (const text of [noopInsert, `xa end ${xid}`, `xa prepare ${xid}`]) await run(text)
     return true

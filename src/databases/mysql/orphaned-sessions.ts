@@ -36,7 +36,10 @@ export const ownerSessionsQuery = (deployment: string): string =>
   `select id from information_schema.processlist
   where id <> connection_id() and cast(db as binary) = cast(database() as binary) and id = is_used_lock(${lockNameSql(deployment, 'id')})`
 
-/** Kills the other sessions of a deployment. Returns true if at least one session was killed. */
+/**
+ * Kills the other MySQL sessions that the app's owners have opened under this deployment name. Returns true if at least
+ * one session was killed.
+ */
 export async function killOwnerSessions(connection: Connection, deployment: string, options: RunOptions): Promise<boolean> {
   const [found] = await connection.run(ownerSessionsQuery(deployment), { ...options, shape: 'the sessions of an owner' })
   let hasKilled = false

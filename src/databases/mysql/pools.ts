@@ -56,7 +56,10 @@ export class Pools {
   /** The connections of prepared branches by gid, oldest first. Their number is limited by the size of the branch pool. */
   readonly #attached = new Map<string, Connection>()
   readonly #layouts: Layouts
-  /** The database that `headraceSchema` names. Set to null once the tables in it are verified to belong to the user's database. */
+  /**
+   * The separate database that the option `headraceSchema` names for Headrace's tables. Set to null once these tables
+   * are verified to belong to the user's database.
+   */
   #unverifiedDatabase: string | null
   #verifiedLayout: Layout | null = null
 
@@ -142,7 +145,8 @@ export class Pools {
     const options = { timeoutMs: this.#options.statementTimeoutMs, signal, shape: 'the place of the tables of Headrace' }
     const query: QueryFunction = async (text) => rowsOf((await connection.run(text, options))[0])
     await assertTablesIn(query, this.context.name, systemDatabase)
-    // Detect the layout again, because the tables may have been created or moved there after the first connection was opened.
+    // Detect the layout (naming scheme) of Headrace's tables again, because the tables may have been created in this database, or
+    // moved to it, after the first connection was opened.
     this.#verifiedLayout = layoutOf((await query(`select ${layoutColumn(systemDatabase)}`))[0], this.#layouts)
     this.#unverifiedDatabase = null
   }

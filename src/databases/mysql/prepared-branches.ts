@@ -70,8 +70,8 @@ export class PreparedBranches {
   /** For each session that prepared a branch, the time at which it was first found to be still connected. */
   readonly #connectedSince = new Map<number, number>()
   /**
-   * The orphaned branches that this process has put back on the server's list. Such a list entry may be empty, so
-   * committing it does not prove that the original branch committed.
+   * The orphaned branches that this process has put back on the server's list of prepared branches (XA RECOVER). Such a
+   * list entry may contain no changes, so committing it does not prove that the original branch committed.
    */
   readonly #recovered = new Map<string, number>()
 
@@ -152,8 +152,8 @@ export class PreparedBranches {
   }
 
   /**
-   * Commits or rolls back a branch that is on the server's list. Returns false if the branch has already been committed
-   * or rolled back in the meantime.
+   * Commits or rolls back a branch that the server lists as prepared (XA RECOVER). Returns false if the branch has
+   * already been committed or rolled back in the meantime.
    */
   async #finish(connection: Connection, gid: string, end: 'commit' | 'rollback'): Promise<boolean> {
     if (this.#host.isMariadb()) await this.#assertSessionGone(connection, gid)
@@ -164,7 +164,7 @@ export class PreparedBranches {
     } catch (error) {
       const errorNumber = errnoOf(error)
       if (errorNumber === errno.xaRolledBack) return false
-      // On MySQL, a second attempt to finish the branch also waits for a running backup, and can time out.
+      // On MySQL, this commit or rollback of the prepared branch waits for a running backup, as the first attempt did, and can time out.
       if (errorNumber === errno.lockWaitTimeout) throw this.#busyError(gid, 'the server has locked its tables, for example for a backup')
       if (errorNumber !== errno.unknownXid) throw error
       if (!(await this.#isListed(connection, gid))) return false
@@ -202,7 +202,7 @@ export class PreparedBranches {
 
   /**
    * Runs a statement that waits for the lock on the branch's marker. A lock timeout may mean that the server has lost
-   * the branch from its list, so a recovery is then attempted.
+   * the branch from its list of prepared branches, so this method then tries to recover the branch.
    */
   async #recoverOnLockTimeout<T>(connection: Connection, gid: string, run: () => Promise<T>): Promise<T> {
     try {
@@ -214,8 +214,8 @@ export class PreparedBranches {
   }
 
   /**
-   * On MariaDB, throws 'sql-busy' if the branch still has an uncommitted marker. If the server had lost the branch from
-   * its list, first puts it back, so that a retry can finish it.
+   * On MariaDB, throws 'sql-busy' if the branch still has an uncommitted marker. If the server has lost the branch from
+   * its list of prepared branches, first puts the branch back on that list, so that a retry can finish it.
    */
   async #recoverOrphan(connection: Connection, gid: string): Promise<void> {
     if (!this.#host.isMariadb() || !(await this.#hasUncommittedMarker(connection, gid))) return
@@ -252,7 +252,7 @@ export class PreparedBranches {
   /** Returns true if the branch's marker row has been written but not committed. */
   async #hasUncommittedMarker(connection: Connection, gid: string): Promise<boolean> {
     if ((await this.#findMarkerWriter(connection, gid)) === null || (await this.#readMarker(connection, gid)) !== null) return false
-    // Read again, because the marker may have been committed and deleted between the first two reads.
+    // Look up the session that wrote the marker again, because the marker may have been committed and deleted between the first two reads.
     return (await this.#findMarkerWriter(connection, gid)) !== null
   }
 

@@ -218,7 +218,10 @@ export class PostgresBranch implements Branch {
     ]
   }
 
-  /** Sends the statements that `calls` starts as one message. With `withCommit`, they are sent with the COMMIT. See `Batch.together`. */
+  /**
+   * Sends the statements that the function `calls` starts to the server as one pipelined message. If `withCommit` is
+   * true, they are sent together with the COMMIT. See `Batch.together`.
+   */
   pipelineCalls<T>(calls: () => T, withCommit: boolean): T {
     const message = new PipelinedCalls()
     this.#sendQueue = this.#sendQueue.then(() => (this.#pipelined = message))
@@ -425,7 +428,8 @@ export class PostgresBranch implements Branch {
       const statement = await buildStatement()
       this.#assertCanSend('a statement')
       const { text, values, rows, earlierValues } = statement
-      // Only raw SQL needs the check for outdated parameter types. The statement of a database method verifies its column types itself.
+      // Only raw SQL needs the check for a prepared statement whose parameter types are outdated. A statement that Headrace
+      // builds for a database method verifies its column types itself.
       const locks = table === undefined && values.length > 0 ? this.#lockToken : undefined
       const zone = this.#clientZone
       // Do not send the time zone statement before a savepoint command, because a failed transaction would refuse it.
@@ -451,7 +455,7 @@ export class PostgresBranch implements Branch {
     })
     this.#sendQueue = sent.then(
       ({ result }) => (this.#connection.pipelined || this.#pipelined !== null ? undefined : result.then(noop, noop)),
-      // Record the failure immediately, so that the pipelined message is not sent without this statement.
+      // Record the failure immediately, so that the other statements of the pipeline are not sent without this statement.
       (error: unknown) => this.#pipelined !== null && this.#fail(error, table),
     )
     const running = sent

@@ -21,7 +21,10 @@ export class Connections {
    * transaction management calls such as COMMIT PREPARED do not queue behind them.
    */
   readonly #slots: Semaphore
-  /** The state of the reserved connection slot. 'owed' means that the next slot to be released becomes the reserved slot. */
+  /**
+   * The state of the connection slot that is reserved for finishing prepared branches. 'owed' means that the next slot
+   * to be released becomes the reserved slot.
+   */
   #reserve: 'needless' | 'possible' | 'owed' | 'kept'
 
   /** `branchesMax` is the maximum number of concurrent transactions, if the caller enforces such a limit. */
@@ -29,8 +32,8 @@ export class Connections {
     this.pool = pool
     this.#name = pool.options.name
     this.#slots = new Semaphore(pool.max)
-    // If the pool has a connection for every transaction, no connection needs to be reserved. COMMIT PREPARED or ROLLBACK
-    // PREPARED can use the connection that the prepared branch released.
+    // If the pool has a connection for every transaction, none needs to be reserved for finishing prepared branches. COMMIT
+    // PREPARED or ROLLBACK PREPARED can use the connection that the prepared branch released.
     this.#reserve = pool.max > 1 && pool.max < branchesMax ? 'possible' : 'needless'
   }
 
@@ -42,7 +45,10 @@ export class Connections {
     return withAbort(this.#acquireFromPrimary(), signal, () => this.#throwAborted(signal), release)
   }
 
-  /** Like `acquire`, but never uses the connection slot that `reserve` has set aside. */
+  /**
+   * Acquires a connection like `acquire`, but never uses the capacity that is reserved for committing or rolling back
+   * prepared branches.
+   */
   async acquireForBranch(signal?: AbortSignal): Promise<PostgresConnection> {
     const remainingMs = this.#slots.tryAcquire() ? null : await this.#waitForSlot(signal)
     try {
@@ -82,7 +88,7 @@ export class Connections {
       return Math.max(0, Math.ceil(deadline - performance.now()))
     } catch (error) {
       cancellation.abort(null)
-      // The slot may have been granted in the same turn of the event loop in which the wait was cancelled.
+      // The semaphore may have granted a connection slot in the same turn of the event loop in which the wait was cancelled.
       if (await slot) this.#releaseSlot()
       throw error
     }

@@ -8,7 +8,10 @@ import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 
 const epochLockMax = 2 ** 31
 
-/** Returns the first half of the advisory lock key, which identifies an owner's locks in the database. */
+/**
+ * Returns the number that identifies an owner's advisory locks in the database. It is the first half of the lock key,
+ * and the epoch is the second.
+ */
 export const lockIdOf = (owner: string): number => hash32(owner) >>> 1
 
 export const lockValues = (lock: number, epoch: number): string[] => [String(lock), String(epoch % epochLockMax)]

@@ -474,8 +474,8 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
       return await use(connection)
     } catch (error) {
       if (!HeadraceError.is(error) || error.code !== 'tables-missing' || error.cause === undefined) throw error
-      // A table is missing. The tables may have moved to another schema. Or the missing table is added by the upgrade, which is
-      // either still pending or was just run by another process.
+      // One of Headrace's tables is missing. The tables may have moved to another schema. Or the missing table is added by a
+      // schema upgrade, which is either still pending or was just run by another process.
       await systemSchema.resolve(connection)
       const isAdded = mentionsAddedTable(error.message)
       if (!isAdded && systemSchema.isResolved && systemSchema.schema === schema) throw error

@@ -29,7 +29,7 @@ import { preparedName, markAbortedSql, selectMarker } from './system-tables/stat
 
 /**
  * The maximum number of locally prepared branches to remember. Beyond this limit, the oldest entry is evicted, and
- * finishing that branch requires a query to check which tables it belongs to.
+ * finishing that branch requires a query to check which database and marker table it belongs to.
  */
 const rememberedMax = 10_000
 

@@ -46,7 +46,7 @@ export function postgresReader({ name, connections, catalog, methods, statementT
     const connection = await connections.acquire()
     try {
       if (connections.pool.isOwn && !connection.serverInfo.pooled) return await send(connection, call)
-      // A session that is shared with other clients allows writes, so run the read in a read-only transaction.
+      // A session that is shared with other clients is not set to read-only, so run the query in a read-only transaction.
       await connection.script(begin, 'read', deadlineMs)
       try {
         return await send(connection, call)

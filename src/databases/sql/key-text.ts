@@ -1,6 +1,6 @@
 /**
- * Converts row keys to strings, for use in sets and maps. A column may treat further values as equal, but only the
- * database engine knows which.
+ * Converts row keys to strings, for use in sets and maps. Two keys with different strings may still be equal in the
+ * database, because only the database engine knows how a column compares its values.
  */
 import { isDate } from '../../std/date.ts'
 import type { SqlValue } from '../contract.ts'

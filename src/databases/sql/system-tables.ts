@@ -29,7 +29,7 @@ export interface SystemColumnTypes {
   /** Returns the type of a short string that is compared byte by byte, and can be used in a key. */
   name(lengthMax: number): string
   readonly text: string
-  /** The type of a 64-bit integer. */
+  /** The SQL column type for a 64-bit integer. */
   readonly integer: string
   readonly flag: string
   /** The type and default of a column that records when the row was inserted. */
@@ -77,7 +77,7 @@ create table if not exists headrace_epoch (
 `
 }
 
-/** Stores the version of the tables in `headrace_meta`. PostgreSQL and SQLite use this record. */
+/** Stores the schema version of Headrace's tables in `headrace_meta`. Used for PostgreSQL and SQLite. */
 export const versionInMeta: VersionRecord = {
   table: 'headrace_meta',
   read: "(select value from headrace_meta where name = 'tables')",

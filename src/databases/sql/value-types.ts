@@ -68,7 +68,8 @@ export function decimal(precision = 100, scale?: number): ValueType {
 export function text(lengthMax: number, fold: (stored: string) => string | null = (stored) => stored): ValueType {
   return {
     store(value) {
-      // Predict the text only for 32-bit integers, because engines format other numbers differently.
+      // Predict the text that the column will store for a number only if it is a 32-bit integer, because database engines format
+      // other numbers differently.
       const stored = typeof value === 'number' && value === (value | 0) ? String(value) : value
       return typeof stored === 'string' && stored.length <= lengthMax && isStorable(stored) ? stored : unknown
     },

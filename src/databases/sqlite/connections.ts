@@ -66,7 +66,7 @@ export type WriteTransaction = Pick<OpenConnections, 'writer' | 'writeMethods' |
 
 export class Connections {
   readonly name: string
-  /** Ends when the connections are closed. */
+  /** The lifetime of the connections to the SQLite file. It ends when they are closed. */
   readonly lifetime: Lifetime
   readonly #options: ConnectionsOptions
   #connections: Promise<OpenConnections> | null = null
@@ -96,7 +96,7 @@ export class Connections {
     return opened
   }
 
-  /** Repeats the table setup that runs when the file is opened. */
+  /** Creates or upgrades Headrace's tables and applies the user's schema, in the same way as when the file is opened. */
   async migrate(): Promise<void> {
     const { writer } = await this.open()
     await this.lifetime.call(() => writer.inTurn(openWaitMs, () => this.#setUp(writer)))

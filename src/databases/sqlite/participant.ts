@@ -156,7 +156,8 @@ export class SqliteParticipant implements Participant {
 
   migration(): string {
     const { schema } = this.#options
-    // A list of migration steps is left out of this script. Each step is applied, and recorded under its number, when the file is opened.
+    // If the app's schema is a list of migration steps, it is left out of this SQL script. Each step is applied, and recorded
+    // under its number, when the SQLite file is opened.
     return withAppSchema(sqliteScript(systemTables), typeof schema === 'string' ? schema : null)
   }
 

@@ -70,8 +70,8 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
   const methods = new DatabaseMethods(file, writer.database)
   const mutex = new Semaphore(1)
   /**
-   * Detects nested calls. Inside a transaction, the store holds a promise that resolves when that transaction ends.
-   * `AsyncLocalStorage` slows down every promise, so it is disabled between transactions.
+   * Detects nested transactions. Inside a transaction, this `AsyncLocalStorage` holds a promise that resolves when that
+   * transaction ends. `AsyncLocalStorage` slows down every promise, so it is disabled between transactions.
    */
   const enclosing = new AsyncLocalStorage<Promise<void>>()
   const wait = { gid: null, waitMs: timeoutMs }
@@ -93,7 +93,8 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
     const outerEnd = enclosing.getStore()
     const acquired = mutex.acquire()
     try {
-      // A nested call is not refused immediately, because it can succeed if the outer transaction ends in time.
+      // A transaction that is started inside another one is not refused immediately, because it can succeed if the outer
+      // transaction ends in time.
       if (outerEnd !== undefined) await withTimeout(lifetime.untilClosed(outerEnd), timeoutMs, refuseNested)
       await withTimeout(lifetime.untilClosed(acquired), queueWaitMsMax, throwQueueTimeout)
     } catch (error) {

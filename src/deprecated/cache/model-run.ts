@@ -1,6 +1,6 @@
 /**
- * Adapts the current model of cache hits in a load run to the deprecated arguments. The eviction policy of the
- * `CachePlan` determines how much of the time each key stays in the cache.
+ * Adapts the deprecated arguments to the current model that predicts the cache hits of a load run. The eviction policy
+ * of the `CachePlan` determines how much of the time each key stays in the cache.
  */
 import * as models from '../../models/cache.ts'
 import { type CachePlan, checkRange, residencyOf, type Rank } from './model.ts'
@@ -14,7 +14,7 @@ export interface CacheRun {
   readonly seconds: number
   /** The mean time to load a value after a cache miss, in milliseconds. Default: 0. */
   readonly loadMs?: number | undefined
-  /** The fraction of the keys that are already cached when the run begins. Default: 0. */
+  /** The fraction of the keys that are already cached when the load test begins. Default: 0. */
   readonly warmShare?: number | undefined
 }
 

@@ -109,7 +109,7 @@ export function residencyOf(ranks: readonly Rank[], keys: number, { capacity, po
 /** Returns the fraction of requests that find a key neither expired nor invalidated, assuming that the key is never evicted. */
 function survival(perSecond: number, ttlSeconds: number, invalidationsPerSecond: number): number {
   if (perSecond === 0) return 0
-  // Each miss is followed by hits until the time to live expires, or until an invalidation removes the entry earlier.
+  // Each cache miss is followed by hits until the time to live expires, or until an invalidation removes the entry earlier.
   const validSeconds =
     invalidationsPerSecond === 0 ? ttlSeconds : -Math.expm1(-invalidationsPerSecond * ttlSeconds) / invalidationsPerSecond
   const hits = perSecond * validSeconds
@@ -126,10 +126,12 @@ function s3FifoResidency(ranks: readonly Rank[], capacity: number): number[] {
   const main = capacity - small
   let ghostTime = capacity
   let shares = { small: [] as number[], main: [] as number[] }
-  // The time in the ghost queue depends on the times in the small and main queues, so iterate. The value converges after a few iterations.
+  // The time that a key spends in S3-FIFO's ghost queue depends on its times in the small and main queues, so iterate. The value
+  // converges after a few iterations.
   for (let turn = 0; turn < 12; turn++) {
-    // Solve two nested equations. For a given time in the main queue, find the time in the small queue that fills the small
-    // queue. Then find the time in the main queue that fills the main queue.
+    // Solve two nested equations for the times that a key spends in the small and main queues of S3-FIFO. For a given time in the
+    // main queue, find the time in the small queue that fills the small queue. Then find the time in the main queue that fills
+    // the main queue.
     const smallTimeFor = (mainTime: number): number => solve((time) => count(ranks, chain(ranks, time, ghostTime, mainTime).small), small)
     const mainTime = solve((time) => count(ranks, chain(ranks, smallTimeFor(time), ghostTime, time).main), main)
     const smallTime = smallTimeFor(mainTime)
@@ -156,11 +158,11 @@ function chain(
   const ghostRate: number[] = []
   for (const { probability } of ranks) {
     const inSmall = probability * smallTime
-    // The probability that the key is not requested again while it is in the small queue.
+    // The probability that the key is not requested again while it is in the small queue of the S3-FIFO cache.
     const toGhost = Math.exp(-inSmall)
     const fromGhost = -Math.expm1(-probability * ghostTime)
     const mainStay = mainLaps(probability * mainTime) * mainTime
-    // A cycle begins when a key that is not cached is requested, and enters the small queue.
+    // A key's cycle through the S3-FIFO queues begins when the key is requested while it is not cached, and enters the small queue.
     const toMain = 1 - toGhost + toGhost * fromGhost
     const ghostStay = toGhost * (fromGhost / probability)
     const round = 1 / probability + smallTime + ghostStay + toMain * mainStay
@@ -172,26 +174,28 @@ function chain(
 }
 
 /**
- * Returns the mean number of passes (laps) that a key makes through the main queue before it is evicted. `hits` is the
- * mean number of requests for the key per lap.
+ * Returns the mean number of passes (laps) that a cache key makes through the main queue of the S3-FIFO eviction policy
+ * before it is evicted. `hits` is the mean number of requests for the key per lap.
  */
 function mainLaps(hits: number): number {
-  // Each key has a counter from 0 to 3, and each hit increments it. At the end of a lap through the main queue, the key is
-  // evicted if the counter is 0. Otherwise the counter is decremented.
+  // In S3-FIFO, each key has a counter from 0 to 3, and each hit increments it. When the key reaches the end of the main queue,
+  // it is evicted if the counter is 0. Otherwise the counter is decremented, and the key starts another lap through the queue.
   const none = Math.exp(-hits)
   const one = none * hits
   const two = (one * hits) / 2
   if (none < 1e-12) return 1e12
-  // Let laps(c) be the expected number of remaining laps if the hit counter is c at the start of a lap. A lap that starts with c
-  // = 0 and has no hits is the last. So laps(0) = 1 + one·laps(0) + two·laps(1) + more·laps(2), and similarly for c = 1 and c =
-  // 2. The matrix below holds these three equations.
+  // Let laps(c) be the expected number of a key's remaining laps through the main queue if its hit counter is c at the start of a
+  // lap. `one`, `two` and `more` are the probabilities of that many hits in a lap. A lap that starts with c = 0 and has no hits
+  // is the last. So laps(0) = 1 + one·laps(0) + two·laps(1) + more·laps(2), and similarly for c = 1 and c = 2. The matrix below
+  // holds these three equations.
   const more = 1 - none - one - two
   const a = [
     [1 - one, -two, -more],
     [-none, 1 - one, -(1 - none - one)],
     [0, -none, 1 - (1 - none)],
   ] as const
-  // Solve the linear system for laps(0) with Cramer's rule. The right-hand side of each equation is 1.
+  // Solve the linear system with Cramer's rule for laps(0), the expected number of passes through the main queue for a key whose
+  // hit counter is 0. The right-hand side of each equation is 1.
   const [[a00, a01, a02], [a10, a11, a12], [a20, a21, a22]] = a
   const determinant = a00 * (a11 * a22 - a12 * a21) - a01 * (a10 * a22 - a12 * a20) + a02 * (a10 * a21 - a11 * a20)
   const first = a11 * a22 - a12 * a21 - a01 * (a22 - a12) + a02 * (a21 - a11)

@@ -46,8 +46,8 @@ export function templateAsExpression(template: string): string | null {
 const calls: Readonly<Record<string, (values: readonly string[]) => string>> = {
   random: (values) => `random.between(${values.join(', ')})`,
   zipf: (values) => `random.zipf(${values.join(', ')})`,
-  // Evaluate only the picked value. If the other values also consumed random numbers, a seed would generate different inputs than
-  // in earlier releases.
+  // Evaluate only the argument that `pick` selects. If the other arguments also consumed random numbers, a seed would generate
+  // different inputs than in earlier releases.
   pick: (values) => `random.pick([${values.map((value) => `() => ${value}`).join(', ')}])()`,
 }
 

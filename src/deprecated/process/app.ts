@@ -50,8 +50,8 @@ export class EnqueuedReceipt<Result, Code extends string> {
     const { command, input, tenant, caller } = this.#message
     const checked = validateCommand(commands, options, this.#message)
     if (!(checked instanceof Promise)) return checked.key
-    // A getter cannot await an asynchronous schema. The input has already passed validation, so compute the key from the raw
-    // input instead of the schema's output.
+    // This getter cannot await an asynchronous schema. The input has already passed validation, so compute the command's key from
+    // the raw input instead of the schema's output.
     checked.catch(() => undefined)
     return keyOf(requireCommand(commands, command), JSON.parse(input), { tenant, caller: caller === '' ? undefined : JSON.parse(caller) })
   }

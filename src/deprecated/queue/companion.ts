@@ -6,7 +6,7 @@
 import type { Delivery, PublishOptions } from '../../queue/message.ts'
 import { consumerLimitTable } from '../../queue/options.ts'
 
-/** The subset of the queue API that `Companion` uses. */
+/** The subset of the queue API that `Companion` uses to drain the deprecated second queue for delayed messages. */
 interface Queue {
   readonly producer: { publish(topic: string, message: unknown, options: PublishOptions): Promise<unknown> }
   readonly consumer: {
@@ -27,8 +27,9 @@ export class Companion {
   }
 
   /**
-   * Starts forwarding the topic's messages from the companion, unless forwarding is already running. Waits for the
-   * previous call and then checks again, because the topic may not have existed during that call.
+   * Starts forwarding the topic's messages from the companion (a deprecated second queue for delayed messages), unless
+   * forwarding is already running. Waits for the previous call of this method and then checks again, because the topic
+   * may not have existed during that call.
    */
   async relay(topic: string): Promise<void> {
     const previous = this.#relays.get(topic)?.catch(() => false) ?? Promise.resolve(false)
@@ -37,7 +38,10 @@ export class Companion {
     await started
   }
 
-  /** Starts the consumer that forwards the topic's messages. Returns false if the companion has no such topic. */
+  /**
+   * Starts the consumer that forwards the topic's messages from the companion (the deprecated second queue for delayed
+   * messages) to the main queue. Returns false if the companion has no such topic.
+   */
   async #start(topic: string): Promise<boolean> {
     if (!(await this.#companion.topics()).includes(topic)) return false
     const forward = ({ value, key, id, headers }: Delivery): unknown => this.#queue.producer.publish(topic, value, { key, id, headers })

@@ -14,8 +14,8 @@ export interface OldQueueOptions {
   /** @deprecated This option has no effect, because every queue engine generates the epochs of its partition leases itself. */
   readonly locks?: PartitionLocks | undefined
   /**
-   * @deprecated Every engine stores delayed messages itself. Messages that remain in this companion queue are published
-   * when their delay expires.
+   * @deprecated Every engine stores delayed messages itself, and needs no companion queue for them. Messages that
+   * remain in this queue are published when their delay expires.
    */
   readonly companion?: QueueEngine | undefined
 }

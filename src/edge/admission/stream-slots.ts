@@ -21,7 +21,7 @@ export interface Stream {
 
 export class StreamSlots {
   readonly #max: number
-  /** The streams of each tenant, oldest first. */
+  /** The open bulk requests or event streams of each tenant, oldest first. */
   readonly #byTenant = new Map<string, Stream[]>()
   readonly #tenants = new Map<Stream, string>()
   readonly #draining = new Set<Stream>()
@@ -36,8 +36,8 @@ export class StreamSlots {
   }
 
   /**
-   * Acquires a slot for the tenant, and calls `open` to create the stream. The stream must call `release` when it ends.
-   * Throws 'streams-full' if the tenant cannot get a slot.
+   * Acquires one of the limited slots for open streams, and calls `open` to create the tenant's stream. The stream must
+   * call `release` when it ends. Throws 'streams-full' if the tenant cannot get a slot.
    */
   acquire<Opened extends Stream>(tenant: string, open: () => Opened): Opened {
     if (this.#tenants.size >= this.#max) this.#evictForFairShare(this.#byTenant.get(tenant)?.length ?? 0)

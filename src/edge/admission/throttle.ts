@@ -22,33 +22,41 @@ import type { ErrorCode } from '../../std/errors/error-table.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import { type Problem, problemOf } from '../routes/problem-document.ts'
 
-/** The credit that is earned for each command that the owner accepts. */
+/** The throttling credit (how many more commands the edge may forward) that is earned for each command that the owner accepts. */
 const creditPerAccepted = 1.2
 /**
- * The credit that is added per millisecond. Without this refill, an owner that accepts nothing for a while would never
- * be sent a command again.
+ * The throttling credit (how many commands the edge may still forward) that is added per millisecond. Without this
+ * refill, an owner that accepts nothing for a while would never be sent a command again.
  */
 const creditPerMs = 0.02
 /**
- * The initial credit that all tenants of a command name share after the first refusal. It is high enough that a heavy
- * tenant is throttled by its own balance before the other tenants are affected.
+ * The initial throttling credit (how many commands the edge may still forward) that all tenants of a command name share
+ * after the owner's first refusal. It is high enough that a heavy tenant is throttled by its own credit before the
+ * other tenants are affected.
  */
 const initialCommandCredit = 100
 /**
- * A tenant's initial credit after a refusal whose cause may last for hours. Only the owner can recognize a resent
- * command, so the edge keeps forwarding commands unless the tenant sends a flood of them.
+ * A tenant's initial throttling credit (how many of its commands the edge may still forward) after a refusal whose
+ * cause may last for hours. Only the owner can recognize a resent command, so the edge keeps forwarding commands unless
+ * the tenant sends a flood of them.
  */
 const creditBeforeFlood = 100
-/** When a credit balance reaches this value, the balance is deleted and its commands are no longer throttled. */
+/**
+ * When a balance of throttling credit (how many commands the edge may still forward) reaches this value, the balance is
+ * deleted and its commands are no longer throttled.
+ */
 const creditMax = 1_000
-/** The maximum number of credit balances. Above this limit, the oldest balance is deleted. */
+/**
+ * The maximum number of throttling credit balances (one for each group of similar commands). Above this limit, the
+ * oldest balance is deleted.
+ */
 const entriesMax = 10_000
 
 /** The error codes which indicate that the owner would also refuse similar commands. */
 const overloadCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 'queue-full', 'queue-slow', 'rate-limited'])
 /**
- * The values of `details.of` for limits that do not predict the refusal of other commands: the limit of a single key,
- * and the limit on id lookups for invalid commands.
+ * The values of a refusal's `details.of` for limits that do not predict the refusal of other commands: the limit of a
+ * single key, and the limit on id lookups for invalid commands.
  */
 const narrowLimits: ReadonlySet<unknown> = new Set(['key', 'lookups'])
 
@@ -62,14 +70,14 @@ export interface Refusal {
 interface Credit {
   refusal: Refusal
   balance: number
-  /** The time at which `balance` was last refilled, on the monotonic clock. */
+  /** The time at which `balance` (how many commands the edge may still forward) was last refilled, on the monotonic clock. */
   refilledAt: number
 }
 
 export class Throttle {
   readonly #now: () => number
   readonly #refusals: Counters
-  /** The credit balances, keyed by `command` or by `tenant/command`. */
+  /** The throttling credit (how many commands the edge may still forward), keyed by `command` or by `tenant/command`. */
   readonly #credits = new Map<string, Credit>()
 
   /** `now` is a monotonic clock, in milliseconds. */
@@ -84,8 +92,8 @@ export class Throttle {
   }
 
   /**
-   * Returns the refusal to send if the command is throttled. Otherwise spends one credit and returns null, and the
-   * command should be forwarded to the owner.
+   * Returns the refusal to send if the command is throttled. Otherwise spends one unit of the throttling credit (how
+   * many commands the edge may still forward) and returns null. The command should then be forwarded to the owner.
    */
   checkRefusal(command: string, tenant: string): Refusal | null {
     if (this.#credits.size === 0) return null
@@ -100,7 +108,10 @@ export class Throttle {
     return null
   }
 
-  /** Updates the credit balances from the owner's response to a command. `error` is null if the owner accepted the command. */
+  /**
+   * Updates the throttling credit (how many commands the edge may still forward) from the owner's response to a
+   * command. `error` is null if the owner accepted the command.
+   */
   recordResult(command: string, tenant: string, error: HeadraceError | null): void {
     if (error === null || !overloadCodes.has(error.code) || narrowLimits.has(error.details?.['of'])) {
       if (this.#credits.size === 0) return
@@ -140,7 +151,7 @@ export class Throttle {
 }
 
 /**
- * Returns the keys of the command name's balance and of the tenant's balance. The keys cannot collide, because neither
- * a tenant nor a command name contains a slash. `authenticate.ts` has already checked the command name.
+ * Returns the map keys of two throttling credit balances: the command name's and the tenant's. The keys cannot collide,
+ * because neither a tenant nor a command name contains a slash. `authenticate.ts` has already checked the command name.
  */
 const creditKeys = (command: string, tenant: string): [string, string] => [command, `${tenant}/${command}`]

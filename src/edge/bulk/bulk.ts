@@ -47,7 +47,7 @@ import { asHeadraceError, reportProblem } from '../routes/problem-document.ts'
 
 export interface BulkRequest {
   readonly command: string
-  /** The authenticated sender of the request, which applies to every line. */
+  /** The authenticated sender of the bulk request, which applies to the command on every line. */
   readonly sender: Sender
   readonly preference: Preference
 }
@@ -80,9 +80,9 @@ export async function startBulkResponse(edge: Edge, body: BulkBody, reply: Reply
 }
 
 /**
- * Throws 'overloaded' if too many lines from disconnected clients are pending. An abandoned request releases its slot
- * immediately, but its lines keep waiting while the owner has no capacity. These lines have a separate limit, which
- * equals the in-flight limit of all slots together.
+ * Throws 'overloaded' if too many lines (commands) of bulk requests from disconnected clients are pending. An abandoned
+ * request immediately stops counting toward `bulkRequestsMax`, but its lines keep waiting while the owner has no
+ * capacity. These lines have a separate limit, which equals the in-flight limit per request times `bulkRequestsMax`.
  */
 function checkAbandoned({ abandoned, limits: { bulkRequestsMax, bulkInFlightMax, bulkInFlightBytesMax } }: Edge): void {
   if (abandoned.lines < bulkRequestsMax * bulkInFlightMax && abandoned.bytes < bulkRequestsMax * bulkInFlightBytesMax) return
@@ -107,7 +107,10 @@ class Line implements Caller {
    * owner to persist the command.
    */
   expiredAt: number | null = null
-  /** The client disconnected before this line had a response, so the line counts in the edge's `abandoned`. */
+  /**
+   * True if the client disconnected before this line of its bulk request had a response. The line then counts in the
+   * edge's total of abandoned lines (`abandoned`).
+   */
   isAbandoned = false
 
   constructor(response: BulkResponse, number: number, id: string | undefined, bytes: number) {
@@ -154,7 +157,7 @@ class BulkResponse extends Readable {
   #inFlightBytes = 0
   #lineNumber = 0
   #receivedBytes = 0
-  /** True if no further lines are accepted. */
+  /** True if no further lines of the bulk request are accepted. */
   #isInputStopped = false
   #isInputDone = false
   #wantsOutput = false
@@ -206,8 +209,8 @@ class BulkResponse extends Readable {
   }
 
   /**
-   * Ends the wait for a line's outcome after its client has disconnected. No timer is left to end the wait, and the
-   * owner counts the line as a waiting caller until the wait has ended.
+   * Ends the wait for the outcome of a bulk request's line after its client has disconnected. No timer is left to end
+   * the wait, and the owner counts the line as a waiting caller until the wait has ended.
    */
   #abandon(line: Line): void {
     line.isAbandoned = true

@@ -66,7 +66,7 @@ export class LineEndingNormalizer {
   }
 
   #trackJson(byte: number): void {
-    // Only visible ASCII characters count as text, so that a byte order mark does not count.
+    // Only a visible ASCII character makes a line non-blank, so that a line with just a byte order mark stays blank.
     if (byte > 0x20 && byte < 0x80) this.#hasText = true
     if (this.#escaped) this.#escaped = false
     else if (byte === 0x22) this.#inString = !this.#inString

@@ -10,7 +10,10 @@ export const ndjsonMediaType = 'application/x-ndjson'
 interface BulkBodyReader {
   /** Called when more bytes are available, or when the body has ended or broken off. */
   wake(): void
-  /** True if the request lost its stream slot to another tenant. The client did nothing wrong. */
+  /**
+   * True if the bulk request was stopped to make room for another tenant, because too many streams were open. The
+   * client did nothing wrong.
+   */
   readonly isEvicted: boolean
 }
 
@@ -20,7 +23,7 @@ export abstract class BulkBody {
   /** 'read' after all bytes have been read, or 'broken' if the client disconnected before that. */
   abstract readonly state: 'open' | 'read' | 'broken'
   open(_reader: BulkBodyReader, _reply: Reply): void {}
-  /** Called when the reader has stopped reading the body. */
+  /** Called when the `BulkBodyReader` has stopped reading the request body. */
   close(): void {}
 }
 

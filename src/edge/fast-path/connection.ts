@@ -19,19 +19,23 @@ import type { ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import type { PlainRequest } from './request-parser.ts'
 
-/** The operations that a connection needs from the fast path. */
+/** The operations that a client connection needs from the fast path, which serves simple requests without Node's HTTP server. */
 export interface ConnectionHandler {
   /** How long a connection may be inactive in each state, in milliseconds. */
   readonly inactivityMsMax: Readonly<Record<State, number>>
-  /** Parses a chunk as a plain request. Returns null if Node's HTTP server must handle the chunk. */
+  /**
+   * Parses a chunk of socket data as a request that is simple enough to bypass Node's HTTP server. Returns null if that
+   * server must handle the chunk.
+   */
   parse(chunk: Buffer): PlainRequest | null
   /** Responds to the request. Must eventually call the connection's `endResponse`, or destroy the socket. */
   respond(request: PlainRequest, connection: FastPathConnection): void
   /** Closes a connection that timed out without ever sending a byte. */
   timeOutUnused(socket: Socket): void
   /**
-   * Passes the chunk and all later data to Node's HTTP server. If `needsPlaceholder` is true, Node first reads a
-   * placeholder request, and its response object is passed to the connection's `setPlaceholder`.
+   * Passes the chunk and all later data of the connection to Node's HTTP server. `needsPlaceholder` is true if the fast
+   * path has already accepted a request on this connection. Node then first reads a dummy request as a placeholder, and
+   * its response object is passed to the connection's `setPlaceholder`.
    */
   handOverToNode(connection: FastPathConnection, chunk: Buffer, needsPlaceholder: boolean): void
 }
@@ -39,14 +43,20 @@ export interface ConnectionHandler {
 type State = 'new' | 'busy' | 'resting'
 
 const ignore = (): void => {}
-/** Nothing is written to a placeholder response. Its 'finish' event makes Node proceed to the next queued response. */
+/**
+ * Finishes a placeholder, which stands for a fast-path response in Node's queue of responses. Nothing is written to a
+ * placeholder. Its 'finish' event makes Node proceed to the next queued response.
+ */
 const finish = (placeholder: ServerResponse): void => void placeholder.emit('finish')
 
 export class FastPathConnection {
   readonly socket: Socket
   readonly #handler: ConnectionHandler
   #state: State = 'new'
-  /** After the handover to Node, this placeholder represents the unfinished fast-path response in Node's queue of responses. */
+  /**
+   * After the connection is handed over to Node's HTTP server, this placeholder represents the response that the fast
+   * path has not finished yet, in Node's queue of responses.
+   */
   #placeholder: ServerResponse | null = null
   /** How long the connection had been inactive when its timer was last set. 0 while the timer is set to the shortest timeout. */
   #inactiveMs = 0
@@ -76,7 +86,8 @@ export class FastPathConnection {
       return
     }
     this.#state = 'resting'
-    // Finish the placeholder as Node finishes its own responses: on the next tick, and only if the connection is still writable.
+    // The placeholder stands for this response in the response queue of Node's HTTP server. Finish it as Node finishes its own
+    // responses: on the next tick, and only if the connection is still writable.
     if (this.#placeholder !== null && this.socket.writable) process.nextTick(finish, this.#placeholder)
   }
 

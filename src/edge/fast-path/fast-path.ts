@@ -38,7 +38,10 @@ export class FastPath implements ConnectionHandler {
   readonly #query: ReturnType<typeof getQuery>
   readonly #keepAliveHeaders: string
   readonly #connections = new Set<FastPathConnection>()
-  /** The connection whose placeholder request Node is currently parsing. */
+  /**
+   * The connection that is being handed over to Node's HTTP server, while Node parses a placeholder for the
+   * connection's unfinished request.
+   */
   #handingOver: FastPathConnection | null = null
 
   /** Takes over the incoming connections of `server`, which must not be listening yet. */

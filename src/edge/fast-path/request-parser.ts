@@ -34,7 +34,10 @@ const plainParameter = /^(\$?\w+)=([^=]*)$/
 const plainLength = /^[1-9]\d{0,8}$/
 const plainType = /^application\/(json|x-ndjson)(?:; ?charset=utf-8)?$/i
 
-/** Returns null unless the chunk is exactly one plain request. */
+/**
+ * Parses a chunk of socket data. Returns null unless the chunk is exactly one plain request: a command, bulk request or
+ * query that no two HTTP parsers could interpret differently.
+ */
 export function parsePlainRequest(chunk: Buffer, { headerBytesMax, bodyBytesMax }: PlainLimits): PlainRequest | null {
   const bodyAt = chunk.indexOf(headEnd) + headEnd.length
   if (bodyAt < headEnd.length || bodyAt > headerBytesMax) return null

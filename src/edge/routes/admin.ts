@@ -70,8 +70,8 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
     const bound =
       query['bytes'] === undefined ? null : { bytesMax: Math.max(1, parseWholeNumber('bytes', query['bytes'], Number.MAX_SAFE_INTEGER)) }
     const found = await link.operations.deadLetters({ ...page, ...bound })
-    // The owner does not report whether the byte limit cut the page short. So with a byte limit, any non-empty page may be
-    // followed by more.
+    // The owner does not report whether the byte limit cut the page of dead letters short. So with a byte limit, any non-empty
+    // page may be followed by more.
     return { deadLetters: found.map(deadLetterDocument), more: bound === null ? found.length === page.limit : found.length > 0 }
   })
   fastify.get<{ Params: { position: string } }>('/dead-letters/:position', async ({ params }) =>

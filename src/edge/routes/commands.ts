@@ -53,7 +53,8 @@ export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sen
   const input = bodyText(body as Buffer, edge.jsonDepthMax)
   const { tenant, caller } = sender
   const prompt = preference.waitMs > 0
-  // Check the throttle last. A request that passes takes a credit from the throttle, and only the owner's response returns that credit.
+  // Check the throttle last. A request that passes uses up one of the limited number of commands that the edge may forward, and
+  // only the owner's response restores that allowance.
   const refusal = prompt ? edge.throttle.checkRefusal(command, tenant) : null
   if (refusal !== null) {
     sendProblem(reply, refusal.problem, refusal.text)
@@ -89,8 +90,8 @@ class CommandResponder implements Caller {
   }
 
   /**
-   * `endsAt` is the deadline on the monotonic clock. It is undefined until the first connection check, because the
-   * clock is not read before then.
+   * `endsAt` is the deadline of the wait for the outcome, on the monotonic clock. It is undefined until the first check
+   * of whether the client is still connected, because the clock is not read before then.
    */
   #waitFor(handle: Taken, leftMs: number, endsAt?: number): void {
     this.#timer = setTimeout(

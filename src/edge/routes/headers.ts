@@ -40,7 +40,7 @@ export function readIdempotencyKey(header: string | readonly string[] | undefine
   if (!joined.startsWith('"') && isId(joined)) return joined
   const id = unquoted(joined)
   if (id !== joined) return checkId(id)
-  // Some proxies join repeated headers with a comma and no space. That can be detected only if the keys are quoted.
+  // Some proxies join repeated headers with a comma and no space. That can be detected only if the Idempotency-Key values are quoted.
   const fields = joined.split(joined.includes(', ') || !joined.startsWith('"') ? ', ' : /(?<="),(?=")/)
   const [first = ''] = fields
   const other = fields.find((field) => unquoted(field) !== unquoted(first))

@@ -24,7 +24,8 @@ export function getReadyz(edge: Edge) {
   return async (_request: FastifyRequest, reply: FastifyReply): Promise<unknown> => {
     reply.header('cache-control', 'no-store')
     const error = await whyNotReady(edge)
-    // Only this route reveals the reason, which may name databases and files. Other routes only ask the client to retry later.
+    // Only this route reveals why the node is not ready, because the reason may name databases and files. Other routes only ask
+    // the client to retry later.
     if (error !== null) return sendProblem(reply, { ...problemOf(error), detail: error.message })
     reply.header('content-type', jsonMediaType)
     return '{"status":"ready"}'

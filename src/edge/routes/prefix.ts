@@ -16,8 +16,8 @@ export function resolvePrefix(prefix: string, url: string, segments: number): st
 }
 
 /**
- * Turns the parameters of the prefix into server variables of the OpenAPI document. Used when the document is requested
- * outside the prefix, where the parameter values are unknown.
+ * Turns the parameters of the route prefix, such as '/:shop', into server variables of the OpenAPI document. Used when
+ * the document is requested outside the prefix, where the parameter values are unknown.
  */
 export function withServerVariables(document: string, prefix: string): string {
   const variables: Record<string, { readonly default: string }> = {}

@@ -54,7 +54,8 @@ export function parseQueryInput(parameters: Parameters, depthMax: number): strin
     fields.set(name, value)
   }
   const text = jsonText(Object.fromEntries(fields))
-  // Validate the assembled input too. It is nested more deeply than the single values, and a field name may be a forbidden key.
+  // Also validate the query input that was assembled from the URL parameters. It is nested more deeply than the individual
+  // parameter values, and a field name may be a forbidden JSON key.
   parseParameter('$json', text)
   return text
 }

@@ -31,7 +31,7 @@ export class OwnerReadiness {
   constructor(link: Link, isOutOfProcess: boolean, timeoutMs: number) {
     this.#link = link
     this.#timeoutMs = timeoutMs
-    // An error from the owner also counts as a response.
+    // An error from the owner also shows that the owner is responsive, so the probe counts it as a success.
     this.#probe = isOutOfProcess ? new HealthProbe(this.#lifetime, () => this.#request().catch(() => undefined), unresponsiveMessage) : null
   }
 

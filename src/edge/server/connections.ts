@@ -13,7 +13,10 @@ const sweepMs = 25
 const unreadMsMax = 2_000
 
 export class Connections {
-  /** The fast path, whose idle connections are unknown to Node's HTTP server and must be closed separately. */
+  /**
+   * The fast path, which serves simple requests without Node's HTTP server. That server does not know the fast path's
+   * idle connections, so they must be closed separately.
+   */
   fastPath: { closeIdle(): void } | null = null
   readonly #server: Server
   readonly #sockets = new Set<Socket>()
@@ -95,7 +98,8 @@ export function createIdleSweeper(server: Server, lifetime: Lifetime): () => voi
   return () => {
     if (!server.listening) return
     lifetime.every(sweepMs, 'idle', sweep)
-    // Disable keep-alive during shutdown. A client that sends its next request immediately is never idle when the periodic check runs.
+    // Disable keep-alive during shutdown. Otherwise a client that sends its next request immediately would never be caught by the
+    // periodic check that closes idle connections.
     server.prependListener('request', (_request, response) => {
       if (!server.listening) response.shouldKeepAlive = false
     })

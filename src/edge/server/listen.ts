@@ -6,7 +6,7 @@ export interface ListenOptions {
   readonly host: string
   /** The TCP port. 0 selects a free port. */
   readonly port: number
-  /** The text that precedes the address in the log message. */
+  /** The text that precedes the address in the message that is logged when the server starts listening. */
   readonly text: string
 }
 

@@ -142,8 +142,8 @@ export function serve(app: Servable, options: ServeOptions = {}): Promise<Runnin
 }
 
 /**
- * Like `serve`, but handles plain commands and queries on the fast path, where no Fastify hook sees them. `register`
- * may add only Headrace's own routes, and no route may have a JSON Schema.
+ * Like `serve`, but handles plain commands and queries on a fast path that bypasses Fastify, so no Fastify hook sees
+ * them. `register` may add only Headrace's own routes, and no route may have a JSON Schema.
  */
 export function serveWithFastPath(app: Servable, options: ServeOptions = {}): Promise<RunningServer> {
   return open(app, options, true)

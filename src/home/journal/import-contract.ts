@@ -14,8 +14,8 @@ export interface JournalImport {
    */
   refuseIfRestored(home: string): void
   /**
-   * Commits or rolls back the prepared transactions on database servers, according to the journal's decisions. Returns
-   * the decisions that are still needed.
+   * Commits or rolls back the prepared transactions on database servers, according to the decisions in the journal of
+   * version 0.1.0. Returns the decisions that are still needed.
    */
   finishServers(): Promise<Decision[]>
   /** Throws 'stopping' if the app has been asked to stop. */
@@ -30,7 +30,7 @@ export interface JournalImport {
 }
 
 /**
- * Imports the journal into one kind of home. Resolves with home's display name once home contains the journal, or with
- * null if home cannot import it.
+ * Imports the journal (the state file of version 0.1.0) into one kind of home. Resolves with home's display name once
+ * home contains the journal, or with null if home cannot import it.
  */
 export type ImportTarget = (journalImport: JournalImport) => Promise<string | null>

@@ -33,7 +33,10 @@ const closeMsMax = 5_000
 /** The maximum number of transaction decisions to import. Only the decisions that recovery could not delete are imported. */
 const decisionsMax = 1_000_000
 
-/** Imports the journal in the data directory, if one exists. If the data is unusable, throws the same error as a normal start would. */
+/**
+ * Imports the journal (the state file of version 0.1.0) into home, if the data directory has one. If the data is
+ * unusable, throws the same error as a normal start would.
+ */
 export async function importJournal(options: HomeOptions, outcomesMax: number): Promise<void> {
   const owned = await openLockedJournal(options.dataDir)
   try {

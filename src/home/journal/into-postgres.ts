@@ -63,8 +63,9 @@ export const importIntoPostgres: ImportTarget = async (journalImport) => {
 }
 
 /**
- * Throws 'option-invalid' unless `outcomesMax` is at least twice the number of outcomes in the journal. Imported
- * outcomes are kept for a full retention period, so the same number of new outcomes must also fit.
+ * Throws 'option-invalid' unless `outcomesMax` is at least twice the number of outcomes to import from the journal of
+ * version 0.1.0. Imported outcomes are kept for a full retention period, so the same number of new outcomes must also
+ * fit.
  */
 function refuseIfFull({ journal, outcomesMax }: JournalImport): void {
   const { outcomes } = journal.counts
@@ -82,8 +83,8 @@ async function write(journalImport: JournalImport, participant: PostgresParticip
   const fingerprintOf = createFingerprinter(identity)
   let rotation = initialRotation
   const homeRow = { owner: identity, epoch: 1, batch: 0, position, openMs: 0, rotation, tried: null, closed: true }
-  // Terminate the session of any previous import attempt. After a power cut, the server keeps that session open for hours. This
-  // process holds the journal's lock, which proves that the previous process is dead.
+  // Terminate the database session of any previous attempt to import the journal file. After a power cut, the server keeps that
+  // session open for hours. This process holds the lock on the journal file, which proves that the previous process is dead.
   const lock = lockIdOf(identity)
   await participant.terminateOlderSessions(lock, homeRow.epoch)
   const signal = options.stopping === undefined ? {} : { signal: options.stopping }

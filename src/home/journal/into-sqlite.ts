@@ -85,8 +85,8 @@ async function mergeIntoHome(journalImport: JournalImport, home: AppFile, others
   const { path } = journal.file
   const behind = filesBehind(journal, [home, ...others])
   if (behind.length > 0) {
-    // Skip the import. The files have changed since the journal was written, so its redo could apply work twice. Without the
-    // redo, the imported outcomes would report writes that no file contains.
+    // Skip the import of the old version's journal. The SQLite files have changed since the journal was written, so its redo
+    // could apply work twice. Without the redo, the imported outcomes would report writes that no file contains.
     const why = `a crash prevented its last batches from reaching ${behind.join(', ')}, and the app has run without them`
     warn(
       options,
@@ -107,8 +107,8 @@ async function mergeIntoHome(journalImport: JournalImport, home: AppFile, others
     deadLetterCount += unknown.length
   }
   /**
-   * Imports a page of the journal's outcomes. If home has a waiting or failed command with the same id, that command
-   * was resent, and the journal's outcome applies to it.
+   * Imports a page of outcomes from the journal (the state file of version 0.1.0). If home has a waiting or failed
+   * command with the same id, that command was resent, and the journal's outcome applies to it.
    */
   const insertOutcomes = (page: readonly StoredOutcome[]): void => {
     const decided = records.outcomes.find(page.map(({ id }) => id))

@@ -16,7 +16,10 @@ import { corruptFileError } from '../sqlite/records/checksum.ts'
 import { AppFile } from '../sqlite/file.ts'
 import { examineWal, isDamaged } from '../sqlite/wal-check.ts'
 
-/** The format number that is stored in the journal for each import state. Version 0.1.0 accepts only the `open` format. */
+/**
+ * The format number that is stored in a journal file of version 0.1.0, for each stage of the file's import into home.
+ * Version 0.1.0 accepts only the `open` format.
+ */
 const formats = { open: 2, closed: 3, taken: 4 } as const
 export type JournalState = keyof typeof formats
 
@@ -95,13 +98,16 @@ export class Journal {
     this.queue = String(meta.get('queue') ?? '') || null
   }
 
-  /** A map from database name to file name, for the SQLite files that were written under this journal. */
+  /** A map from database name to file name, for the SQLite files that version 0.1.0 wrote while it used this journal file. */
   get files(): Map<string, string> {
     const rows = this.file.statement('select name, path from file').all() as { name: string; path: string }[]
     return new Map(rows.map(({ name, path }) => [name, basename(path)]))
   }
 
-  /** Returns true if any of the given command names occurs among the journal's waiting commands, dead letters or most recent outcomes. */
+  /**
+   * Returns true if any of the given command names occurs among the waiting commands, dead letters or most recent
+   * outcomes in the journal (the state file of version 0.1.0).
+   */
   hasAnyOf(commands: readonly string[]): boolean {
     const sent = this.file.statement(
       `select substr(id, 1, instr(id, '/') - 1) as name from (select id from outcome order by n desc limit ${lastOutcomes})
@@ -117,8 +123,9 @@ export class Journal {
   }
 
   /**
-   * Records the import state in the journal, which must be open for writing. `done` lists the databases that have been
-   * moved to a home. They are removed from the journal's list of files.
+   * Records in the journal (the state file of version 0.1.0) how far its import has progressed. The journal must be
+   * open for writing. `done` lists the databases that have been moved to a home. They are removed from the journal's
+   * list of files.
    */
   async setState(state: JournalState, done: readonly { readonly name: string }[] = []): Promise<void> {
     await this.#write(() => {
@@ -144,8 +151,8 @@ export class Journal {
   }
 
   /**
-   * Yields the journal's outcomes in pages. Their digests keep the 0.1.0 format, because the inputs are no longer
-   * stored (see `isSameInput` in std/json/json-digest.ts).
+   * Yields the outcomes from the journal file of version 0.1.0, in pages. Their input digests keep the 0.1.0 format,
+   * because the inputs are no longer stored (see `isSameInput` in std/json/json-digest.ts).
    */
   outcomes(): Generator<StoredOutcome[]> {
     return this.#pages(`${selectOutcomes} order by n`, (row: WithChecksum<StoredOutcome>) => this.#outcomeOf(row), 'body')
@@ -211,8 +218,9 @@ export class Journal {
   }
 
   /**
-   * The journal's commit decisions for transactions on database servers. The log has the name that the transactions'
-   * global ids (gids) contain. Adding or deleting a decision requires the file to be open for writing.
+   * The commit decisions that the journal of version 0.1.0 stores for transactions on database servers. This decision
+   * log has the name that the transactions' global ids (gids) contain. Adding or deleting a decision requires the
+   * journal's file to be open for writing.
    */
   get decisions(): DecisionLog {
     const table = new DecisionTable(this.file, 'decision')

@@ -1,4 +1,7 @@
-/** Opens the journal of version 0.1.0. Reading needs no lock. Writing requires the same lock that 0.1.0 nodes acquire. */
+/**
+ * Opens the journal, the SQLite file in which Headrace 0.1.0 stored its state. Reading needs no lock. Writing requires
+ * the same lock that 0.1.0 nodes acquire.
+ */
 import { join } from 'node:path'
 import { retryWhileBusy } from '../../connections/sqlite/busy-retry.ts'
 import { lockFile } from '../../connections/sqlite/file-lock.ts'
@@ -10,7 +13,10 @@ import { Journal } from './journal.ts'
 /** The maximum time to wait for the journal's lock, in milliseconds. A killed node needs a moment to exit and release the lock. */
 const lockWaitMsMax = 1_000
 
-/** Opens the journal in a data directory for reading. Returns null if there is no journal, or if home has already imported it. */
+/**
+ * Opens the journal of version 0.1.0 in a data directory for reading. Returns null if there is no journal, or if home
+ * has already imported it.
+ */
 export function openPendingJournal(dataDir: string): Journal | null {
   const journal = Journal.openAt(dataDir)
   if (journal?.state !== 'taken') return journal
@@ -19,8 +25,8 @@ export function openPendingJournal(dataDir: string): Journal | null {
 }
 
 /**
- * Opens the journal for writing, whatever its import state, and holds its lock until `close` is called. Throws
- * 'data-in-use' if another process holds the lock.
+ * Opens the journal (the state file of version 0.1.0) for writing, however far its import has progressed, and holds its
+ * lock until `close` is called. Throws 'data-in-use' if another process holds the lock.
  */
 export async function openLockedJournal(dataDir: string): Promise<{ readonly journal: Journal; close(): void } | null> {
   const release = await lock(dataDir)

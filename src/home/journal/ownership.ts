@@ -26,14 +26,15 @@ export async function hasJournal(options: HomeOptions, commands: readonly string
   try {
     const wroteOurFile = files.some(({ path }) => journalsOf(path).includes(journal.identity))
     const known = journal.files
-    // Several apps may have used the same journal one after the other. Each app needs its command ids, even if another app has
-    // already imported the journal.
+    // Several apps may have used the same journal file of version 0.1.0, one after the other. Each app needs its command ids,
+    // even if another app has already imported the journal.
     if (journal.state === 'taken') return wroteOurFile && !isMarked && files.some(({ name }) => known.has(name))
-    // A matching file name is enough. If the file itself is missing, the import reports that.
+    // A matching SQLite file name is enough to prove that the 0.1.0 journal belongs to this app. If that SQLite file is missing,
+    // the import of the journal reports it.
     if (wroteOurFile || files.some(({ name, path }) => known.get(name) === basename(path))) return true
     const claimed = await serversBelongTo(journal.identity, options)
-    // Without a claim, fall back to matching command names. An app that has no databases, or has moved to new servers, leaves no
-    // other evidence.
+    // If no database server records which app it belongs to, check whether the journal of version 0.1.0 contains this app's
+    // command names. An app that has no databases, or has moved to new servers, leaves no other evidence.
     if (claimed ?? (known.size === 0 && !isMarked && journal.hasAnyOf(commands))) return true
     warn(options, `${journal.file.path} is left alone (${journal.contents}): no database of this app belongs to it.`)
     return false
@@ -43,8 +44,8 @@ export async function hasJournal(options: HomeOptions, commands: readonly string
 }
 
 /**
- * Opens the journal. If it is unreadable and the app already has a home, logs a warning and returns null instead of
- * throwing. The file may belong to another program, or may be the remains of a deleted journal.
+ * Opens the journal file of version 0.1.0. If it is unreadable and the app already has a home, logs a warning and
+ * returns null instead of throwing. The file may belong to another program, or may be the remains of a deleted journal.
  */
 function openIfReadable(options: HomeOptions, hasHome: boolean): Journal | null {
   try {

@@ -34,7 +34,7 @@ export async function redoFiles(journal: Journal, files: readonly AppFile[]): Pr
   }
 }
 
-/** Returns the database names of the files that are missing some of the journal's batches. */
+/** Returns the database names of the SQLite files that are missing some of the batches in the Headrace 0.1.0 journal. */
 export function filesBehind(journal: Journal, files: readonly AppFile[]): string[] {
   const later = journal.file.statement('select 1 from redo where file = ? and batch > ?')
   return files.filter((file) => later.get(file.name, batchOf(journal, file) ?? 0) !== undefined).map(({ name }) => name)

@@ -85,7 +85,10 @@ export class PostgresBatch implements Batch {
     return this.#failures.trackRollback(this.#savepoint.then(() => this.#dependencies.branch.rollbackToSavepoint()))
   }
 
-  /** Only checks for failed calls, and sends nothing. The savepoint is released together with the next savepoint, or by the commit. */
+  /**
+   * Only checks whether a database call of the batch has failed, and sends nothing. The savepoint is released together
+   * with the next savepoint, or by the commit.
+   */
   releaseSavepoint(): Promise<void> {
     return this.#failures.check()
   }

@@ -129,7 +129,10 @@ function ownershipIn(home: Row, ownerRow: Row | undefined): Ownership {
   }
 }
 
-/** Parses a node's stored information. Nodes of older versions omit `fit`, so it defaults to true. */
+/**
+ * Parses a node's stored information. Nodes of older versions omit `fit` (whether the node is able to be the owner), so
+ * it defaults to true.
+ */
 export const nodeInfoIn = (row: Row): StoredNodeInfo =>
   Object.assign({ fit: true }, JSON.parse(String(row['about'])) as Omit<StoredNodeInfo, 'fit'>)
 
@@ -156,7 +159,10 @@ export const removeNode = (name: string, heartbeatCount: number): PipelineStatem
 export const leave = (name: string, incarnation: string): PipelineStatement =>
   query('delete from headrace.headrace_node where name = $1 and life = $2 returning 1', name, incarnation)
 
-/** The maximum number of database servers in the takeover history that an owner's name contains. */
+/**
+ * An owner's name lists the database servers on which the most recent takeovers of home happened. This is the maximum
+ * length of that list.
+ */
 const takeoversMax = 4
 
 /**

@@ -94,8 +94,8 @@ export async function sharePostgresHome(
 }
 
 /**
- * Records a result of `invalidatedSince` that made the cache clear itself. Afterwards the cache has no data from the
- * home `of` up to batch `upTo`.
+ * Records that the cache was told to clear itself, by a result of `invalidatedSince`. Afterwards the cache has no data
+ * that was written to the home in the field `of`, up to batch `upTo`.
  */
 interface CacheFlush {
   readonly by: ObservedBatch
@@ -204,7 +204,7 @@ class PostgresCluster implements SharedHome {
   }
 
   async probe(): Promise<void> {
-    // Open an additional session, because opening home would also need one.
+    // Probe with an additional database session, because opening home as the owner would also need one.
     const participant = await this.#handle.connect({ branchesMax: 1 })
     try {
       this.#lifetime.throwIfClosed()
@@ -233,7 +233,8 @@ class PostgresCluster implements SharedHome {
   }
 
   async invalidatedSince(since: ObservedBatch | null): Promise<Invalidations> {
-    // If the caller passes the batch from the result that requested a cache flush, the caller has carried out that flush.
+    // An earlier result may have told the caller to flush its cache. If the caller now passes the batch from that result as
+    // `since`, it has carried out the flush.
     if (since !== null && since === this.#pendingFlush?.by) this.#completedFlush = this.#pendingFlush
     const home = this.#home
     const last = home?.batch ?? 0
@@ -241,7 +242,8 @@ class PostgresCluster implements SharedHome {
     const invalidations = sql.invalidationsIn(await this.#query(sql.invalidatedSince(since?.batch ?? 0)), since)
     if (invalidations.seen.batch >= known) return invalidations
     // Home has lost batches that this node committed as the owner. The cache may contain data from these batches even though they
-    // are newer than `since`. The affected keys are unknown, so clear the whole cache.
+    // are newer than `since`, the last batch whose invalidations the caller has seen. The affected keys are unknown, so clear the
+    // whole cache.
     this.#pendingFlush = { by: invalidations.seen, of: home, upTo: last }
     return { ...invalidations, keys: null }
   }

@@ -12,12 +12,15 @@ export type Counts = {
   lastEvent: number
 }
 
-/** Runs a separate commit that stores the table rotation state that `make` returns. Nothing else writes to home while `make` runs. */
+/**
+ * Runs a separate commit that stores the rotation state of the outcome tables, which `make` returns. Nothing else
+ * writes to home while `make` runs.
+ */
 export type WriteRotation = (make: (changes: CommitChanges) => Promise<TableRotation> | TableRotation) => Promise<void>
 
 export class CommitChanges {
   readonly parts: PipelineStatement[] = []
-  /** The counter update for each statement, keyed by the statement's index in `parts`. */
+  /** The functions that update the owner's in-memory counters from each statement's result, keyed by the statement's index in `parts`. */
   readonly #effects = new Map<number, (result: Result) => void>()
   readonly #counts: Counts
 

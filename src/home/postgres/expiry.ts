@@ -31,8 +31,8 @@ import { outcomeCountOf, withTruncated, expiredTable, rotateIfDue, type TableRot
 /** The number of dead letters that are read in one query, and whose outcomes are copied in one commit. */
 const deadLettersPerStep = 500
 /**
- * How long a table is still reported as blocked after the last attempt to truncate it, in milliseconds. A command queue
- * in front of the app may pause the attempts.
+ * How long an expired outcome table is still reported as locked by another session after the last attempt to truncate
+ * it, in milliseconds. A command queue in front of the app may pause the attempts.
  */
 const blockedMsMax = 10_000
 const truncateMsMax = 120_000
@@ -50,9 +50,15 @@ export interface ExpiryDependencies {
 export class OutcomeExpiry {
   readonly #dependencies: ExpiryDependencies
   readonly #oneAtATime = new Semaphore(1)
-  /** The progress of copying the outcomes of dead letters: the expired table, and the position of the last dead letter that was checked. */
+  /**
+   * The progress of copying the outcomes of dead letters out of an expired outcome table: that table, and the position
+   * of the last dead letter that was checked.
+   */
   #cursor = { table: -1, position: 0 }
-  /** The number of dead letters' outcomes that were copied out of the expired table. They are counted twice until that table is retired. */
+  /**
+   * The number of dead letters' outcomes that were copied from the expired outcome table to the current one. They are
+   * counted twice until the expired table is no longer read.
+   */
   #copied = 0
   #blocked: { readonly table: number; readonly since: number; readonly attemptedAt: number } | null = null
 
@@ -72,8 +78,8 @@ export class OutcomeExpiry {
 
   /** Runs one cleanup step, and returns the number of outcomes that were deleted. Implements `Home.prune`. */
   async step(): Promise<number> {
-    // Read the clock before waiting, because a step may take minutes. The caller has only permitted deleting outcomes that were
-    // expired at the time of the call.
+    // Read the clock before waiting for the previous cleanup step, because a step may take minutes. The caller has only permitted
+    // deleting outcomes that were expired at the time of the call.
     const { openMs } = this.#dependencies.writer
     await this.#oneAtATime.acquire()
     return this.#step(openMs).finally(() => this.#oneAtATime.release())
@@ -84,7 +90,8 @@ export class OutcomeExpiry {
     writer.throwIfFailed()
     outcomes.compact()
     await this.#truncateSpent()
-    // The rotation is computed again under the write lock, because the batch that currently holds the lock also writes outcomes.
+    // Whether to rotate to the next outcome table is computed again under the write lock, because the batch that currently holds
+    // the lock also writes outcomes.
     const next = (): TableRotation | null => rotateIfDue(writer.row.rotation, writer.openMs, retentionMs)
     if (next() !== null) await write(() => next() ?? writer.row.rotation)
     const table = expiredTable(writer.row.rotation, openMs, retentionMs)
@@ -158,8 +165,9 @@ export class OutcomeExpiry {
   }
 
   /**
-   * Deletes the fingerprint pages of a truncated table. Never throws, because leftover pages are ignored and are
-   * deleted after the table's next rotation. If home is unavailable, the next commit reports that.
+   * Deletes the stored pages of id hashes (fingerprints) that belong to a truncated outcome table. Never throws,
+   * because leftover pages are ignored and are deleted after the table's next rotation. If home is unavailable, the
+   * next commit reports that.
    */
   async #deletePages(table: number): Promise<void> {
     try {
@@ -172,8 +180,8 @@ export class OutcomeExpiry {
   }
 
   /**
-   * Commits the statements only if home still marks the table as spent (expired and no longer read). Returns false if
-   * another session holds a lock that the statements need.
+   * Commits the statements only if home still marks the outcome table as spent (expired and no longer read). Returns
+   * false if another session holds a lock that the statements need.
    */
   async #commitIfSpent(table: number, statements: readonly PipelineStatement[]): Promise<boolean> {
     const { participant, write, writer } = this.#dependencies

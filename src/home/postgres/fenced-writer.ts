@@ -155,7 +155,8 @@ export class FencedWriter {
     for (let attempt = 0; ; attempt++) {
       try {
         const committed = (await this.#raiseEpoch(batch)) === batch
-        // Recount from the database, because the row counts that update the in-memory counters were in the lost response.
+        // Recount home's rows in the database. The in-memory counters are normally updated from the row counts in the commit's
+        // response, which was lost.
         if (committed) await this.#recount()
         return committed
       } catch (cause) {
@@ -163,8 +164,8 @@ export class FencedWriter {
         const isClosed = this.#failure?.code === 'stopping'
         if (unknown && isClosed) throw commitUnknownError(participant.name, 'before home was closed', cause)
         this.throwIfFailed()
-        // Nothing was committed. It is unknown whether the fence or the app caused a division by zero, so report the server as
-        // unavailable and blame no command.
+        // Nothing was committed. The fence statement refuses a commit by dividing by zero, but the app's SQL may have caused the
+        // same error. So report the server as unavailable and blame no command.
         if (!unknown) throw unavailableError(error)
         if (performance.now() - startedAt > resolveMsMax)
           throw this.fail(commitUnknownError(participant.name, `within ${resolveMsMax} ms`, cause))
@@ -184,8 +185,8 @@ export class FencedWriter {
   }
 
   /**
-   * Raises the epoch, so that this owner's unconfirmed messages can no longer commit. Returns the number of home's last
-   * batch, which is either the last confirmed batch or `inDoubtBatch`.
+   * Raises the epoch, so that unconfirmed writes that this owner has sent to home can no longer commit. Returns the
+   * number of home's last batch, which is either the last confirmed batch or `inDoubtBatch`.
    */
   async #raiseEpoch(inDoubtBatch?: number): Promise<number> {
     const { participant, lock } = this.#dependencies

@@ -58,8 +58,8 @@ import * as sql from './statements.ts'
 import { outcomeCountOf } from './table-rotation.ts'
 
 /**
- * The interval at which the owner checks for a completed segment of outcomes whose fingerprint pages are not written
- * yet, in milliseconds.
+ * The interval at which the owner checks for a completed segment of an outcome table whose id fingerprints (hashes of
+ * the command ids) are not saved yet, in milliseconds.
  */
 const pagesEveryMs = 1_000
 
@@ -452,8 +452,9 @@ export class PostgresHome implements Home {
     try {
       this.#writer.throwIfFailed()
       const changes = new CommitChanges(this.#writer.counts)
-      // Acquire the epoch lock first, so that the next owner can find and terminate this session. After a power cut in the middle
-      // of the message, the server waits for the rest of it while rows stay locked.
+      // Acquire the advisory lock that contains this owner's epoch first, so that the next owner can find and terminate this
+      // session. If this machine loses power while sending the pipelined statements, the server waits for the rest of them while
+      // rows stay locked.
       changes.add(holdEpochLock(this.#lock, this.#writer.row.epoch))
       const { result, ...rowChange } = await build(changes)
       branch = await this.#writer.begin()

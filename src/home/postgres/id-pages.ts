@@ -22,7 +22,10 @@ import type { PostgresOutcomes, Segment } from './outcomes.ts'
 import { type LocatorSource, retryUntilClosed } from './load-fingerprints.ts'
 import { needsPages, cycleName, withPages } from './table-rotation.ts'
 
-/** A page ends with the shard that brings it to this many fingerprints. Committing a page of this size takes about as long as a batch. */
+/**
+ * Id fingerprints are saved in pages (database rows) that consist of whole shards of the fingerprint index. A page is
+ * complete once it has at least this many fingerprints. Committing a page of this size takes about as long as a batch.
+ */
 const pageIdsMin = 32_768
 const pagePauseMs = 10
 
@@ -31,7 +34,10 @@ export interface PageDependencies extends Omit<LocatorSource, 'participant'> {
   readonly write: WriteRotation
 }
 
-/** Writes fingerprint pages until every completed segment has them. Rejects only if home is closed or has failed. */
+/**
+ * Saves the id fingerprints (short hashes) of each completed segment of an outcome table in rows of `headrace_id_page`,
+ * until no such segment is left. Rejects only if home is closed or has failed.
+ */
 export async function writePages(dependencies: PageDependencies): Promise<void> {
   const next = (): Segment | null => dependencies.outcomes.nextWithoutPages(dependencies.writer.row.rotation)
   for (let segment = next(); segment !== null; segment = next()) await writeChain(dependencies, segment)
@@ -40,7 +46,8 @@ export async function writePages(dependencies: PageDependencies): Promise<void> 
 async function writeChain(dependencies: PageDependencies, segment: Segment): Promise<void> {
   const { identity, outcomes, writer, lifetime, write } = dependencies
   const cycle = cycleName(identity, writer.row.rotation, segment.table)
-  // The segment's table may expire at any time, so check before each step that the pages are still needed.
+  // The table that holds these outcomes may expire at any time, so check before each step that their id fingerprints still need
+  // to be saved.
   const isWanted = (): boolean => outcomes.has(segment) && needsPages(writer.row.rotation, segment.table, segment.segment)
   for (let next = 0; next < shardCount; await pause(pagePauseMs, lifetime.signal)) {
     const shard = next

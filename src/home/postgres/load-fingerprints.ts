@@ -1,7 +1,7 @@
 /**
- * Loads the id fingerprints of a segment of outcomes for a new owner, concurrently with its batches. Reads the
- * segment's fingerprint pages (id-pages.ts) if they exist, and the database index otherwise. Failed reads are retried
- * indefinitely.
+ * Loads the fingerprints (short hashes) of the command ids in one segment of an outcome table, while a new owner is
+ * already applying batches. Reads the fingerprints that were saved for the segment (id-pages.ts) if they exist, and the
+ * table's index otherwise. Failed reads are retried indefinitely.
  */
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { Row } from '../../databases/contract.ts'
@@ -18,8 +18,8 @@ import type { ReadLocators, Segment } from './outcomes.ts'
 import { hasPages, cycleName } from './table-rotation.ts'
 
 /**
- * The limits on the number of index entries (locators) that one query reads. The number grows while queries are fast.
- * It starts low because each row that has not been vacuumed yet may cost a disk read.
+ * The limits on the number of entries that one query reads from an outcome table's index. The number grows while
+ * queries are fast. It starts low because each row that has not been vacuumed yet may cost a disk read.
  */
 const locatorsMin = 256
 const locatorsMax = 32_768
@@ -53,12 +53,18 @@ export function retryUntilClosed<T>(
   return retry(call, { shouldRetry, signal: lifetime.signal, baseMs: retryBaseMs, maxMs: retryMsMax })
 }
 
-/** Returns a function that loads the fingerprints of a segment. That function rejects only if home is closed or has failed. */
+/**
+ * Returns a function that loads the fingerprints (short hashes) of the command ids in one segment of an outcome table.
+ * That function rejects only if home is closed or has failed.
+ */
 export function locatorReader(source: LocatorSource): ReadLocators {
   const { identity, participant, writer, lifetime } = source
   let limit = locatorsMin
 
-  /** Runs the statement with retries and returns its row. Returns an empty row if the segment is no longer needed. */
+  /**
+   * Runs the statement with retries and returns its row. Returns an empty row if the id fingerprints (hashes) that the
+   * statement loads are no longer needed.
+   */
   function queryRow(isWanted: () => boolean, statement: () => PipelineStatement): Promise<Row> {
     lifetime.throwIfClosed()
     return retryUntilClosed(
@@ -68,8 +74,8 @@ export function locatorReader(source: LocatorSource): ReadLocators {
         if (!isWanted()) return {}
         try {
           const row = (await participant.query([statement()]))[0]?.rows[0]
-          // Accept the result only if the server records this owner. Such a server has everything that was written before the
-          // takeover, but a lagging standby may not.
+          // Accept the result only if the server lists this process as home's owner. Such a server has everything that was
+          // written before the takeover, but a lagging replica may not.
           if (row?.['owner'] === writer.row.owner) return row
           throw new HeadraceError('engine-unavailable', `PostgreSQL '${participant.name}' reports another owner.`)
         } catch (error) {
@@ -80,7 +86,10 @@ export function locatorReader(source: LocatorSource): ReadLocators {
     )
   }
 
-  /** Loads a segment's fingerprints from its stored pages. Returns the first shard that the valid pages do not cover. */
+  /**
+   * Loads the id fingerprints (hashes) of one segment of an outcome table from the pages in which they were saved.
+   * Returns the first shard of the in-memory index that the valid pages do not cover.
+   */
   async function fromPages(segment: Segment, isWanted: () => boolean, onFingerprint: sql.OnFingerprint): Promise<number> {
     const { rotation } = writer.row
     if (!hasPages(rotation, segment.table, segment.segment)) return 0

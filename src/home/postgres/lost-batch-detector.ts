@@ -44,7 +44,7 @@ export class LostBatchDetector {
   beginCheck(): (state: ClusterState) => void {
     const [known, reportCount, requestedAt] = [this.#known, this.#reportCount, Date.now()]
     return (state) => {
-      // Skip this check if another response has already revealed the loss in the meantime.
+      // Skip this check for lost batches if another response from home has already revealed the loss in the meantime.
       if (reportCount !== this.#reportCount) return
       const { server, batch } = state
       const takenOn = takeoversOf(state.ownership)[0]?.server ?? '-'
@@ -52,19 +52,23 @@ export class LostBatchDetector {
       const latest = this.#known
       const isLost = known !== null && found < known.batch
       if (isLost) this.#reportLoss(found, latest ?? known)
-      // If this node has committed a newer batch since the query, keep that batch as the known batch. It may exist only on the
-      // previous server, and the next response shows whether home has it.
+      // If this node has committed a newer batch since it queried home, keep that batch as the last known batch. The batch may
+      // exist only on the database server from before a failover, and home's next response shows whether home has it.
       if (isLost || latest === null || batch >= latest.batch) this.#setKnown({ server, batch, takenOn })
       this.#addSample(batch, requestedAt)
     }
   }
 
-  /** Returns the lowest number that home's last batch has had since the `known` batch was seen. */
+  /**
+   * Returns the lowest value that home's last batch number has had since this node saw the batch `known`. A failover
+   * can make that number go down.
+   */
   #lowestBatch({ server, batch, ownership }: ClusterState, known: KnownBatch): number {
     const all = takeoversOf(ownership)
     const knownIndex = all.findIndex((each) => each.server === known.takenOn)
     const later = knownIndex >= 0 ? all.slice(0, knownIndex) : all.filter((each) => each.server === server)
-    // Ignore takeovers on servers that this node has already seen, because these takeovers may have happened before the known batch.
+    // Ignore ownership takeovers on database servers that this node has already seen, because these takeovers may have happened
+    // before the last batch that this node knows about.
     const since = later.filter((each) => each.server !== known.server && each.server !== this.#previousServer)
     return Math.min(batch, ...since.map((each) => each.batch))
   }

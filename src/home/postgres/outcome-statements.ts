@@ -1,8 +1,10 @@
 /**
- * Builds the SQL statements for the outcome tables and for their fingerprint pages.
+ * Builds the SQL statements for the outcome tables, and for the stored pages of id fingerprints (short hashes of
+ * command ids).
  *
- * An outcome row is found by its *locator*, a number that consists of the row's segment number (table-rotation.ts)
- * followed by the fingerprint of its id. Two ids may have the same locator.
+ * Each outcome table is divided into numbered segments (table-rotation.ts). An outcome row is found by its *locator*, a
+ * number that consists of the row's segment number followed by the fingerprint of its id. Two ids may have the same
+ * locator.
  */
 import { crc32 } from 'node:zlib'
 import { unescapedJson } from '../../connections/postgres/encoding.ts'
@@ -17,12 +19,13 @@ const tableName = (table: number): string => `headrace.${outcomeTables[table]}`
 const columns = 'id, status, digest, body, position, at'
 
 /**
- * Combines a segment number and an id fingerprint into an index key (locator). The result is below 2^53 for up to 8,192
- * segments, and a table has only a few hundred.
+ * Combines the number of a segment (a section of an outcome table) and the fingerprint (short hash) of a command id
+ * into an index key, called a locator. The result is below 2^53 for up to 8,192 segments, and a table has only a few
+ * hundred.
  */
 export const locatorOf = (segment: number, fingerprint: number): number => segment * fingerprintEnd + fingerprint
 
-/** An id, and an index key (locator) under which its outcome may be stored in a table. */
+/** A command id, and an index key (locator) under which the command's outcome may be stored in an outcome table. */
 export interface Probe {
   readonly locator: number
   readonly id: string
@@ -32,7 +35,7 @@ export interface Probe {
 const uncached = (part: PipelineStatement): PipelineStatement => ({ ...part, cacheable: false })
 
 /**
- * Builds a query that finds outcomes by locator and id.
+ * Builds a query that finds outcomes by command id and by locator, the indexed number that contains the id's hash.
  *
  * Without statistics, for example after a restore, the planner expects thousands of rows per locator. It would then
  * scan the whole table, or JIT-compile the statement first. The ORDER BY, the LIMIT and the CASE make the planner use
@@ -53,7 +56,7 @@ export const outcomesAt = (table: number, probes: readonly Probe[]): PipelineSta
 export const deleteAt = (table: number, probes: readonly Probe[]): PipelineStatement =>
   uncached(write(`delete from ${tableName(table)} where ctid = any(array(${selectByLocator(table, 'ctid')}))`, ...valuesOf(probes)))
 
-/** Selects outcomes by id from a table of schema version 1, which has no locator column. */
+/** Selects outcomes by id from a table of schema version 1, which has no `locator` column (the numeric index key of later versions). */
 export const outcomesById = (table: number, ids: readonly string[]): PipelineStatement => selectByIds(tableName(table), columns, ids)
 
 export const deleteById = (table: number, ids: readonly string[]): PipelineStatement =>
@@ -94,8 +97,9 @@ from (select locator from ${tableName(table)} where locator > $1 order by locato
   )
 
 /**
- * Decodes the result of `locatorsAfter`, and passes the fingerprints in `segment` to `onFingerprint`. Other locators
- * are skipped, because the last result may extend into the next segment.
+ * Decodes the locators (a table segment's number plus an id's fingerprint) that `locatorsAfter` returned, and passes
+ * the fingerprints in `segment` to `onFingerprint`. Other locators are skipped, because the last result may extend into
+ * the next segment.
  */
 export function decodeLocators(hex: string, segment: number, onFingerprint: OnFingerprint): void {
   const view = viewOf(Buffer.from(hex, 'hex'))
@@ -104,12 +108,16 @@ export function decodeLocators(hex: string, segment: number, onFingerprint: OnFi
 }
 
 const pages = `headrace.${idPageTable}`
-/** The size of a stored fingerprint. A page contains its fingerprints consecutively in big-endian byte order, encoded as base64. */
+/**
+ * The size of a stored fingerprint (a short hash of a command id), in bytes. A stored page of fingerprints contains
+ * them consecutively in big-endian byte order, encoded as base64.
+ */
 const fingerprintBytes = 5
 
 /**
- * Identifies a fingerprint page (see id-pages.ts) by its table, segment and first shard. The page is valid only during
- * the given rotation `cycle` of its table.
+ * Identifies a stored page of command id hashes (see id-pages.ts) by its outcome table, the segment of that table, and
+ * the first shard of the in-memory index that the page covers. Outcome tables are reused in rotation, and the page is
+ * valid only during the given `cycle` of its table.
  */
 export interface PageKey {
   readonly table: number
@@ -121,7 +129,7 @@ export interface PageKey {
 const crcOf = ({ table, segment, shard, cycle }: PageKey, next: number, base64: string): number =>
   crc32(base64, crc32(`${cycle} ${table} ${segment} ${shard} ${next}`))
 
-/** Reads a fingerprint page. Also returns the owner of home, as recorded on the same server. */
+/** Reads one saved page of fingerprints (short hashes of command ids). Also returns the owner of home, as recorded on the same server. */
 export const pageAt = ({ table, segment, shard }: PageKey): PipelineStatement =>
   uncachedQuery(
     `select owner, next, crc, fingerprints from headrace.headrace_home
@@ -132,8 +140,9 @@ left join ${pages} on outcome_table = $1 and segment = $2 and part = $3 where on
   )
 
 /**
- * Decodes the row that `pageAt` returned, and returns the first shard of the next page. Returns null if the page is
- * missing, is corrupt, or belongs to another rotation cycle of its table.
+ * Decodes a stored page of id fingerprints (hashes), as selected by `pageAt`. Returns the shard of the fingerprint
+ * index at which the next page begins. Returns null if the page is missing, is corrupt, or belongs to another rotation
+ * cycle of its outcome table.
  */
 export function decodePage(key: PageKey, { next, crc, fingerprints }: Row, onFingerprint: OnFingerprint): number | null {
   if (typeof fingerprints !== 'string' || Number(crc) !== crcOf(key, Number(next), fingerprints)) return null
@@ -142,7 +151,10 @@ export function decodePage(key: PageKey, { next, crc, fingerprints }: Row, onFin
   return Number(next)
 }
 
-/** Fingerprint pages are only an optimization, so their statements wait only briefly for another session's lock. */
+/**
+ * The stored pages of command id hashes (fingerprints) are only an optimization, so their statements wait only briefly
+ * for another session's lock.
+ */
 const shortLockTimeout = write('set local lock_timeout = 20')
 
 export function replacePage(key: PageKey, next: number, fingerprints: readonly number[]): PipelineStatement[] {

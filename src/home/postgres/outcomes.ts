@@ -21,8 +21,9 @@ import { tablesInUse, lastSegment, needsPages, type TableRotation, withOutcomes 
 const probesMax = 2_048
 
 /**
- * The number of passes in which a new owner loads the stored fingerprints. After each pass, lookups no longer query the
- * loaded segments for every id. Each pass rebuilds the whole in-memory index.
+ * The number of passes in which a new owner loads the fingerprints (short hashes) of the stored command ids. After each
+ * pass, lookups no longer query the loaded segments of the outcome tables for every id. Each pass rebuilds the whole
+ * in-memory index.
  */
 const loadPasses = 2
 
@@ -36,7 +37,10 @@ export interface Hit {
   readonly locator: number
 }
 
-/** Passes each stored fingerprint of a segment to `onFingerprint`. Stops early if `isWanted` returns false. */
+/**
+ * Passes the stored fingerprint (short hash) of each command id in one segment of an outcome table to `onFingerprint`.
+ * Stops early if `isWanted` returns false.
+ */
 export type ReadLocators = (segment: Segment, isWanted: () => boolean, onFingerprint: sql.OnFingerprint) => Promise<void>
 
 export interface Segment {
@@ -48,18 +52,21 @@ export class PostgresOutcomes {
   readonly #fingerprintOf: (id: string) => number
   readonly #index = new FingerprintIndex()
   readonly #idsFound: number
-  /** The segments that contain outcomes, oldest first. The first segment has the place number `#dropped` in the fingerprint index. */
+  /**
+   * The segments (numbered parts of the outcome tables) that contain outcomes, oldest first. The in-memory index of ids
+   * numbers these segments consecutively, starting at `#dropped`.
+   */
   readonly #segments: Segment[]
   #dropped = 0
   /**
-   * The segments with place numbers from `#unreadFrom` up to `#unreadUntil` are not loaded yet, so the in-memory index
-   * may lack their ids.
+   * The segments of the outcome tables that the in-memory id index numbers from `#unreadFrom` up to `#unreadUntil` are
+   * not loaded yet, so the index may lack their ids.
    */
   #unreadFrom = 0
   readonly #unreadUntil: number
   /** The tables of schema version 1 that still contain outcomes. Every lookup queries these tables. */
   #version1Tables: number[]
-  /** The number of expired tables that have been dropped from the lookups so far. */
+  /** The number of expired outcome tables that have been dropped from the id lookups so far. */
   #drops = 0
 
   /** `rotation` is the state of the outcome tables at the time when this owner opened home. */
@@ -80,7 +87,7 @@ export class PostgresOutcomes {
     const perPass = Math.ceil(this.#unreadUntil / loadPasses)
     while (this.#unreadFrom < this.#unreadUntil) {
       const until = Math.min(this.#unreadFrom + perPass, this.#unreadUntil)
-      // Reserve twice the average number of ids, because segments differ in size.
+      // Reserve index space for twice the average number of ids, because the segments of an outcome table differ in size.
       const load = this.#index.load(((this.#idsFound * perPass) / this.#unreadUntil) * 2, perPass)
       for (let place = this.#unreadFrom; place < until; place++) {
         const isWanted = (): boolean => place >= this.#dropped
@@ -92,20 +99,24 @@ export class PostgresOutcomes {
   }
 
   /**
-   * Returns the oldest segment that still needs fingerprint pages according to `rotation`. Returns null if no segment
-   * does, or if the stored fingerprints are not fully loaded yet.
+   * Returns the oldest segment of an outcome table whose id fingerprints (hashes) still need to be saved as pages,
+   * according to `rotation`. Returns null if there is no such segment, or if the stored fingerprints are not fully
+   * loaded yet.
    */
   nextWithoutPages(rotation: TableRotation): Segment | null {
     if (this.#unreadFrom < this.#unreadUntil) return null
     return this.#segments.find(({ table, segment }) => needsPages(rotation, table, segment)) ?? null
   }
 
-  /** Returns true if the segment is still in use, and false if its table has expired. */
+  /** Returns true if this segment (a part of an outcome table) is still in use, and false if its table has expired. */
   has(segment: Segment): boolean {
     return this.#segments.includes(segment)
   }
 
-  /** Appends a segment's fingerprints to `list`, a few shards per call (see `FingerprintIndex.list`). The segment must still be in use. */
+  /**
+   * Appends the fingerprints (short hashes) of the ids in one segment of an outcome table to `list`. Each call scans a
+   * few shards of the in-memory index (see `FingerprintIndex.list`). The segment must still be in use.
+   */
   list(segment: Segment, from: number, list: number[]): number {
     return this.#index.list(this.#dropped + this.#segments.indexOf(segment), from, list)
   }
@@ -122,8 +133,8 @@ export class PostgresOutcomes {
       for (const [at, { table }] of message.entries())
         for (const row of results[at] ?? []) hits.push({ outcome: sql.outcomeIn(row), table, locator: Number(row['locator']) })
     }
-    // Repeat the lookup if a table expired in the meantime. A dead letter's outcome may have moved from that table to a table
-    // that was not queried.
+    // Repeat the lookup if an outcome table expired in the meantime. A dead letter's outcome may have moved from that table to a
+    // table that was not queried.
     if (drops !== this.#drops) return this.findHits(ids, runQuery)
     const age = (table: number): number => this.#segments.findIndex((each) => each.table === table)
     return hits.length < 2 ? hits : [...byTable(hits)].sort(([a], [b]) => age(a) - age(b)).flatMap(([, each]) => each)
@@ -133,7 +144,7 @@ export class PostgresOutcomes {
     return outcomesOf(await this.findHits(ids, runQuery))
   }
 
-  /** Returns the statement that inserts the outcomes, and the resulting state of the table rotation. */
+  /** Returns the statement that inserts the outcomes, and the resulting state of the outcome tables, which are written in rotation. */
   insert(
     before: TableRotation,
     outcomes: readonly StoredOutcome[],
@@ -147,7 +158,7 @@ export class PostgresOutcomes {
     const place = this.#dropped + this.#segments.length - 1
     const locators = outcomes.map(({ id }) => {
       const fingerprint = this.#fingerprintOf(id)
-      // The fingerprint is already in the index if a failed commit is being retried.
+      // The id's fingerprint (a short hash) is already in the in-memory index if a failed commit is being retried.
       if (!this.#index.find(fingerprint).includes(place)) this.#index.add(fingerprint, place)
       return sql.locatorOf(segment, fingerprint)
     })
@@ -175,14 +186,15 @@ export class PostgresOutcomes {
     this.#index.dropBelow(this.#dropped)
   }
 
-  /** Frees some of the memory that the fingerprints of expired ids use. */
+  /** Frees some of the memory that the fingerprints (short hashes) of expired command ids use. */
   compact(): void {
     this.#index.compact()
   }
 
   /**
-   * Yields the lookup statements for the ids, one message at a time. Messages are built lazily, because the remaining
-   * ids need fewer lookups once more fingerprints have been loaded.
+   * Yields the statements that look up the outcomes of the ids, one pipelined message to the server at a time. Messages
+   * are built lazily, because the remaining ids need fewer lookups once more id fingerprints (short hashes) have been
+   * loaded into memory.
    */
   *#messages(ids: readonly string[]): Generator<{ readonly table: number; readonly part: PipelineStatement }[]> {
     let message = ids.length === 0 ? [] : this.#version1Tables.map((table) => ({ table, part: sql.outcomesById(table, ids) }))

@@ -55,14 +55,14 @@ export async function openPostgresHome(options: HomeOptions, handle: Participant
   const participant = (await handle.connect({ branchesMax: connectionsMax, app: options.app })) as PostgresParticipant
   try {
     const deadline = performance.now() + options.databaseWaitMs
-    // A node that passes `takeover` has already checked and prepared the database, in `sharePostgresHome`.
+    // If `takeover` is given, this node has already checked and set up the database, in `sharePostgresHome`.
     const ready = async (): Promise<void> => (takeover === undefined ? prepareHomeDatabase(participant, options) : undefined)
     const { node, owner, check } = takeover ?? { node: hostname(), owner: randomUUID(), check: () => {} }
     let interrupted = false
     const checkAndRecord: Takeover['check'] = (row, heartbeat) => {
       check(row, heartbeat)
-      // If the row already names this owner, an earlier attempt committed but its response was lost. Keep the value of
-      // `interrupted` from that attempt.
+      // If home's row already names this owner, an earlier takeover attempt committed but its response was lost. Keep that
+      // attempt's value of `interrupted` (whether the previous owner ended without closing home).
       if (row?.['owner'] !== owner) interrupted = row !== undefined && row['closed'] !== true
     }
     const attemptTakeover = (): Promise<TakeoverResult> =>
@@ -187,7 +187,7 @@ async function takeOver(
     await branch.commitWith(
       row === undefined
         ? [claim, sql.insertHome(app, identity, secret, node, homeRow, queueNow)]
-        : // Acquire the lock with the previous epoch, so that the next owner terminates this session if it is left behind.
+        : // Acquire the advisory lock that marks this session with the previous epoch, so that the next owner terminates this session if it is left behind.
           [holdEpochLock(lock, homeRow.epoch - 1), sql.takeOverHome(node, homeRow, queueNow)],
     )
     crashPoint('take.after-commit')
@@ -202,7 +202,8 @@ async function takeOver(
   } catch (error) {
     await branch.abort()
     if (!HeadraceError.is(error) || error.code !== 'gid-taken') throw error
-    // The claim already exists. Either another node has just created home, or the database belongs to a home in a SQLite file.
+    // The claim (the row that records which home the database belongs to) already exists. Either another node has just created
+    // home, or the database belongs to a home in a SQLite file.
     const [created] = await participant.query([sql.selectHomeForUpdate()])
     if (created?.rows.length === 1) throw new HeadraceError('home-taken')
     throw new HeadraceError(

@@ -15,8 +15,9 @@
 import { firstLocatedTable, outcomeTables } from '../../databases/postgres/system-tables/home-tables.ts'
 
 /**
- * A segment is complete when it has `segmentOutcomesMin` outcomes or `segmentShare` of all outcomes, whichever is more.
- * This limits the number of segments, because a new owner must query each segment that it has not loaded yet.
+ * A segment (a group of consecutive outcomes in an outcome table) is complete when it has `segmentOutcomesMin` outcomes
+ * or `segmentShare` of all outcomes, whichever is more. This limits the number of segments, because each id lookup by a
+ * new owner must query every segment whose ids are not yet indexed in memory.
  */
 const segmentOutcomesMin = 2 ** 20
 const segmentShare = 1 / 32
@@ -29,12 +30,15 @@ interface TableState {
   readonly since: number
   readonly until: number
   /**
-   * The number of segments in the table. `inLast` is the number of outcomes in the last segment. A table of schema
-   * version 1 has no segments.
+   * The number of segments (groups of consecutive outcomes) in the outcome table. `inLast` is the number of outcomes in
+   * the last segment. A table of schema version 1 has no segments.
    */
   readonly segments: number
   readonly inLast: number
-  /** The number of segments, counted from the first, whose fingerprint pages have been written (see id-pages.ts). */
+  /**
+   * The number of this table's segments (groups of consecutive outcomes), counted from the first, whose id fingerprints
+   * have been saved for the next owner to load (see id-pages.ts).
+   */
   readonly paged: number
 }
 
@@ -49,7 +53,7 @@ const empty: TableState = { count: 0, since: 0, until: 0, segments: 0, inLast: 0
 
 export const initialRotation: TableRotation = { current: firstLocatedTable, tables: outcomeTables.map(() => empty), spent: [] }
 
-/** Serializes the rotation state for storage in home. The format is compact because every commit writes it. */
+/** Serializes the state of the rotating outcome tables for storage in home. The format is compact because every commit writes it. */
 export function serializeRotation({ current, tables, spent }: TableRotation): string {
   const listed = tables.map(({ count, since, until, segments, inLast, paged }) =>
     count === 0 ? [] : [count, since, until, segments, inLast, paged],
@@ -57,7 +61,10 @@ export function serializeRotation({ current, tables, spent }: TableRotation): st
   return JSON.stringify({ current, spent, listed })
 }
 
-/** Parses the stored rotation state. Also accepts the format of schema version 1, which has three tables. */
+/**
+ * Parses the stored state of the outcome tables, which are written in rotation. Also accepts the format of schema
+ * version 1, which has three tables.
+ */
 export function parseRotation(text: string): TableRotation {
   const stored = JSON.parse(text) as (Omit<TableRotation, 'tables'> & { listed: number[][] }) | { tables: Partial<TableState>[] }
   if ('tables' in stored) return { ...initialRotation, tables: outcomeTables.map((_, table) => ({ ...empty, ...stored.tables[table] })) }
@@ -73,8 +80,8 @@ export function parseRotation(text: string): TableRotation {
 }
 
 /**
- * Returns the rotation state after `added` outcomes are written to the current table. All of these outcomes go into the
- * table's last segment, which may be new.
+ * Returns the state of the rotating outcome tables after `added` outcomes are written to the current table. All of
+ * these outcomes go into the table's last segment (group of consecutively written outcomes), which may be new.
  */
 export function withOutcomes(rotation: TableRotation, added: number, openMs: number): TableRotation {
   if (added === 0) return rotation
@@ -96,7 +103,10 @@ export const lastSegment = ({ current, tables }: TableRotation): number => (tabl
 export const hasPages = ({ tables }: TableRotation, table: number, segment: number): boolean =>
   segment < (tables[table] as TableState).paged
 
-/** Returns true if the segment is complete and is the next segment in its table that needs fingerprint pages. */
+/**
+ * Returns true if this segment of an outcome table receives no more outcomes, and is the table's next segment whose id
+ * fingerprints (hashes of the command ids) must be saved.
+ */
 export function needsPages({ current, tables }: TableRotation, table: number, segment: number): boolean {
   const { segments, paged } = tables[table] as TableState
   return segment === paged && segment < segments - (table === current ? 1 : 0)
@@ -107,8 +117,8 @@ export function withPages(rotation: TableRotation, table: number, segment: numbe
 }
 
 /**
- * Returns a name for the table's current rotation cycle. No other cycle of this table, in this home or any other home,
- * has the same name.
+ * Returns a name for the outcome table's current cycle of being filled and truncated. No other cycle of this table, in
+ * this home or any other home, has the same name.
  */
 export const cycleName = (identity: string, { tables }: TableRotation, table: number): string =>
   `${identity} ${(tables[table] as TableState).since}`
@@ -123,8 +133,8 @@ export function tablesInUse({ current, tables }: TableRotation): (TableState & {
 }
 
 /**
- * Returns the oldest table if all of its outcomes have expired, and null otherwise. The current table is never
- * returned, because writes must first rotate to the next table.
+ * Returns the oldest outcome table if all of its outcomes have expired, and null otherwise. The table that is currently
+ * written is never returned, because writes must first move on to the next table.
  */
 export function expiredTable(rotation: TableRotation, openMs: number, retentionMs: number): number | null {
   const [oldest] = tablesInUse(rotation)
@@ -140,8 +150,8 @@ export function withTruncated(rotation: TableRotation, table: number): TableRota
 }
 
 /**
- * Returns the rotation state with the next table as the current table. Returns null if the current table has not been
- * in use long enough, or if the next table is not empty yet.
+ * Returns the rotation state after switching writes to the next outcome table. Returns null if the current table has
+ * not been in use long enough, or if the next table is not empty yet.
  */
 export function rotateIfDue(rotation: TableRotation, openMs: number, retentionMs: number): TableRotation | null {
   const { current, tables, spent } = rotation

@@ -1,6 +1,7 @@
 /**
  * The two kinds of rows that lost-batch-detector.ts uses to compare home with another database server of the app. Like
- * claims, both are stored in the table of decisions, under names that are not transaction ids (gids).
+ * the rows that claim a database for an app, both are stored in the table of decisions, under names that are not
+ * transaction ids (gids).
  *
  *   note        in home, committed with the batch: "batch 81 wrote to this server under this gid"
  *   watermark   on the server: "every batch up to 81 is on this server, or was reported as lost"
@@ -46,7 +47,7 @@ export class BatchNotes {
     }
   }
 
-  /** Reads the first `pageMax` rows, starting with the lowest batch number. */
+  /** Reads the first `pageMax` of these stored batch records, starting with the lowest batch number. */
   async readFrom(log: Pick<DecisionLog, 'decisions'>): Promise<NotedBatch[]> {
     const rows = await log.decisions(this.#prefix, pageMax)
     return rows.map(({ participants: [gid = '', at, epoch], decidedAt }) => ({

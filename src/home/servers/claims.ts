@@ -20,13 +20,16 @@ export async function serversBelongTo(identity: string, options: HomeOptions): P
     const owners = await ownersOf(server, options, deadline)
     if (owners.get(claimGidOf(options.app)) === deployment) return true
     if (owners.has(claimGidOf(options.app))) result = false
-    // This home has claimed the database under an earlier name of the app.
+    // This home is recorded as the owner of the database, under an earlier name of the app.
     else if ([...owners.values()].includes(deployment)) return true
   }
   return result
 }
 
-/** Returns the claims that a database stores, each mapped to the deployment name of the home that made the claim. */
+/**
+ * Returns a database's claims (the rows that record which home it belongs to), each mapped to the deployment name of
+ * the home that made the claim.
+ */
 async function ownersOf(server: ParticipantHandle, options: HomeOptions, deadline: number): Promise<Map<string, string | undefined>> {
   const participant = await server.connect({ branchesMax: 1 })
   try {

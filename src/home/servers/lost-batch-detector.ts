@@ -24,8 +24,8 @@ import { BatchNotes, compareBatches, type NotedBatch, pageMax } from './batch-wa
 import { reportLostBatches } from '../lost-batch-warning.ts'
 
 /**
- * The interval between periodic comparisons of home and the server, in milliseconds. Deleting commit markers also
- * triggers a comparison.
+ * The interval between periodic comparisons of home with another database server to detect lost batches, in
+ * milliseconds. Deleting commit markers also triggers a comparison.
  */
 const compareEveryMs = 5_000
 
@@ -38,14 +38,20 @@ export interface LossDetectorDependencies {
 
 type Server = Participant & Required<Pick<Participant, 'marked' | 'exchange'>>
 
-/** The result of checking one page of home's batch notes against the server. Each list starts with its oldest batch. */
+/**
+ * The result of checking whether a server still has the batches that home has recorded for it, for one page of those
+ * records. Each list starts with its oldest batch.
+ */
 interface Comparison {
   readonly marked: ReadonlySet<string>
-  /** The last watermark is the valid one. There are several only if an update of the watermark was interrupted. */
+  /**
+   * The server's watermarks, each saying that every batch up to a number is on the server or was reported as lost. The
+   * last watermark is the valid one. There are several only if an update of the watermark was interrupted.
+   */
   readonly watermarks: readonly NotedBatch[]
   /**
-   * The batches above the watermark: `present` lists the batches that have a commit marker on the server, and `lost`
-   * the batches that have none.
+   * The batches after the watermark, the last batch that is already accounted for: `present` lists the batches that
+   * have a commit marker on the server, and `lost` the batches that have none.
    */
   readonly present: readonly NotedBatch[]
   readonly lost: readonly NotedBatch[]
@@ -60,9 +66,12 @@ export class ServerLossDetector {
   readonly #notes: BatchNotes
   readonly #watermarks: BatchNotes
   readonly #compareLock = new Semaphore(1)
-  /** False until `start` has succeeded. Before that, the server may belong to another owner. */
+  /** False until `start` has succeeded. Before that, another owner may still be using the database server. */
   #isOwned = false
-  /** The last loss message that was logged, so that it is not repeated. Cleared once a watermark covers the lost batches. */
+  /**
+   * The last message that was logged about lost batches, so that it is not repeated. Cleared once the database server
+   * stores a watermark (the batch number up to which all losses have been reported) that covers the lost batches.
+   */
   #lastMessage = ''
 
   private constructor(server: Server, dependencies: LossDetectorDependencies) {
@@ -74,8 +83,8 @@ export class ServerLossDetector {
   }
 
   /**
-   * Wraps the participant's `forget`, so that every deletion of commit markers goes through the detector. Returns null
-   * if the participant's engine does not support the comparison.
+   * Wraps the participant's `forget`, so that every deletion of commit markers goes through the detector of lost
+   * batches. Returns null if the participant's engine does not support this detection.
    */
   static guard(participant: Participant, dependencies: LossDetectorDependencies): ServerLossDetector | null {
     if (participant.marked === undefined || participant.exchange === undefined) return null
@@ -85,8 +94,8 @@ export class ServerLossDetector {
   }
 
   /**
-   * Runs the first comparison and schedules the periodic ones. Call it after taking over the server and before the
-   * first batch. It can be called again if it throws.
+   * Compares the batches that home has recorded with the batches that the database server has, and schedules periodic
+   * comparisons. Call it after taking over the server and before the first batch. It can be called again if it throws.
    */
   async start(lifetime: Lifetime): Promise<void> {
     await this.#compare([])
@@ -97,14 +106,18 @@ export class ServerLossDetector {
     lifetime.every(compareEveryMs, 'idle', compare)
   }
 
-  /** Returns the note that home must commit with a batch that has a branch on this server. */
+  /**
+   * Returns the row that home must commit with a batch that has a branch on this server, so that a loss of the batch on
+   * the server can be detected.
+   */
   noteOf({ gid, decidedAt }: Decision, batch: number): Decision {
     return this.#notes.rowOf({ batch, at: decidedAt, gid, epoch: this.#dependencies.epoch })
   }
 
   /**
-   * Logs lost batches, advances the watermark, and deletes the given commit markers. Throws if the commit markers
-   * cannot be deleted yet.
+   * Logs the committed batches that the database server has lost, advances the watermark (the batch number up to which
+   * the server has been checked), and deletes the given commit markers. Throws if the commit markers cannot be deleted
+   * yet.
    */
   async #compare(wanted: readonly string[] | 'orphans'): Promise<void> {
     const { home } = this.#dependencies
@@ -121,8 +134,8 @@ export class ServerLossDetector {
         if (mustWait) gids.clear()
         await this.#advanceWatermark(found, gids)
         const covered = notes.slice(0, notes.length - found.open.length).slice(0, -1)
-        // If there is more than one page of notes, delete notes even if their commit markers cannot be deleted. The abandoned
-        // markers only take up space.
+        // Home has a note for each batch that wrote to this server. If there is more than one page of notes, delete notes even if
+        // their commit markers on the server cannot be deleted. The abandoned markers only take up space.
         const done = covered.filter(({ gid }) => !isLast || gids.has(gid) || !found.marked.has(gid))
         if (done.length > 0) await home.forget(done.map((note) => this.#notes.nameOf(note)))
         if (mustWait) throw this.#notComparedError()
@@ -153,14 +166,16 @@ export class ServerLossDetector {
     // can be between prepare and commit.
     prepared.push(...(await this.#server.prepared(last.gid)))
     const second = await this.#read(notes, new Set(prepared.map(({ gid }) => gid)))
-    // The two reads may have reached different servers. Abandon the comparison if their watermarks differ.
+    // The two reads may have reached different servers. Abandon the check for lost batches if the reads return different
+    // watermarks (the batch number up to which a server has been checked).
     if (second.watermarks.at(-1)?.gid !== first.watermarks.at(-1)?.gid) throw this.#notComparedError()
     return second
   }
 
   /**
-   * A batch is first prepared, then has a commit marker, and is finally covered by a watermark. The three states are
-   * queried in the same order, so a batch that advances meanwhile cannot be missed.
+   * On the server, a batch is first prepared, then has a commit marker, and is finally covered by a watermark (the
+   * batch number up to which the server has been checked). The three states are queried in the same order, so a batch
+   * that advances meanwhile cannot be missed.
    */
   async #read(notes: readonly NotedBatch[], prepared: ReadonlySet<string>): Promise<Comparison> {
     const marked = new Set(await this.#server.marked(notes.map(({ gid }) => gid)))
@@ -177,7 +192,10 @@ export class ServerLossDetector {
     }
   }
 
-  /** Advances the watermark past the finished batches, and deletes the commit markers in `gids`. */
+  /**
+   * Advances the server's watermark (the batch number up to which every batch is present or was reported as lost) past
+   * the finished batches, and deletes the commit markers in `gids`.
+   */
   async #advanceWatermark({ watermarks, present, lost }: Comparison, gids: ReadonlySet<string>): Promise<void> {
     const nameOf = (watermark: NotedBatch): string => this.#watermarks.nameOf(watermark)
     const next = [...present, ...lost].sort(compareBatches).at(-1)
@@ -199,8 +217,8 @@ export class ServerLossDetector {
   }
 
   /**
-   * Logs that home is older than the server. The server's watermark stays unchanged until the next batch, because an
-   * operator may still restore the correct home.
+   * Logs that home has lost batches that another database server still has. That server's watermark (its last verified
+   * batch) stays unchanged until the next batch, because an operator may still restore the correct home.
    */
   #reportHomeLoss({ watermarks }: Comparison, newest: NotedBatch | undefined): void {
     const last = watermarks.at(-1)
@@ -231,8 +249,9 @@ export class ServerLossDetector {
 }
 
 /**
- * Prevents a participant from deleting the commit markers of batches that have a note in home. For programs that write
- * to home while no owner is running. Without these markers, the next start would report the batches as lost.
+ * Prevents a participant from deleting the commit markers of batches that home records as having written to that
+ * participant. For programs that write to home while no owner is running. Without these markers, the next start would
+ * report the batches as lost.
  */
 export function protectNotedMarkers(participant: Participant, deployment: string, home: DecisionLog): void {
   const forget = participant.forget.bind(participant)

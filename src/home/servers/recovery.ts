@@ -30,16 +30,19 @@ export function deploymentOf(identity: string): string {
     .slice(-11)}`
 }
 
-/** The maximum number of app claims that are read from one database. */
+/** The maximum number of app claims (rows that record which home an app's database belongs to) that are read from one database. */
 export const claimsMax = 1_000
 
 /**
- * Returns the name of the row which records that a home has imported the journal with this identity. Like a claim, the
- * row is stored among the decisions.
+ * Returns the name of the row which records that a home has imported the Headrace 0.1.0 journal with this identity. The
+ * row is stored in the table of transaction decisions, like the row that claims a database for an app.
  */
 export const journalNoteOf = (identity: string): string => `journal_${deploymentOf(identity)}`
 
-/** The name of the row that stores the app's `outcomesMax` from the time when the journal was imported. */
+/**
+ * The name of the row that stores the value that the app's option `outcomesMax` had when the journal file of an earlier
+ * release was imported into home.
+ */
 export const outcomesMaxNote = 'journal_outcomes_max'
 
 /** Creates a row that stores `values` under a name in the table of decisions. The row does not belong to a transaction. */
@@ -107,7 +110,8 @@ export async function checkPrerequisites(
 ): Promise<void> {
   const { name } = participant
   let findings = await participant.check(asHome)
-  // A connection that is lost during the check also shows up as an error, so repeat the check before refusing the database.
+  // A connection that is lost while the database's setup is checked also shows up as an error finding, so repeat the check before
+  // refusing the database.
   for (let checks = 1; checks < checksMax && findings.some(({ level }) => level === 'error'); checks++) {
     await checkReachable()
     findings = await participant.check(asHome)

@@ -72,7 +72,8 @@ export async function withServers(home: DecidingHome, servers: readonly Particip
   const lifetime = new Lifetime()
   const dependencies = { app: options.app, deployment: deploymentOf(home.identity), epoch: home.epoch, home: home.decisions }
   const lossDetectors = new Map<string, ServerLossDetector>()
-  // Install the loss detector on connect, before recovery can delete a commit marker.
+  // Install the detector for commits that a database server has lost as soon as the server is connected, before recovery can
+  // delete a commit marker.
   const guarded = (handle: ParticipantHandle): ParticipantHandle => ({
     ...handle,
     name: handle.name,
@@ -151,11 +152,11 @@ function addTwoPhaseCommit(
    */
   const unfinished = new Map<string, { readonly names: readonly string[]; readonly since: number }>()
   let probes = 0
-  // A probe opens a transaction branch, as a batch does. The readers' connections would prove nothing, because they are separate
-  // and can work without a primary server.
+  // To test whether a database server is available, a probe opens a transaction branch, as a batch does. The readers' connections
+  // would prove nothing, because they are separate and can work without a primary server.
   const probe = async (participant: Participant, mayWrite: boolean): Promise<void> => {
     const gid = `ask_${epoch.deployment}_${epoch.epoch}_${++probes}`
-    // Locking the epoch row counts as a write on the server.
+    // To test whether the server accepts writes, the probe locks the row that stores the epoch. The server counts that lock as a write.
     const branch = await participant.begin({ gid, epochs: mayWrite ? [epoch] : [], statementTimeoutMs, lockTimeoutMs: rowWaitMs })
     try {
       if (!mayWrite) await branch.database.sql`select 1`
@@ -240,7 +241,10 @@ function addTwoPhaseCommit(
 
 /** The callbacks that a batch invokes when it commits or fails. */
 interface BatchHooks {
-  /** Returns the batch notes that home commits together with this decision, so that lost batches can be detected. */
+  /**
+   * Returns the notes (rows that record which servers the batch wrote to) that home commits together with this
+   * decision, so that lost batches can be detected.
+   */
   notesOf(decision: Decision, batch: number): Decision[]
   /** Tracks a transaction that is still in phase 2. Resolves when the transaction is visible in all of its databases. */
   trackPhase2(receipt: CommitReceipt<Committed>): Promise<void>
@@ -281,8 +285,9 @@ class TwoPhaseBatch implements Batch {
   }
 
   /**
-   * Returns true if a branch is still beginning after `ms`, which allows for a branch that the handler has only just
-   * requested. A server may delay new logins even though it responds on its open connections.
+   * Returns true if a branch is still waiting for its transaction to begin after `ms`. The delay gives time to a branch
+   * that the handler has only just requested. A server may delay new logins even though it responds on its open
+   * connections.
    */
   async #isSlowToBegin(ms: number): Promise<boolean> {
     if (this.#global.isBeginning?.() !== true) return false
@@ -314,7 +319,8 @@ class TwoPhaseBatch implements Batch {
   }
 
   async releaseSavepoint(): Promise<void> {
-    // Check the servers first, because a failed release must leave the savepoint open on all databases.
+    // Check the database servers for failed statements first, because a failure to release the savepoint must leave it open on
+    // all databases.
     await this.#global.check()
     await this.#inner.releaseSavepoint()
     await this.#failures.trackInternal(this.#global.releaseSavepoint())

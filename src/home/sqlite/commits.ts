@@ -36,7 +36,10 @@ import { type SecondaryBatch, SecondaryFiles } from './redo/secondary-files.ts'
 const redoBytesMax = 16 * 1024 ** 2
 const catchUpPauseMsMax = 1_000
 
-/** The fields of home's file marker that a commit may change, in addition to the batch number and `openMs`. */
+/**
+ * The fields of home's file marker (the row with the file's identity and state) that a commit may change. A commit also
+ * changes the batch number and `openMs`, the total time that home has been open.
+ */
 type MarkChange = Partial<Pick<FileMarker, 'position' | 'open' | 'tried'>>
 
 /** The SQLite files of an app, opened for writing. */

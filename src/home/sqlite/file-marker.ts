@@ -15,11 +15,11 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { lastVersion, refuseNewer, type Tables } from '../../connections/migration-steps.ts'
 import { homeTables, markerSignature, secondaryTables } from './tables.ts'
 
-/** The operations on a SQLite file that are needed to write its file marker. */
+/** The operations on a SQLite file that are needed to write its file marker (the row that records the file's home and last batch). */
 interface MarkedFile {
   readonly name: string
   readonly path: string
-  /** This process's in-memory copy of the file marker. */
+  /** This process's in-memory copy of the row that records the file's home and last batch. */
   marker: FileMarker | null
   statement(text: string): StatementSyncInstance
   afterCommit(action: () => void): void
@@ -54,7 +54,10 @@ function crcOf({ home, name, epoch, batch, moved, position, openMs, open, tried,
   return crc32(`${home} ${name} ${epoch} ${batch} ${moved} ${position} ${openMs} ${open} ${tried} ${queue}`)
 }
 
-/** Reads the file marker through a connection. Returns null if the file has no marker. Throws 'data-version' or 'data-corrupt'. */
+/**
+ * Reads the file marker (the row that records a SQLite file's home and last batch) through a connection. Returns null
+ * if the file has no marker. Throws 'data-version' or 'data-corrupt'.
+ */
 export function readMarker(database: DatabaseSyncInstance, path: string): FileMarker | null {
   if (database.prepare("select 1 from sqlite_master where name = 'headrace_home'").get() === undefined) return null
   const row = database.prepare('select * from headrace_home').get() as MarkerRow | undefined
@@ -70,12 +73,15 @@ export function readMarker(database: DatabaseSyncInstance, path: string): FileMa
   return marker
 }
 
-/** The table that the first release used instead of a file marker. It has one row for each journal that has written to the file. */
+/**
+ * The table in which the first release recorded the last batch that was written to a SQLite file. It has one row for
+ * each journal (that release's equivalent of home) that has written to the file.
+ */
 export const journalTable = 'headrace_partition'
 
 /**
- * Returns the last batch that the file received from each journal. The map's keys consist of the journal's identity and
- * the database name.
+ * Returns the last batch that the file received from each journal (the file in which version 0.1.0 stored its state).
+ * The map's keys consist of the journal's identity and the database name.
  */
 export function journalMarkers(database: DatabaseSyncInstance): Map<string, number> {
   if (database.prepare("select 1 from pragma_table_info(?) where name = 'scope'").get(journalTable) === undefined) return new Map()
@@ -113,7 +119,7 @@ export function batchWithoutWal(path: string): number | null {
   }
 }
 
-/** Inserts the file marker into a file that has none yet. */
+/** Inserts the file marker (the row that records the file's home and last batch) into a SQLite file that has none yet. */
 export function insertMarker(file: MarkedFile, marker: FileMarker): void {
   const { home, name, epoch, batch, moved, position, openMs, open, tried, queue } = marker
   file
@@ -140,8 +146,8 @@ export function insertMarker(file: MarkedFile, marker: FileMarker): void {
 }
 
 /**
- * Updates the file marker. Must run in the same transaction as the changes that the marker describes. Throws 'fenced'
- * if another owner has updated the marker.
+ * Updates the file marker, the row that records a SQLite file's home and last batch. Must run in the same transaction
+ * as the changes that the marker describes. Throws 'fenced' if another owner has updated the marker.
  */
 export function updateMarker(file: MarkedFile, change: Partial<Omit<FileMarker, 'home' | 'name'>>): void {
   const before = file.marker as FileMarker

@@ -54,11 +54,11 @@ export class AppFile {
   #identity: FileIdentity | null = null
   /** The in-memory updates to run when the open transaction commits. */
   #afterCommit: (() => void)[] = []
-  /** The time until which checkpoints of a blocked WAL are skipped, on the `performance.now()` clock. */
+  /** The time until which WAL checkpoints are skipped because a reader blocked the last one, on the `performance.now()` clock. */
   #checkpointPausedUntil = 0
   marker: FileMarker | null
 
-  /** The file stays read-only until `open` is called, so a start that is refused before that call changes nothing. */
+  /** The SQLite file stays read-only until `open` is called, so nothing is changed if the app's startup is refused before that call. */
   constructor({ name, path }: FileOptions, { marker, reader }: CheckedFile) {
     this.name = name
     this.path = path
@@ -228,9 +228,9 @@ export class AppFile {
   }
 
   /**
-   * Runs before each transaction, and checkpoints the WAL if it has reached its size limit. Also records in the file
-   * marker when all commits are in the main file, even if another process ran the checkpoint. The next commit may then
-   * restart the WAL (file-marker.ts).
+   * Runs before each transaction, and checkpoints the WAL if it has reached its size limit. Once all commits are in the
+   * main file, this fact is recorded in the file marker (Headrace's status row in the file), even if another process
+   * ran the checkpoint. The next commit may then restart the WAL (file-marker.ts).
    */
   #checkpointIfDue(): void {
     const pages = this.#runCheckpoint('noop')
@@ -244,7 +244,8 @@ export class AppFile {
 
   /**
    * Runs a passive checkpoint. `pages` and the result are the numbers of WAL pages that are not yet checkpointed,
-   * before and after. The pause after a blocked checkpoint also lets a backup checkpoint the WAL that it has blocked.
+   * before and after. If a reader blocks the checkpoint, further checkpoints pause for a while. If that reader is a
+   * backup, the pause also lets it checkpoint the WAL itself.
    */
   #checkpointPassive(pages: number): number {
     if (pages >= blockedPagesMin && performance.now() < this.#checkpointPausedUntil) return pages

@@ -189,8 +189,8 @@ export class SqliteHome implements DecidingHome {
     if (pages.isTailOverdue(this.#commits.openMs, this.#retentionMs)) await this.#commits.write(() => pages.flushTail())
     const due = () => pages.oldest(dueMs)
     const end = pages.last ?? 0
-    // Continue until some outcomes are deleted, because a result of 0 means that nothing has expired. Rows that hold only
-    // outcomes of dead letters free no space: these outcomes are rewritten to new pages, which a later call handles.
+    // Continue until some outcomes are deleted, because returning 0 tells the caller that nothing has expired. Rows that hold
+    // only outcomes of dead letters free no space: these outcomes are written again as new entries, which a later call handles.
     while ((this.#commits.read(due)?.last ?? Infinity) <= end) {
       const dropped = await this.#commits.write(() => this.#records.dropSome(due(), this.#commits.openMs))
       if (dropped > 0) return dropped

@@ -26,10 +26,10 @@ export interface ReadOnlyHome {
 
 /**
  * Opens a home file read-only. Returns null if the file does not exist or is not a home. Throws the same errors with
- * which a start would refuse the file.
+ * which a starting node would refuse the file.
  *
- * By default, each read sees the latest committed data. With `forOutcomes`, ids can be looked up, and all reads see one
- * snapshot, so that no page of ids is deleted between reads.
+ * By default, each read sees the latest committed data. With `forOutcomes`, command ids can be looked up, and all reads
+ * see one snapshot, so that no stored ids are deleted between reads.
  */
 export function openHomeReadOnly(path: string, forOutcomes = false): ReadOnlyHome | null {
   const options = { name: 'home', path, schema: null }
@@ -73,7 +73,7 @@ export interface HomeSummary {
   readonly isUsed: boolean
   /** The names of the app's other databases at the last start of this home. */
   readonly databases: readonly string[]
-  /** The claims of the apps that have started on this home, one per app name. */
+  /** The ownership records (claims) of the apps that have started on this home, one per app name. */
   readonly claims: readonly string[]
   /** The app's `outcomesMax` from the time when home imported the app's journal. Null if no journal was imported. */
   readonly firstOutcomesMax: number | null
@@ -102,7 +102,10 @@ export function readHomeSummary(path: string): HomeSummary | null {
   })
 }
 
-/** Returns the identities of the journals that have written to a file. */
+/**
+ * Returns the identities of the journals that have written to a SQLite file. A journal is the file in which version
+ * 0.1.0 stored its state.
+ */
 export function journalsOf(path: string): string[] {
   return tryRead(path, (database) => [...journalMarkers(database).keys()].map((scope) => scope.slice(0, scope.indexOf('/')))) ?? []
 }

@@ -59,8 +59,9 @@ export function checkIntegrity({ name, path, schema }: FileOptions, isHome: bool
     reader = openToRead(path)
     refuseCoordinatorFile(name, path, reader)
     const marker = readMarker(reader, path)
-    // Read the main file's batch after the file marker, because a node may be writing. The main file's batch only increases, so
-    // this order causes no false alarm.
+    // Read the last batch number of the main database file (without its WAL) after the file marker, which records the last batch
+    // including the WAL. A node may be writing, but the main file's batch number only increases, so this order causes no false
+    // alarm.
     const fileBatch = batchWithoutWal(path)
     if (marker !== null && fileBatch !== null && fileBatch < marker.moved)
       refuse(

@@ -125,13 +125,13 @@ async function start(options: SqliteHomeOptions, home: AppFile, others: readonly
     if (secondaries.size > 0) crashPoint('redo.between-files')
     const secondary = new SecondaryFile(file)
     await file.open()
-    // Applying redo updates the file marker, so migrate the marker's table first.
+    // Applying redo updates the file marker (the row that records the file's home and last batch), so migrate that row's table first.
     if (file.marker !== null && lacksSteps(file.database, secondaryTables, file.path))
       await file.write(() => runSqliteSteps(file.database, secondaryTables, file.path))
     // Apply the redo before this version of the app changes the schema, because the redo was recorded against the old tables.
     redone += await applyMissingRedo(secondary, records)
     await file.applySchema(schema)
-    // Skip the check for a backup copy. A copy runs no batches, and has no schema that could repair its tables.
+    // Do not validate the tables of a backup copy. A copy runs no batches, and has no schema SQL that could repair its tables.
     if (!isCopy(options)) secondary.checkTables()
     await claim(file, home.marker as FileMarker)
     file.relaxSync()
@@ -187,9 +187,9 @@ function nextEpoch(epoch: number): number {
 }
 
 /**
- * Returns the batch number at which a backup copy continues. The original also continues, and if both used the same
- * numbers for different batches, a file of the copy could be mistaken for a file of the original. So the number is
- * derived from the clock, and grows faster than any app commits.
+ * Returns the batch number from which a backup copy of home numbers its new batches. The original home also keeps
+ * committing, and if both used the same numbers for different batches, a file of the copy could be mistaken for a file
+ * of the original. So the number is derived from the clock, and grows faster than any app commits.
  */
 function firstBatchOfCopy(batch: number): number {
   return Math.max(batch + 1, Math.min(Date.now(), 2 ** 42) * 2 ** 10)

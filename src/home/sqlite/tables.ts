@@ -1,13 +1,14 @@
 /**
  * Defines Headrace's tables in a SQLite home and in the app's other SQLite files, as migration steps
  * (`connections/migration-steps.ts`). A change to the format of any text that home stores also needs a step. A change
- * to the file marker needs a step in both lists.
+ * to the file marker (the row that records a file's home and last batch) needs one step for home and one for the other
+ * files.
  */
 import type { Tables, VersionRecord } from '../../connections/migration-steps.ts'
 
 /**
- * The prefix of the file marker's `format` column, which is followed by the version. wal-check.ts searches WAL pages
- * for this text to recognize Headrace's commits.
+ * The prefix of the `format` column in the file marker (the row that records a SQLite file's home and last batch). The
+ * version follows the prefix. wal-check.ts searches WAL pages for this text to recognize Headrace's commits.
  */
 export const markerSignature = 'headrace-mark-'
 
@@ -63,7 +64,10 @@ create index headrace_command_ready on headrace_command (position) where parked 
 create index headrace_dead_letter_blocking on headrace_dead_letter (key) where blocks = 1;
 create index headrace_event_dead on headrace_event (n) where substr(event, 1, 11) = '{"refusal":';`
 
-/** The version of the tables is stored in the file marker. A new file gets its version when its marker is inserted. */
+/**
+ * The version of Headrace's tables is stored in the file marker, the row that records a SQLite file's home and last
+ * batch. A new file gets its version when that row is inserted.
+ */
 const versionInMarker: VersionRecord = {
   table: 'headrace_home',
   read: `(select substr(format, ${markerSignature.length + 1}) + 0 from headrace_home)`,
@@ -74,7 +78,7 @@ export const homeTables: Tables = {
   name: 'the tables of home',
   steps: [
     { version: 1, sql: markerOfVersion1 + recordsOfVersion1 },
-    // From version 2 on, new pages of ids have longer fingerprints (records/id-pages.ts).
+    // From version 2 on, new pages of command ids store a longer fingerprint (hash) of each id (records/id-pages.ts).
     { version: 2, sql: `alter table headrace_id_page add column bits integer;${waitingIndexes}` },
     {
       version: 3,

@@ -16,7 +16,10 @@ import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
 export interface WalReport {
   /** The number of consecutive valid frames at the start of the WAL. */
   readonly goodFrames: number
-  /** The index of the first invalid frame of the current WAL, or -1 if the header is invalid. Null if no commit is affected. */
+  /**
+   * The index of the first invalid frame of the current WAL, or -1 if the WAL header is invalid. Null if there is no
+   * damage that affects a commit.
+   */
   readonly badFrame: number | null
   /** The number of commits in the current WAL at or after the first invalid frame. */
   readonly commitsAfter: number
@@ -37,8 +40,8 @@ export const frameHeaderBytes = 24
 const pageBytesDefault = 4096
 
 /**
- * Checks the WAL at `path`. Returns null if the WAL is missing or empty. After an invalid frame, only commits whose
- * pages contain `signature` are counted.
+ * Checks the WAL at `path` for damage. Returns null if the WAL is missing or empty. Commits that follow an invalid
+ * frame are counted only if one of their pages contains the text `signature`.
  */
 export function examineWal(path: string, signature = ''): WalReport | null {
   const first = readWal(path, signature)
@@ -81,7 +84,8 @@ function examine(file: number, header: Buffer, size: number, signature: string):
   let goodFrames = 0
   let badFrame: number | null = null
   let commitsAfter = 0
-  // The commit that contains the invalid frame always counts, even if another program wrote it.
+  // The commit that contains the invalid WAL frame is always included in `commitsAfter`. Later commits are included only if
+  // Headrace wrote them, and not another program.
   let hasSignature = true
   for (let index = 0; headerBytes + (index + 1) * frameBytes <= size; index++) {
     readSync(file, frame, 0, frameBytes, headerBytes + index * frameBytes)

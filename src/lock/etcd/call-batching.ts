@@ -22,8 +22,9 @@ import type { EtcdLockNotifications } from './notifications.ts'
 const callsMax = 50_000
 
 /**
- * Applies one call to a lock's state. The function runs again after each conflict, and only the result of its last run
- * is valid. `mayBeDone` is passed through from `LockStore.change`.
+ * Applies one call to a lock's state. The function runs again after each compare-and-set conflict, and only the result
+ * of its last run is valid. `mayBeDone` is true if the previous attempt may have been written, although etcd did not
+ * confirm it (see `LockStore.change`).
  */
 export type BatchedWork = (change: StateChange, mayBeDone: boolean, mayQueue: boolean) => 'answered' | 'must-listen'
 
@@ -32,8 +33,9 @@ interface Call {
   readonly work: BatchedWork
   readonly done: Deferred<StateChange>
   /**
-   * The state of the client's notification inbox, as seen by this call. The call may queue even if the inbox is lost
-   * after it has opened, because that loss makes all waiters repeat their requests.
+   * The state of the client's inbox (the etcd key through which it is notified), as seen by this call. The call may
+   * queue for the lock even if the inbox is lost after it has opened, because that loss makes all waiters repeat their
+   * requests.
    */
   inboxState: 'unasked' | 'asked' | 'opened' | 'failed'
 }
@@ -53,7 +55,7 @@ export class CallBatcher {
     this.#notifications = notifications
   }
 
-  /** Adds `work` to the key's next transaction. Returns the state change in which `work` completed. */
+  /** Adds `work` to the next etcd transaction for the lock key. Returns the change of the lock's state in which `work` completed. */
   async run(operation: string, key: string, work: BatchedWork): Promise<StateChange> {
     const lane: Lane = this.#lanes.get(key) ?? { calls: [], coalescer: new Coalescer(() => this.#runBatch(key, lane)) }
     if (lane.calls.length >= callsMax)

@@ -109,7 +109,8 @@ class EtcdLockEngine implements LockEngine {
   }
 
   async break(key: string, id?: string): Promise<number> {
-    // Refresh the cached state first. With a stale state, an earlier break could be mistaken for this one.
+    // Refresh the cached state of the lock first. With a stale state, an earlier forced release (break) of the lock could be
+    // mistaken for this one.
     await this.status(key)
     let lastAttempt = { holders: [] as readonly string[], breaks: 0 }
     let unconfirmed: typeof lastAttempt | null = null
@@ -117,7 +118,8 @@ class EtcdLockEngine implements LockEngine {
     await this.#runBatched('breaking a lock', key, (change, mayBeDone) => {
       const { holders, breaks } = change.state
       if (mayBeDone && lastAttempt.holders.length > 0) unconfirmed = lastAttempt
-      // If the response to a break was lost, the retry must not break the holders that acquired the lock because of that break.
+      // If the response to a request to break (revoke) the lock was lost, the retry must not revoke it from the new holders that
+      // acquired it because of that request.
       if (unconfirmed !== null && breaks !== unconfirmed.breaks) broken ??= unconfirmed.holders
       lastAttempt = { holders: broken ?? [...holders.keys()].filter((holder) => id === undefined || holder === id), breaks }
       change.break(lastAttempt.holders)
@@ -147,8 +149,8 @@ class EtcdLockEngine implements LockEngine {
 }
 
 /**
- * Drops `tokenBefore` from the result if the call wrote nothing. In that case, a grant that another client computed
- * before this call may still commit after it.
+ * Drops `tokenBefore` (the lock's last fencing token before the call) from the result if the call wrote nothing. In
+ * that case, a grant of the lock that another client computed before this call may still commit after it.
  */
 const withReliableToken = (result: LockEnd, { mustWrite }: StateChange): LockEnd =>
   mustWrite ? result : { held: result.held, tokenBefore: null }

@@ -32,7 +32,10 @@ export const ageMsOf = ({ requestedAt, requestedWallMs }: KeyLease, now: number)
 export class KeyLeases {
   readonly #connection: EtcdConnection
   readonly #tokenMemoryMs: number
-  /** The etcd leases in use, indexed by how long they retain a key. That time is `tokenMemoryMs` multiplied by a power of two. */
+  /**
+   * The etcd leases in use, indexed by how long they retain a lock key. That time is `tokenMemoryMs` (how long an idle
+   * lock is remembered) multiplied by a power of two.
+   */
   readonly #current = new Map<number, KeyLease>()
   readonly #granting = new Map<number, Promise<void>>()
   /** For each lease id, a time on this process's clock by which the lease had certainly started. */
@@ -44,8 +47,8 @@ export class KeyLeases {
   }
 
   /**
-   * Returns an etcd lease that lasts at least `ms` and at least `tokenMemoryMs` from now. Returns null if a new lease
-   * must be granted first.
+   * Returns an etcd lease that lasts at least `ms` from now, and at least as long as a lock's last fencing token must
+   * be remembered (`tokenMemoryMs`). Returns null if a new lease must be granted first.
    */
   findLasting(ms: number, now: number): KeyLease | null {
     const lease = this.#current.get(this.#keepMs(ms))

@@ -97,14 +97,17 @@ export class EtcdLockNotifications {
     })
   }
 
-  /** Watches the client's inbox key. Resolves when the watch is established, and re-establishes the watch until the session ends. */
+  /**
+   * Watches the client's inbox, the etcd key to which other clients write its lock notifications. Resolves when the
+   * watch is established, and re-establishes the watch until the session ends.
+   */
   async #watch(connection: EtcdConnection, session: Lifetime, from: bigint): Promise<void> {
     let after = from
     const onWatchResponse = ({ revision, isCompacted, changes }: WatchResponse): void => {
       for (const change of changes) {
         if (change.revision <= after) continue
         after = change.revision
-        // A change without a lease means that the inbox key was deleted.
+        // If the changed key has no etcd lease, the key on which this client receives notifications (its inbox) was deleted.
         if (change.lease === 0n) return session.end()
         this.dispatch(parsePushes(change.value))
       }

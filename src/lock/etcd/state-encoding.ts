@@ -13,9 +13,10 @@ const plainBytesMax = 1_024
 const inflatedBytesMax = 8 * 1024 * 1024
 
 /**
- * One encoded holder or waiter. `own` is a holder's token, or a waiter's `ttlMs`. The last two fields encode the
- * entry's `Origin`: `place` is an index into the list of etcd leases, and `ageMs` is `endAgeMs` minus `leftMs`. That
- * difference is nearly the same for all entries of one lease, so it compresses well.
+ * One encoded holder or waiter of a lock. `own` is a holder's token, or a waiter's `ttlMs`. The last two fields encode
+ * the entry's expiry relative to an etcd lease (`Origin`). `place` is an index into the list of etcd leases. `ageMs` is
+ * the lease's age at that expiry (`endAgeMs`) minus the entry's remaining time (`leftMs`). That difference is nearly
+ * the same for all entries of one lease, so it compresses well.
  */
 type Row = readonly [id: string, permits: number, leftMs: number, serial: number, own: number, place: number, ageMs: number]
 type LeaseRow = readonly [lease: string, askedWallMs: number]
@@ -39,7 +40,7 @@ interface WriteTime {
 
 export interface DecodedState extends WriteTime {
   readonly isIdle: boolean
-  /** Returns the lock state, given that the value was written no later than `writtenAt`. */
+  /** Returns the lock state, given that its etcd value was written no later than `writtenAt`. */
   stateFrom(writtenAt: number): LockState
 }
 

@@ -13,20 +13,20 @@
 import type { LockAnswer, LockRequest, LockStatus } from '../contract.ts'
 
 /**
- * The maximum number of concurrent holders of one key. Further readers are queued. Together with `waitersMax`, this
- * limit keeps a value below etcd's request size limit.
+ * The maximum number of concurrent holders of one lock. Further requests for a read lock are queued. Together with
+ * `waitersMax`, this limit keeps the lock's stored state below etcd's request size limit.
  */
 const holdersMax = 10_000
 
-/** The expiry of a holder or waiter, as recorded by the client that first wrote the entry. */
+/** The expiry of a lock's holder or waiter, as recorded by the client that first added that holder or waiter to the lock's state. */
 export interface Origin {
   /**
-   * The etcd lease against which the expiry is measured. `requestedWallMs` is when that lease was requested, on the
-   * writer's wall clock. No guarantee depends on that clock.
+   * The etcd lease against which the expiry of a lock's holder or waiter is measured. `requestedWallMs` is when that
+   * lease was requested, on the writing client's wall clock. No guarantee depends on that clock.
    */
   readonly lease: bigint
   readonly requestedWallMs: number
-  /** The entry expires no later than when the etcd lease reaches this age. */
+  /** The lock's holder or waiter expires no later than when the etcd lease in `lease` reaches this age. */
   readonly endAgeMs: number
 }
 
@@ -35,11 +35,14 @@ export interface Entry {
   /** The latest time at which the lease or the wait expires, on this process's clock. */
   readonly endsAt: number
   /**
-   * A number that changes with each grant, each extension and each request of a waiter. Two readings of an entry with
-   * the same serial have the same expiry.
+   * A number that changes with each grant of the lock, each lease extension and each request of a waiter. If two reads
+   * of a holder or waiter show the same serial number, its expiry has not changed.
    */
   readonly serial: number
-  /** The expiry as first written to etcd. Null if this process has set the expiry. */
+  /**
+   * The expiry of this lock holder or waiter, as recorded by the client that first wrote it to etcd. Null if this
+   * process has set the expiry.
+   */
   readonly origin: Origin | null
 }
 
@@ -65,7 +68,10 @@ export interface LockState {
   readonly queue: Map<string, Waiter>
 }
 
-/** A notification for the acquisition `id`. With a token, the lock was granted. Without a token, the lease was broken. */
+/**
+ * A notification for the lock acquisition `id`. With a fencing token, the lock was granted. Without a token, an
+ * operator has revoked the lease.
+ */
 export type Push = readonly [id: string, token?: number]
 
 export const freeState = (): LockState => ({ limit: 0, lastToken: 0, lastSerial: 0, breaks: 0, holders: new Map(), queue: new Map() })
@@ -82,8 +88,8 @@ export function statusOf(key: string, { limit, lastToken, holders, queue }: Lock
 }
 
 /**
- * The clients that are known not to be listening for notifications. Each client maps to the lock's `lastSerial` at the
- * time when this was detected.
+ * The clients that are known not to be listening for lock notifications. Each client maps to the value that the lock's
+ * change counter (`lastSerial`) had when this was detected.
  */
 export type DeadClients = Map<string, number>
 
@@ -104,16 +110,22 @@ export interface ChangeContext {
 }
 
 /**
- * The effect of one or more calls on the state of a lock. The change is valid only if it is written to etcd and all of
- * its `clients` are listening.
+ * The effect of one or more calls on the state of a lock. The change is valid only if it is written to etcd and all the
+ * clients that it notifies (`clients`) are listening for notifications.
  */
 export class StateChange {
   readonly state: LockState
-  /** The clients that must be listening for this change to be valid, each with the notifications that it receives. */
+  /**
+   * The clients that must be listening for notifications for this change of the lock's state to be valid, each with the
+   * notifications that it receives.
+   */
   readonly clients = new Map<string, Push[]>()
-  /** False if the results of the calls are valid without a write to etcd. */
+  /** False if the results of the lock operations in this change are valid without a write to etcd. */
   mustWrite = false
-  /** True if more waiters could be granted the lock, but this change has reached `clientsMax`. */
+  /**
+   * True if more waiters could be granted the lock, but this change already notifies as many clients as one etcd
+   * transaction can (`clientsMax`).
+   */
   isUnfinished = false
   readonly #context: ChangeContext
   #usedPermits = 0
@@ -131,7 +143,10 @@ export class StateChange {
     for (const { permits } of this.state.holders.values()) this.#usedPermits += permits
   }
 
-  /** Applies a request to acquire the lock. Returns null if the request would have to queue but is not allowed to queue yet. */
+  /**
+   * Applies a request to acquire the lock. Returns null if the request would have to queue but may not queue yet,
+   * because its client is not listening for notifications.
+   */
   acquire({ id, permits, limit, ttlMs, waitMs, tokenFloor }: LockRequest, waitersMax: number, mayQueue: boolean): LockAnswer | null {
     const { state } = this
     const { now } = this.#context
@@ -140,8 +155,8 @@ export class StateChange {
     this.serveWaiters()
     const holder = state.holders.get(id)
     if (holder !== undefined) {
-      // No lower bound on the remaining lease time is known. So extend the lease, to make sure that it lasts for the
-      // `remainingMs` in the response.
+      // The caller already holds the lock, but it is unknown how much of its lease remains. So extend the lease, to make sure
+      // that it lasts for the `remainingMs` in the response.
       state.holders.set(id, { ...holder, endsAt: Math.max(holder.endsAt, now + ttlMs), serial: this.#nextSerial(), origin: null })
       return { state: 'granted', token: holder.token, remainingMs: ttlMs }
     }
@@ -156,9 +171,9 @@ export class StateChange {
     }
     this.#hasPostponedAcquire ||= !mayQueue
     if (this.#hasPostponedAcquire) return null
-    // Write the waiter even if it is already queued, because the waiter counts its lease from this call. The write invalidates
-    // any grant that another client computed earlier. The new serial shows a client that found the waiter's inbox missing that
-    // the waiter is back.
+    // Write the waiter to etcd even if it is already queued, because the waiter counts its lease from this call. The write
+    // invalidates any grant that another client computed earlier. Another client may also consider the waiter dead because the
+    // waiter's notification key was missing. The new serial number shows that client that the waiter is back.
     state.queue.set(id, { ...(waiter ?? { permits, ttlMs, endsAt: now + waitMs, origin: null }), serial: this.#nextSerial() })
     return { state: 'queued', endsInMs: this.#endsInMs(), tokenBefore }
   }
@@ -181,7 +196,7 @@ export class StateChange {
     const broken = ids.filter((id) => this.#removeHolder(id))
     if (broken.length > 0) this.state.breaks += 1
     this.serveWaiters()
-    // A holder that is not notified learns of the break at its next extension.
+    // A holder that is not notified learns that its lease was broken when it next tries to extend the lease.
     for (const id of broken) if (!this.#context.dead.has(clientOf(id))) this.#pushesFor(id)?.push([id])
   }
 
@@ -238,8 +253,8 @@ export class StateChange {
   }
 
   /**
-   * Returns the list of notifications for the client of the acquisition `id`. Returns null if adding that client would
-   * exceed `clientsMax`.
+   * Returns the list of notifications that this state change sends to the client of the lock acquisition `id`. Returns
+   * null if adding that client would exceed `clientsMax`.
    */
   #pushesFor(id: string): Push[] | null {
     const client = clientOf(id)

@@ -36,23 +36,27 @@ import { type EtcdLockNotifications, inboxOf } from './notifications.ts'
 const cachedKeysMax = 10_000
 /** The number of keys that a listing fetches per request. */
 const pageKeys = 1_000
-/** If a value seems younger than this, its age is not queried from etcd, because etcd reports ages only in whole seconds. */
+/**
+ * If a lock's stored state seems younger than this many milliseconds, its age is not queried from etcd, because etcd
+ * reports ages only in whole seconds.
+ */
 const freshMs = 1_000
 /**
  * The maximum number of etcd leases whose age one read queries. The limit applies to holders and to waiters separately,
  * and earlier entries have priority.
  */
 const originsMax = 16
-/** A state change sends no further request after this multiple of `timeoutMs` has elapsed. */
+/** An attempt to change a lock's state sends no further request to etcd after this multiple of `timeoutMs` has elapsed. */
 const timeoutsMax = 2
 /**
- * The number of failed comparisons after which a client queues for its turn to write. The first failure may only mean
- * that the cached state was stale.
+ * The number of failed compare-and-set attempts on a lock key after which a client queues for its turn to write. The
+ * first failure may only mean that the cached lock state was stale.
  */
 const conflictsMax = 2
 /**
- * The maximum number of clients that one transaction can notify. Each client needs one comparison, and three
- * comparisons are reserved: two for the lock key and one for the claims in its write queue.
+ * The maximum number of clients that one etcd transaction can notify. etcd limits the comparisons in a transaction, and
+ * each client needs one. Three comparisons are reserved: two for the lock key, and one for the queue of clients that
+ * wait to write that key.
  */
 const clientsMax = operationsMax - 3
 
@@ -65,16 +69,19 @@ interface KeySnapshot {
 
 interface Attempt {
   readonly now: number
-  /** The etcd lease for the write. If undefined, the transaction only confirms the state and does not write it. */
+  /** The etcd lease for writing the lock's state. If undefined, the transaction only confirms that state and does not write it. */
   readonly lease: KeyLease | undefined
-  /** Collects the clients that the attempt finds not to be listening. */
+  /** Collects the clients that, as this attempt finds, no longer listen for notifications of granted locks. */
   readonly dead: DeadClients
   readonly claim: bigint | null
 }
 
 const absent: KeySnapshot = { revision: 0n, lease: 0n, state: freeState() }
 
-/** Applies calls to a state change. `mayBeDone` is true if the previous attempt may have been written, although etcd did not confirm it. */
+/**
+ * Applies lock calls to a pending change of the lock's state. `mayBeDone` is true if the previous attempt may have been
+ * written, although etcd did not confirm it.
+ */
 type Work = (change: StateChange, mayBeDone: boolean) => void
 
 export class LockStore {
@@ -95,7 +102,10 @@ export class LockStore {
     this.#writeQueue = new WriteQueue(connection, this.#leases, client)
   }
 
-  /** Runs `work` repeatedly until etcd confirms the resulting change, and returns that change. Only one call per key may run at a time. */
+  /**
+   * Applies `work` to the lock's state, retries until etcd confirms the resulting change, and returns that change. Only
+   * one call per key may run at a time.
+   */
   async change(operation: string, key: string, work: Work): Promise<StateChange> {
     const deadline = performance.now() + timeoutsMax * this.#connection.timeoutMs
     const dead: DeadClients = new Map()
@@ -108,8 +118,8 @@ export class LockStore {
       const change = new StateChange(snapshot.state, { now, wallUs: Date.now() * 1_000, dead, clientsMax })
       work(change, mayBeDone)
       mayBeDone = false
-      // Nothing must be written, and the state was read during this call, so no further transaction is needed. On a contended
-      // key, leave it to the other writers to check whether the first waiter is listening.
+      // Nothing must be written, and the lock's state was read during this call, so no further transaction is needed. On a
+      // contended key, leave it to the other writers to check whether the lock's first waiter still listens for notifications.
       if (!change.mustWrite && claim === null && conflicts > (change.clients.size === 0 ? 0 : conflictsMax)) return change
       const lastsMs = lastEndOf(change.state, now) - now
       const lease = change.mustWrite ? this.#leases.findLasting(lastsMs, now) : undefined
@@ -121,7 +131,8 @@ export class LockStore {
         ;({ snapshot, mayBeDone } = attempt)
         if (attempt.isConflict) conflicts += 1
         const roundTripMs = performance.now() - now
-        // A newly detected dead client already explains the failed comparison, so that case does not join the write queue.
+        // If another client was just found to be dead, that already explains the failed compare-and-set. In that case, do not
+        // queue for a turn to write the lock.
         if ((change.mustWrite || claim !== null) && conflicts >= conflictsMax && dead.size === deadBefore) {
           const turn: Turn | null = await this.#writeQueue.wait(operation, key, this.#prefix + key, { claim, roundTripMs, deadline })
           claim = turn?.claim ?? null
@@ -182,7 +193,7 @@ export class LockStore {
       .map(([client, pushes]) => ({ client, pushes, inbox: inboxOf(this.#connection.prefix, client) }))
     const writes = others.flatMap(({ inbox, pushes }) => (pushes.length === 0 ? [] : [put(inbox, JSON.stringify(pushes), 'same')]))
     if (lease !== undefined) writes.push(put(name, encodeState(change.state, now, lease), lease.id))
-    // Compare the lease as well as the revision, because etcd reuses revision numbers after it has lost data.
+    // Compare the key's etcd lease as well as its revision, because etcd reuses revision numbers after it has lost data.
     const unchanged = [when.revisionIs(name, snapshot.revision), when.leaseIs(name, snapshot.lease)]
     if (lease !== undefined) unchanged.push(this.#writeQueue.writeCondition(key, claim))
     if (claim !== null) writes.push(this.#writeQueue.removeClaimOperation(key))
@@ -194,8 +205,8 @@ export class LockStore {
     try {
       sent = await this.#connection.write(operation, request)
     } catch (error) {
-      // Waiters in this process are notified locally, not through etcd. If the write may have been applied, they must repeat
-      // their requests.
+      // Lock waiters in this process are notified locally, not through etcd. If the failed write may have been applied, they may
+      // have missed a notification, and must repeat their lock requests.
       if (ownPushes.length > 0 && mayBeApplied(error)) this.#notifications.reportGap()
       if (lease === undefined || !hasFailureReason('lease-unknown', error)) throw error
       this.#leases.drop(lease)
@@ -215,8 +226,9 @@ export class LockStore {
   }
 
   /**
-   * Decodes and caches the state of a lock. Each entry gets the earliest expiry that is safe, based on four sources:
-   * the time of this read, the age of the value, earlier reads, and the entry's `origin`.
+   * Decodes and caches the state of a lock. Each holder and waiter gets the earliest expiry that is safe, based on four
+   * sources: the time of this read, the age of the value in etcd, earlier reads, and the expiry as it was first written
+   * (`origin`).
    */
   async #read(operation: string, key: string, item: KeyValue | undefined, readAt: number): Promise<KeySnapshot> {
     if (item === undefined) {
@@ -236,8 +248,8 @@ export class LockStore {
   }
 
   /**
-   * Moves the expiry of each entry earlier if its `origin` proves an earlier expiry. The wall clock is used only to
-   * select the entries that are worth a query to etcd.
+   * Moves the expiry of each lock holder or waiter earlier if its `origin` (the expiry as first written to etcd) proves
+   * an earlier expiry. The wall clock is used only to select the entries that are worth a query to etcd.
    */
   async #tightenEndsByOrigin<E extends Entry>(operation: string, entries: Map<string, E>): Promise<void> {
     const wallOffsetMs = Date.now() - performance.now()

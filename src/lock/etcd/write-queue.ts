@@ -29,32 +29,39 @@ import { pause } from '../../std/async/backoff.ts'
 import type { KeyLeases } from './key-leases.ts'
 
 /**
- * A claim may stay first in the write queue for this long, plus three round trips of its client: a poll that just
- * misses the turn, a poll that sees the turn, and the write.
+ * A client may stay first in the queue for writing a lock's state for this long, plus three of its round trips to etcd:
+ * a poll just before it becomes first, a poll that shows that it is first, and the write.
  */
 const turnMsMin = 250
 const turnRoundTrips = 3
 const turnMsMax = 3_000
 /**
- * The delay between two polls of the write queue has two parts. `pauseMsPerClaim` is added for each claim ahead, except
- * the first claim. `pauseShare` is a fraction of the time that the first claim has been first.
+ * Clients that want to write a contended lock key each add a claim to a queue in etcd, and poll that queue. The delay
+ * between two polls has two parts. `pauseMsPerClaim` is added for each claim ahead, except the first claim.
+ * `pauseShare` is a fraction of the time that the first claim has been at the head of the queue.
  */
 const pauseMsPerClaim = 2
 const pauseShare = 1 / 4
 const pauseMsMax = 50
-/** The maximum number of lock keys whose first claim is tracked. */
+/** The maximum number of lock keys for which this client tracks the first claim in the queue of clients that wait to write the key. */
 const trackedKeysMax = 1_000
 
-/** This client's turn to write a lock key, which begins when its claim is first in the write queue. */
+/**
+ * This client's turn to write a contended lock key. The turn begins when the client's claim (an etcd key that reserves
+ * a write) is first in the queue of writers.
+ */
 export interface Turn {
-  /** The etcd revision of this client's claim to the next write. */
+  /** The etcd revision of this client's claim: the etcd key that reserves its turn to write the lock's state. */
   readonly claim: bigint
-  /** The lock's etcd key and value at the start of the turn. */
+  /** The lock's etcd key and value at the start of this client's turn to write the lock. */
   readonly item: KeyValue | undefined
 }
 
 interface WaitOptions {
-  /** The revision of this client's existing claim in the write queue, or null if the client has no claim. */
+  /**
+   * The etcd revision of the key (the claim) with which this client has already reserved a turn to write the lock's
+   * state, or null if the client has no claim.
+   */
   readonly claim: bigint | null
   /** The duration of this client's last request to etcd. */
   readonly roundTripMs: number
@@ -66,8 +73,9 @@ export class WriteQueue {
   readonly #leases: KeyLeases
   readonly #client: string
   /**
-   * The first claim in each key's write queue, and when this client first saw it there. The entries outlive a call,
-   * because a single call may time out before a dead client's claim is overdue.
+   * For each lock key, the claim (a client's reservation of the next write) that is first in line, and when this client
+   * first saw it there. The entries outlive a call, because a single call may time out before a dead client's claim is
+   * overdue.
    */
   readonly #firstClaims = new Map<string, { readonly revision: bigint; readonly since: number }>()
 
@@ -77,20 +85,24 @@ export class WriteQueue {
     this.#client = client
   }
 
-  /** Returns the comparison that every write must include. The comparison fails if another client has an earlier claim to the write. */
+  /**
+   * Returns the etcd comparison that every write to a lock key must include. The comparison fails if another client is
+   * ahead of this client in the key's queue of writers.
+   */
   writeCondition(key: string, claim: bigint | null): Buffer {
     const { start, end } = this.#claimRange(key)
     return claim === null ? when.allAbsent(start, end) : when.allChangedAfter(start, end, claim - 1n)
   }
 
-  /** Returns the etcd operation that removes this client's claim from the write queue. */
+  /** Returns the etcd operation that removes this client's entry from the queue of clients that wait to write the lock key. */
   removeClaimOperation(key: string): Buffer {
     return remove(this.#claimRange(key).start + this.#client)
   }
 
   /**
-   * Adds this client's claim to the write queue if it is not there yet, and waits until the claim is first. Returns
-   * null if the deadline passes before that. `name` is the lock's key in etcd.
+   * Adds this client's claim (an etcd key that reserves its turn) to the queue of clients that want to write the lock's
+   * state, unless the claim is already there. Then waits until the claim is first. Returns null if the deadline passes
+   * before that. `name` is the lock's key in etcd.
    */
   async wait(operation: string, key: string, name: string, { claim, roundTripMs, deadline }: WaitOptions): Promise<Turn | null> {
     const { start, end } = this.#claimRange(key)
@@ -100,7 +112,7 @@ export class WriteQueue {
     let hasClaim = claim !== null
     let overdue: KeyValue | null = null
     while (performance.now() <= deadline) {
-      // The etcd lease only ensures that an abandoned claim is eventually deleted.
+      // The etcd lease only ensures that an abandoned claim (the etcd key that reserves a client's turn to write) is eventually deleted.
       const lease = hasClaim ? undefined : this.#leases.findLasting(0, performance.now())
       if (lease === null) {
         await this.#leases.grant(operation, 0)

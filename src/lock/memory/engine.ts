@@ -44,8 +44,8 @@ interface State {
 }
 
 /**
- * When the store has this many keys, idle keys are evicted, oldest first. The tokens of an evicted key still increase,
- * because they are derived from the clock.
+ * When the store has this many lock keys, idle keys are evicted, oldest first. The fencing tokens of an evicted key
+ * still increase, because they are derived from the clock.
  */
 const idleKeysMax = 100_000
 

@@ -25,8 +25,8 @@ type Order = (a: KeyedCall, b: KeyedCall) => number
 /** Sorts by key, for calls that first lock the row of their key. Calls with the same key stay in order of arrival. */
 export const byKey: Order = (a, b) => compare(a.key, b.key)
 /**
- * Sorts by key and then by id, for calls that change the rows of holders. The id is needed because an extension does
- * not lock the row of its key.
+ * Sorts by lock key and then by id, for calls that change the rows of lock holders. The id is needed because a call
+ * that extends a lease does not lock the row of its key.
  */
 export const byHolder: Order = (a, b) => byKey(a, b) || compare(a.id, b.id)
 

@@ -41,8 +41,9 @@ select resource, token from asked where resource not in (select resource from pa
 const readTokenSql = 'select token from headrace_fence where resource = $1'
 
 /**
- * A statement that the server refuses outside a transaction. It is the check for clients that do not report their
- * transaction status, such as a pool. `raiseTokensSql` takes the same table lock anyway.
+ * A statement that the server refuses outside a transaction. It checks that a transaction is open when the client, such
+ * as a pool, does not report its transaction status. The statement that stores the fencing tokens (`raiseTokensSql`)
+ * takes the same table lock anyway.
  */
 const requireTransactionSql = 'lock table headrace_fence in row exclusive mode'
 

@@ -234,7 +234,8 @@ export function lockStatements(schema: string) {
     installed: `select to_regprocedure('${s}.headrace_lock1_break(text,text)') is not null as installed,
       ${postgresRecord(lockTables(schema)).read} as version,
       (select strpos(prosrc, 'lock_shared') = 0 from pg_proc where oid = to_regprocedure('${s}.headrace_lock1_serve(text,boolean)')) as outdated`,
-    // The first parameters are arrays with one element per call. The remaining parameters apply to all calls.
+    // Runs several acquire calls in one statement. The first parameters are arrays with one element per call. The remaining
+    // parameters apply to all calls.
     acquire: `
       select state, value, ms, token_before
       from unnest($1::text[], $2::text[], $3::bigint[], $4::integer[], $5::integer[], $6::integer[], $7::integer[], $8::bigint[])
@@ -242,8 +243,8 @@ export function lockStatements(schema: string) {
         lateral ${s}.headrace_lock1_acquire(key, id, client, permits, capacity, ttl_ms, wait_ms, floor, $9, $10)
       ${lockTimeoutClause('$11')}
       order by place`,
-    // Return null as `token_before`. An extension does not lock the row of its key, so the token that it reads may miss a grant
-    // that has not committed yet.
+    // Return null as `token_before`, the last fencing token before this call. A lease extension does not lock the row of its key,
+    // so the token that it reads may miss a grant that has not committed yet.
     extend: `
       select held, null as token_before
       from unnest($1::text[], $2::text[], $3::bigint[], $4::integer[]) with ordinality as call (key, id, token, ttl_ms, place),
@@ -266,7 +267,8 @@ export function lockStatements(schema: string) {
       ) h on h.key = l.key
       where w.key is not null or h.key is not null
       order by l.key limit $1`,
-    // Deletes the holders and waiters that dead clients have left on unused keys. The rows of those keys are deleted in the next run.
+    // Deletes the lock holders and waiters that dead clients have left on unused keys. The rows of those keys are deleted the
+    // next time this statement runs.
     prune: `
       with holders as (
         delete from ${s}.headrace_lock_holder where (key, id) in (

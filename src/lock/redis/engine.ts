@@ -93,7 +93,8 @@ class RedisLockEngine implements LockEngine {
     const redisKey = this.#redisKey(request.key)
     if (request.waitMs > 0) {
       if (this.#connection.cluster) {
-        // In a cluster, each lock needs its own channel. Try without waiting first, and subscribe only if the lock is not free.
+        // In a Redis cluster, each lock needs its own notification channel. First try to acquire the lock without waiting, and
+        // subscribe only if the lock is not free.
         const first = await this.#runAcquire(redisKey, request, 0)
         if (first.state !== 'refused') return first
       }
@@ -145,8 +146,8 @@ class RedisLockEngine implements LockEngine {
   }
 
   /**
-   * Yields the lock keys that may be in use. Unlike the index, a scan misses no key, so the scan is used whenever it
-   * finishes in a single SCAN call.
+   * Yields the lock keys that may be in use. The index of locks that clients write in the background can miss a key,
+   * but a Redis scan cannot. So the scan is used whenever it finishes in a single SCAN call.
    */
   async *#keys(scan: boolean): AsyncGenerator<string[]> {
     const { cluster, keyPrefix } = this.#connection

@@ -15,15 +15,18 @@ import { Coalescer } from '../../std/async/coalescer.ts'
 /** The delay before the next write to the lock index. `retryMs` applies instead after a failed write. */
 const batchDelayMs = 25
 const retryMs = 1_000
-/** The maximum number of index entries that wait to be written. Beyond this limit, a lease is indexed only at its next extension. */
+/**
+ * The maximum number of entries that wait to be written to the index from which locks are listed. Beyond this limit, a
+ * lease is indexed only at its next extension.
+ */
 const pendingEntriesMax = 100_000
-/** The maximum number of index entries in one write. */
+/** The maximum number of entries in one write to the index of lock acquisitions. */
 const writeEntriesMax = 1_000
 const readEntriesMax = 200_000
 
 /**
- * Updates the lock index. KEYS[1] is the index. ARGV contains pairs of an entry and its lifetime in milliseconds, where
- * 0 removes the entry. Each run can remove more expired entries than it adds.
+ * Updates the index that is used to list locks. KEYS[1] is the index. ARGV contains pairs of an entry and its lifetime
+ * in milliseconds, where 0 removes the entry. Each call of the script can remove more expired entries than it adds.
  */
 const writeScript = redisScript(`
 local I, time = KEYS[1], redis.call('TIME')
@@ -42,12 +45,15 @@ end
 if longest > 0 and redis.call('PTTL', I) < longest then redis.call('PEXPIRE', I, longest) end
 `)
 
-/** Reads the lock index. This is a script, because a client with `scaleReads` would send a plain read to a replica. */
+/**
+ * Reads the index that is used to list locks. This is a script, because a Redis client with the `scaleReads` option
+ * would send a plain read to a replica.
+ */
 const readScript = redisScript(`return redis.call('ZRANGE', KEYS[1], -${readEntriesMax}, -1)`)
 
 interface PendingEntry {
   readonly ms: number
-  /** True if the index in Redis may already contain the entry. */
+  /** True if the index of lock acquisitions in Redis may already contain this entry. */
   readonly mayBeIndexed: boolean
 }
 
@@ -55,7 +61,7 @@ export class LockIndex {
   readonly #connection: RedisConnection
   readonly #name: string
   readonly #writes = new Coalescer(() => this.#write())
-  /** The index updates that wait to be written, by the entry's text `<id> <key>`. */
+  /** The pending updates to the index that is used to list locks, keyed by the index entry's text `<acquisition id> <key>`. */
   #pending = new Map<string, PendingEntry>()
   #isBatching = false
 
@@ -64,13 +70,16 @@ export class LockIndex {
     this.#name = `${prefix}index`
   }
 
-  /** Records in the index that an acquisition holds the key, or waits for it, for at most `ms` milliseconds. */
+  /**
+   * Records in the index that is used to list locks that an acquisition holds the lock key, or waits for it, for at
+   * most `ms` milliseconds.
+   */
   add(key: string, id: string, ms: number, mayBeIndexed: boolean): void {
     const entry = `${id} ${key}`
     this.#enqueue(entry, { ms, mayBeIndexed: this.#pending.get(entry)?.mayBeIndexed ?? mayBeIndexed })
   }
 
-  /** Records in the index that another client holds the key, because that client may not write the index itself. */
+  /** Records in the index of lock keys that another client holds this key, because that client might not write to the index itself. */
   addHeld(key: string, ms: number): void {
     this.add(key, '', ms, true)
   }

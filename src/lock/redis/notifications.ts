@@ -14,7 +14,7 @@ import { RedisSubscription } from '../../connections/redis/subscription.ts'
 
 /** When a client has this many channels, it unsubscribes from the channels of locks that have no waiters. Applies only to a cluster. */
 const idleChannelsMax = 256
-/** How long after the last waiter's deadline a notification may still arrive on a channel, in milliseconds. */
+/** How long a lock notification may still arrive on a pub/sub channel after the last waiter's deadline, in milliseconds. */
 const channelSlackMs = 60_000
 
 export class RedisLockNotifications {
@@ -25,7 +25,7 @@ export class RedisLockNotifications {
   #hasListened = false
   /** The connection that subscribes to the per-lock channels. Used only in a cluster. */
   #subscriber: RedisClient | null = null
-  /** The subscribed channels, each with the time until which it is needed. Used only in a cluster. */
+  /** The subscribed pub/sub channels, each with the time until which it is needed. Used only in a Redis cluster. */
   readonly #channels = new Map<string, { until: number; ready: Promise<void> }>()
 
   constructor(connection: RedisConnection, prefix: string, client: string) {
@@ -38,8 +38,8 @@ export class RedisLockNotifications {
   }
 
   /**
-   * Resolves when a waiter for this lock will either receive its notification or be alerted through `gap`. Returns
-   * undefined if that is already the case.
+   * Resolves once a waiter for this lock is certain either to receive its notification, or to be told through the `gap`
+   * callback that notifications may have been lost. Returns undefined if that is already the case.
    */
   ready(redisKey: string, forMs: number): Promise<void> | undefined {
     if (this.#connection.cluster) return this.#readyInCluster(redisKey, forMs)

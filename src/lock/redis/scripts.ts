@@ -48,17 +48,23 @@ local now = math.floor(us / 1000)
 `
 
 /**
- * The Lua pattern for the state of a lock with a single holder (form x). Captures the token, the retention time, the
- * permits, the limit and the holder's id.
+ * The Lua pattern for the state of a lock with a single holder (a string that starts with `x`). Captures the token, the
+ * retention time, the permits, the limit and the holder's id.
  */
 const holderPattern = "'^x(%d+) (%d+) (%d+) (%d+) (.*)$'"
 
 const memoryPattern = ':m(%d+)/'
 
-/** Appends a client's `tokenMemoryMs` to its name, so that other clients can read the value from its acquisition ids. */
+/**
+ * Appends a client's `tokenMemoryMs` (how long a key's last fencing token is retained) to the client's name. Other
+ * clients can then read the value from the ids of that client's lock acquisitions.
+ */
 export const withTokenMemory = (client: string, memoryMs: number): string => `${client}:m${memoryMs}`
 
-/** Extracts a client's `tokenMemoryMs` from one of its acquisition ids. Returns `defaultMs` if the id does not contain the value. */
+/**
+ * Extracts a client's retention time for fencing tokens (`tokenMemoryMs`) from the id of one of its lock acquisitions.
+ * Returns `defaultMs` if the id does not contain the value.
+ */
 export const tokenMemoryMsOf = (id: string, defaultMs: number): number => Number(/:m(\d+)\//.exec(id)?.[1] ?? defaultMs)
 
 /**

@@ -81,8 +81,8 @@ interface Push {
   readonly id: string
   readonly line: string
   /**
-   * If true, the acquisition is released when its client is not listening. Set for a grant, and for a probe of a waiter
-   * that blocks other waiters.
+   * If true, the lock acquisition is released when its client is not listening for this notification. Set when the
+   * notification grants the lock, or checks whether a waiter that blocks other waiters is still alive.
    */
   readonly releaseIfUndelivered: boolean
 }
@@ -104,7 +104,10 @@ class SqliteLockEngine implements LockEngine {
   readonly #sql: Statements
   /** Tracks the notifications in flight. */
   readonly #lifetime = new Lifetime()
-  /** The lifetime of the file and the sockets. It ends last, because the notifications in flight still need these resources. */
+  /**
+   * The lifetime of the SQLite file and the notification sockets. It ends last, because the notifications in flight to
+   * lock waiters still need these resources.
+   */
   readonly #resourceLifetime: Lifetime = new Lifetime(
     () => new HeadraceError('engine-unavailable', `The locks in ${this.#file.name} are closed.`),
   )
@@ -240,7 +243,8 @@ class SqliteLockEngine implements LockEngine {
     for (let head = this.#firstWaiter(key); head !== undefined; head = this.#firstWaiter(key)) {
       const late = head.from_us > now || head.from_us + head.wait_us <= now
       if (!late && taken + head.permits > lock.capacity) {
-        // If some permits are free, probe the first waiter's client. A dead waiter would block later waiters that need fewer permits.
+        // If some of the lock's permits are free, check that the first waiter's client is alive. A dead waiter would block later
+        // waiters that need fewer permits.
         if (taken < lock.capacity) pushes.push({ key, id: head.id, line: 'p', releaseIfUndelivered: true })
         break
       }

@@ -28,7 +28,7 @@ const pathBytesMax = 100
 const nameBytes = 'xxxxxxxxxxxx.sock'.length
 /** The longest wait for a client to acknowledge a notification, in milliseconds. */
 const ackMs = 500
-/** The maximum number of connections to other clients that stay open. */
+/** The maximum number of socket connections that stay open for notifying other lock clients. */
 const peersMax = 256
 const ack = 'k'
 

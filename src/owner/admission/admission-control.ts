@@ -160,7 +160,7 @@ class ThroughputEstimator {
   #batchMs: number | null = null
   /** The average time per command in batches that were at least half full, in milliseconds. Null until the first such batch. */
   #commandMs: number | null = null
-  /** The last batch that was included in the averages. */
+  /** The last batch that was included in the average durations per batch and per command. */
   #lastBatch: TimedBatch | null = null
   #batchesSinceStall = stallsApartMin
 
@@ -176,8 +176,8 @@ class ThroughputEstimator {
     if (isStalled && isRare) return
     this.#lastBatch = { commands, ms }
     if (commands * 2 >= this.#batchCommandsMax) {
-      // A database server that has just stalled may stall again. Seed the average from the earlier batches, so that a stalled
-      // batch does not determine the estimate alone.
+      // A database server that has just stalled may stall again. Seed the average time per command from the earlier batches, so
+      // that a stalled batch does not determine the estimate alone.
       if (!isRare) this.#commandMs ??= this.estimateMs(1) / this.#batchCommandsMax
       this.#commandMs = movingAverage(this.#commandMs, ms / commands)
     }

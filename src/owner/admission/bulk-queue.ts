@@ -13,7 +13,7 @@ export const isCommandSpecific = ({ code }: HeadraceError): boolean => code === 
 
 interface QueuedLine {
   readonly entry: { readonly id: string }
-  /** The time at which the line arrived, on the monotonic clock. */
+  /** The time at which this line (command) of a bulk request arrived, on the monotonic clock. */
   readonly takenAt: number
 }
 
@@ -46,8 +46,8 @@ export class BulkQueue<Line extends QueuedLine> {
   }
 
   /**
-   * Dequeues, in order, the commands for which there is capacity. A command that has waited too long, or whose refusal
-   * applies only to that command, is dequeued with its refusal.
+   * Dequeues, in order, the commands for which there is capacity. A command is also dequeued, together with the error
+   * that refuses it, if it has waited too long or if that error concerns only this command.
    */
   drain(refusalOf: (command: Line) => HeadraceError | null, onDequeue: (command: Line, refusal: HeadraceError | null) => void): void {
     for (let next = this.#commands.peek(); next !== undefined; next = this.#commands.peek()) {

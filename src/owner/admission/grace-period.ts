@@ -20,8 +20,9 @@ const stallThreshold = { msMin: 1_000, batchFactorMin: 10, commandFactorMin: 3 }
 const graceFactor = 3
 const graceMsMax = 30_000
 /**
- * A stall still starts a grace period if it follows an overload shorter than this, in milliseconds. Such an overload
- * may be caused by a database server that slows down before it stalls.
+ * A stall of the owner is followed by a grace period, in which many waiting callers do not count as an overload. This
+ * also applies if an overload preceded the stall, provided that it was shorter than this, in milliseconds. Such an
+ * overload may be caused by a database server that slows down before it stalls.
  */
 const overloadMsMin = 2_000
 /** The grace period after a takeover, in milliseconds. It is fixed, because a new owner does not know how long there was no owner. */
@@ -51,14 +52,17 @@ export type Pressure = 'calm' | 'backlog' | 'overload'
 
 export class GracePeriod {
   #until: number
-  /** The end time of the earliest stall from which the owner has not yet caught up. */
+  /** The end time of the earliest stall (a period in which the owner made no progress) from which the owner has not yet caught up. */
   #behindSince: number | null = null
   #overloadSince: number | null = null
-  /** The time at which a loop iteration last began or ended. */
+  /** The time at which an iteration of the owner's batch loop last began or ended. */
   #markedAt = 0
-  /** The current loop iteration. Its duration includes the consecutive failed iterations directly before it. */
+  /** The current iteration of the owner's batch loop. Its duration includes the consecutive failed iterations directly before it. */
   #iteration: { ms: number; hasFailed: boolean; readonly mayGrantGrace: boolean } | null = null
-  /** The last two loop iterations that applied a batch. Two are stored because one of them may have been a stall. */
+  /**
+   * The last two iterations of the owner's loop that applied a batch, which show how long a batch usually takes. Two
+   * are stored because one of them may have been a stall.
+   */
   #recentBatches: readonly TimedBatch[] = []
 
   constructor(tookOver: boolean) {
@@ -72,15 +76,15 @@ export class GracePeriod {
   beginIteration(pressure: Pressure): void {
     const now = performance.now()
     const idleMs = now - this.#markedAt
-    // Writes may fail immediately, so the time between failed iterations counts as part of the stall while commands keep
-    // arriving. A long gap without commands counts as time spent catching up instead.
+    // Writes may fail immediately, so the time between failed iterations of the owner's loop counts as part of the storage stall
+    // while commands keep arriving. A long gap without commands counts as time spent catching up instead.
     if (this.#iteration !== null) this.#iteration.ms += idleMs < stallThreshold.msMin ? idleMs : -idleMs / graceFactor
     this.#markedAt = now
     if (this.#iteration !== null && this.#iteration.ms >= 0) return
     if (pressure === 'calm') this.#behindSince = null
     this.#overloadSince = pressure === 'overload' ? (this.#overloadSince ?? now) : null
-    // Grant no grace period during a lasting overload or backlog. Otherwise an overload with repeated stalls would never trigger
-    // load shedding.
+    // Grant no grace period (a time without load shedding after the owner has stalled) during a lasting overload or backlog.
+    // Otherwise an overload with repeated stalls would never trigger load shedding.
     const mayGrantGrace = now - (this.#overloadSince ?? now) < overloadMsMin && now - (this.#behindSince ?? now) < graceMsMax
     this.#iteration = { ms: 0, hasFailed: false, mayGrantGrace }
   }
@@ -91,7 +95,8 @@ export class GracePeriod {
     iteration.ms += now - this.#markedAt
     this.#markedAt = now
     if (hasFailed) {
-      // Cap the recorded stall. A longer stall would not extend the grace period, and would only need more idle time to be canceled out.
+      // Cap the recorded duration of the stall. A longer stall would not extend the grace period in which a backlog is not
+      // treated as an overload, and would only need more idle time to be canceled out.
       iteration.ms = Math.min(iteration.ms, graceMsMax / graceFactor)
       iteration.hasFailed = true
       return
@@ -103,7 +108,8 @@ export class GracePeriod {
         ? iteration.ms >= stallThreshold.msMin
         : this.#recentBatches.some((usual) => isStall(batch, usual))
     if (hasStalled && iteration.mayGrantGrace) {
-      // The time spent in this stall does not use up the grace period that remains from an earlier stall.
+      // After a stall of the owner's loop, waiting callers do not count as an overload for a grace period. The time spent in this
+      // stall does not use up the grace period that remains from an earlier stall.
       const leftMs = this.#behindSince === null ? 0 : Math.max(0, this.#until - (now - iteration.ms))
       this.#until = Math.max(this.#until, now + Math.min(graceMsMax, leftMs + graceFactor * iteration.ms))
       this.#behindSince ??= now

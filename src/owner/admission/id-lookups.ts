@@ -20,18 +20,21 @@ import { scopedId } from '../outcome.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 
 const roundIdsMax = 1_000
-/** Optional lookups are skipped while at least this many ids are waiting to be looked up. */
+/** Optional lookups of the ids of refused commands are skipped while at least this many ids are waiting to be looked up. */
 const backlogIdsMax = 10_000
 /**
- * Each round of lookups uses up this multiple of its duration from the time budget. A factor of 4 limits lookups to a
- * quarter of the time.
+ * Each batch of command id lookups is charged this multiple of its duration against the time budget for lookups. A
+ * factor of 4 limits lookups to a quarter of the time.
  */
 const chargeFactor = 4
-/** Rounds of lookups run without a pause until they have exceeded their time budget by this much, in milliseconds. */
+/**
+ * Id lookups for commands that are about to be refused may use only a share of the owner's time. They run without a
+ * pause until they have exceeded that budget by this many milliseconds.
+ */
 const burstMs = 50
 /**
- * The maximum pause between two rounds of lookups, in milliseconds. Without this limit, a round that waited seconds for
- * home would cause a very long pause.
+ * The maximum pause between two rounds of looking up the ids of refused commands, in milliseconds. Without this limit,
+ * a round that waited seconds for home would cause a very long pause.
  */
 const pauseMsMax = 250
 /** The pause before a command in progress is looked up again, in milliseconds. */
@@ -55,10 +58,13 @@ export interface IdLookupsDependencies {
 
 export class IdLookups {
   readonly #dependencies: IdLookupsDependencies
-  /** The ids that are waiting for a round of lookups, oldest first. */
+  /** The command ids that are waiting to be looked up, oldest first. */
   readonly #pending = new Map<string, Deferred<IdLookupResult>>()
   readonly #coalescer = new Coalescer(() => this.#runRound())
-  /** The time at which the time budget will have covered all earlier rounds of lookups, on the monotonic clock. */
+  /**
+   * Id lookups may use only a share of the owner's time. This is the time at which enough time will have passed to make
+   * up for all earlier lookups, on the monotonic clock.
+   */
   #paidAt = 0
   #poll: Promise<void> | null = null
 
@@ -78,7 +84,7 @@ export class IdLookups {
     return result.promise
   }
 
-  /** Resolves when it is time to repeat a lookup. All callers share one timer, so their lookups also share the next round. */
+  /** Resolves when it is time to look up a command id again. All callers share one timer, so their next lookups are batched together. */
   nextPoll(): Promise<void> {
     this.#poll ??= pause(pollMs, this.#dependencies.stopped).then(() => {
       this.#poll = null
@@ -162,8 +168,8 @@ export function validScopedId(message: CommandMessage): string | null {
 }
 
 /**
- * The input of a refused message. The input is parsed and hashed only if the message's id is found, and the digest is
- * reused for later polls.
+ * The input of a refused command, which may be a resend of an accepted command. The input is parsed and hashed only if
+ * the command's id is already known, and the digest is reused when the id is looked up again.
  */
 export class RefusedInput {
   readonly #input: string

@@ -59,17 +59,19 @@ export class LoadShedder {
     this.#newest.push(command)
   }
 
-  /** Records the end of the loop iteration that began with the call to `selectToShed`. */
+  /** Records the end of an iteration of the owner's batch loop. The iteration began with the call to `selectToShed`. */
   endIteration(commands: number, hasFailed: boolean): void {
     this.#gracePeriod.endIteration(commands, hasFailed)
   }
 
   /**
-   * Returns the commands to refuse. Called before each batch is formed. The capacity is the largest of three numbers:
+   * Returns the commands to refuse because they exceed the queue's capacity. Called before each batch is formed. The
+   * capacity is the largest of three numbers:
+   *
    * - The maximum batch size.
    * - The number of queued commands that no caller waits for, because these delay the callers no matter which commands
    *   are refused.
-   * - The number of commands that were given a slot earlier and are still waiting.
+   * - The number of commands that fitted into the capacity at an earlier call and are still waiting.
    */
   selectToShed(commandsAhead: number, batchCommandsMax: number): readonly CommandState[] {
     const commands = this.#commands
@@ -83,7 +85,7 @@ export class LoadShedder {
     const isBacklog = !fits && this.#gracePeriod.isActive
     if (isBacklog) this.#overCapacityAt = Number.NEGATIVE_INFINITY
     const mustShed = !fits && !isBacklog && this.#isSustained(commands)
-    // A single batch with capacity for all commands does not end an overload.
+    // An overload does not end just because all waiting commands fit into one batch a single time.
     const isOverload = this.#isShedding && performance.now() - this.#overCapacityAt < overloadIntervalMs
     this.#gracePeriod.beginIteration(isOverload ? 'overload' : fits ? 'calm' : 'backlog')
     return mustShed ? this.#shedByFairShare(capacity) : []
@@ -92,23 +94,24 @@ export class LoadShedder {
   /** Called when the queue is over capacity. Returns true if this is a sustained overload and not a short burst. */
   #isSustained(commands: Deque<CommandState>): boolean {
     const now = performance.now()
-    // A new episode starts if the oldest waiting command arrived long after the queue was last over capacity. In between, either
-    // no commands arrived or all of them fit.
+    // Overload detection starts afresh if the oldest waiting command arrived long after the queue was last over capacity. In
+    // between, either no commands arrived or all of them fit.
     const isNew = (commands.peek() as CommandState).takenAt - this.#overCapacityAt >= overloadIntervalMs
     this.#overCapacityAt = now
     if (isNew) this.#isShedding = false
     else if (this.#isShedding || now - this.#intervalStartedAt < overloadIntervalMs) return this.#isShedding
     else this.#isShedding = commands.length >= this.#countAtIntervalStart
-    // Start a new interval. Either the queue has only just exceeded its capacity, or it may be a burst that is already shrinking.
+    // Start a new interval for observing whether the queue shrinks. Either the queue has only just exceeded its capacity, or it
+    // may hold a burst that is already shrinking.
     this.#intervalStartedAt = now
     this.#countAtIntervalStart = commands.length
     return this.#isShedding
   }
 
-  /** Assigns the slots to the tenants round-robin, and returns the commands that get no slot. */
+  /** Shares the capacity for waiting commands among the tenants round-robin, and returns the commands that do not fit. */
   #shedByFairShare(capacity: number): readonly CommandState[] {
     const ranked: Record<Priority, CommandState[]> = { high: [], normal: [], low: [] }
-    /** The number of slots that have been assigned to each tenant. */
+    /** The number of slots (places for waiting commands) that have been assigned to each tenant. */
     const slotsByTenant = new Map<string, number>()
     const takeSlot = ({ entry: { tenant } }: CommandState): number => {
       const slot = slotsByTenant.get(tenant) ?? 0

@@ -23,7 +23,10 @@ const namesMax = 1_000_000
  */
 const sweepEveryCommands = 1_024
 
-/** The limiter assumes that a previous owner accepted its backlog within at most this many milliseconds. */
+/**
+ * The rate limiter assumes that a previous owner accepted its unfinished commands within at most this many
+ * milliseconds. This determines how large a burst of resent commands is allowed.
+ */
 const backlogMsMax = 120_000
 
 /** The tenant and the key of a command. */
@@ -31,7 +34,7 @@ type RateSubjects = { readonly [K in keyof Rates]-?: string }
 
 export class RateLimiter {
   readonly #appCounters: readonly RateCounter[]
-  /** The counters that apply to each command, by command name. */
+  /** The rate limit counters that apply to each command, by command name. */
   readonly #countersByCommand: ReadonlyMap<string, readonly RateCounter[]>
 
   /** `now` is a monotonic clock, in milliseconds. */
@@ -57,8 +60,8 @@ export class RateLimiter {
   }
 
   /**
-   * Replaces `check` for a resent command that a previous owner may have accepted. Checks and updates the separate
-   * counters for such commands.
+   * Enforces the rate limits instead of `check` for a resent command that a previous owner may have accepted. Checks
+   * and updates the separate rate counters for such commands.
    */
   checkBacklog(command: string, subjects: RateSubjects): void {
     const counters = (this.#countersByCommand.get(command) ?? []).map(({ backlogCounter }) => backlogCounter)
@@ -76,12 +79,15 @@ function createCounters(prefix: string, rates: Rates, now: () => number): RateCo
 
 class RateCounter {
   readonly #scope: keyof Rates
-  /** The limit as it is reported to clients. `policy` is, for example, `tenant` or `order.buy/key`. */
+  /** The rate limit as it is reported to clients. `policy` names the limit, for example `tenant` or `order.buy/key`. */
   readonly #limit: Rate & { readonly policy: string }
   readonly #now: () => number
-  /** For each tenant or key, the time at which its full allowance is available again. The most recently used entry comes last. */
+  /**
+   * For each tenant or key, the time at which the full allowance of its rate limit is available again. The most
+   * recently used entry comes last.
+   */
   readonly #emptyAt = new Map<string, number>()
-  /** Enlarges the allowed burst by the number of commands that the rate allows in this many milliseconds. */
+  /** Enlarges the burst that the rate limit allows, by the number of commands that the rate allows in this many milliseconds. */
   readonly #extraMs: number
   #sinceSweep = 0
   #backlogCounter: RateCounter | null = null
@@ -104,7 +110,7 @@ class RateCounter {
     const { commands, seconds } = this.#limit
     const windowMs = seconds * 1_000
     const waitMs = emptyAt + windowMs / commands - windowMs - this.#extraMs - this.#now()
-    // The times are sums of fractions, so allow for rounding errors.
+    // The rate limiter's timestamps are sums of fractional milliseconds, so allow for rounding errors.
     if (waitMs <= 1e-6) return
     throw new HeadraceError(
       'rate-limited',
@@ -118,7 +124,8 @@ class RateCounter {
     const { commands, seconds } = this.#limit
     const now = this.#now()
     const windowMs = seconds * 1_000
-    // A resent backlog may use up the allowance for new commands. The cap prevents the backlog from using up future allowance too.
+    // A backlog of resent commands may use up the rate limit's allowance for new commands. Cap the time at which the allowance
+    // recovers, so that the backlog does not use up future allowance too.
     const emptyAt = Math.min(now + windowMs + this.#extraMs, Math.max(now, this.#emptyAt.get(name) ?? now) + windowMs / commands)
     this.#emptyAt.delete(name)
     this.#emptyAt.set(name, emptyAt)
@@ -127,8 +134,8 @@ class RateCounter {
   }
 
   /**
-   * Deletes the oldest entries whose allowance has fully recovered, at most two for each command counted since the last
-   * sweep. Also enforces `namesMax`.
+   * Deletes the oldest entries of tenants or keys whose rate limit allowance has fully recovered, at most two for each
+   * command counted since the last sweep. Also limits the number of entries to `namesMax`.
    */
   #sweep(now: number): void {
     let deleted = 0

@@ -7,9 +7,15 @@
  */
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 
-/** The length of a counting window, in milliseconds. The recent counts cover the current window and the previous window. */
+/**
+ * The length of a time window in which each tenant's commands are counted, in milliseconds. The recent counts cover the
+ * current window and the previous window.
+ */
 const windowMs = 5_000
-/** The maximum number of tenants that one window tracks. At this limit, the less active half of the tenants is deleted. */
+/**
+ * The maximum number of tenants whose commands are counted in one time window. At this limit, the counts of the less
+ * active half of the tenants are deleted.
+ */
 const tenantsMax = 1_000
 
 const overloadCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 'queue-full', 'queue-slow', 'rate-limited'])
@@ -67,8 +73,8 @@ export class TenantCounts {
   }
 
   /**
-   * Starts a new window if the current window has ended. Call it about once a second, so that counting a command does
-   * not have to read the clock.
+   * Starts a new time window for the per-tenant command counts if the current window has ended. Call this about once a
+   * second, so that counting a command does not have to read the clock.
    */
   tick(): void {
     const now = this.#now()

@@ -23,18 +23,24 @@ import { type Reply, Waiter } from '../backlog/waiter.ts'
 /** At least this many refused commands may wait for a lookup of their id, even if inFlightMax is lower. */
 const lookupsMin = 1_000
 
-/** The id of a command is not looked up after these refusals. They are short-lived, and they occur when the owner has no time to spare. */
+/**
+ * After a refusal with one of these codes, the owner does not look up whether the command's id was accepted earlier.
+ * These refusals are short-lived, and they occur when the owner has no time to spare.
+ */
 const overloadCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 'queue-slow'])
 
 export interface ValidationQueueDependencies {
   /**
-   * The in-flight limit. It also limits the refused commands that wait for the lookup of their id, or for the outcome
-   * of a command that was accepted with that id.
+   * The maximum number of commands in flight. It also limits the number of refused commands that may be resends, and
+   * that wait for the lookup of their id or for the outcome of the original command.
    */
   readonly inFlightMax: number
   /** Admits a validated command. Throws the reason if the command is refused. */
   readonly admit: (checked: ValidatedCommand, message: CommandMessage, caller: Caller) => Taken
-  /** Resolves with the response to a resend of an accepted command, or with null if the refusal stands. */
+  /**
+   * Checks whether a command that is about to be refused is a resend of an accepted command. Resolves with the response
+   * to that resend, or with null if the refusal stands.
+   */
   readonly resolveResend: (incoming: IncomingCommand, refusal: HeadraceError) => Promise<Reply | null>
   /** Called when a command is not admitted, because other callers may be waiting for its id. */
   readonly onNotAdmitted: (address: CommandAddress, error: HeadraceError) => void
@@ -75,9 +81,9 @@ export class ValidationQueue {
   readonly #dependencies: ValidationQueueDependencies
   /** The commands that are being validated. */
   readonly #validating = new Set<IncomingCommand>()
-  /** The commands whose refusal is held back until their id has been looked up. */
+  /** The commands whose refusal is held back until an id lookup has shown whether they were accepted earlier. */
   readonly #awaitingLookup = new Set<IncomingCommand>()
-  /** How many of the commands that wait for a lookup came as single requests. */
+  /** How many of the commands that wait for a lookup of their id came as single requests, rather than in a bulk request. */
   #singlesAwaitingLookup = 0
   /** For each command name, a promise that resolves when the last command in asynchronous validation has been admitted or refused. */
   readonly #lastValidationByName = new Map<string, Promise<void>>()
@@ -153,7 +159,7 @@ export class ValidationQueue {
   ): Promise<void> {
     try {
       const [checked] = await Promise.all([validation, previous])
-      // The caller is null if the queue was closed during validation. The command is then dropped.
+      // The caller is null if the validation queue was closed while the command was being validated. The command is then dropped.
       if (incoming.caller !== null) {
         const handle = this.#dependencies.admit(checked, incoming.message, incoming.caller)
         incoming.detachCaller()
@@ -180,8 +186,9 @@ export class ValidationQueue {
   }
 
   /**
-   * Returns the refusal to send immediately, or null if the id must be looked up first. Lines of bulk requests and
-   * resent commands are exempt from the limit on lookups, because they have separate limits.
+   * Returns the refusal to send immediately, or null if the command's id must be looked up first, because the command
+   * may have been accepted earlier. Lines of bulk requests and resent commands are exempt from the limit on concurrent
+   * lookups, because they have separate limits.
    */
   #refusalWithoutLookup({ again, patient }: CommandMessage, error: HeadraceError): HeadraceError | null {
     if (again) return null
@@ -209,7 +216,7 @@ export class ValidationQueue {
   }
 }
 
-/** The `details` of this error let an edge recognize that valid commands are not affected. */
+/** The `details` of this error tell an edge that the overload affects only the id lookups of refused commands, and not valid commands. */
 const tooManyLookups = new HeadraceError(
   'overloaded',
   'Too many refused commands are waiting for a lookup of their ids (inFlightMax). Send the command again after the pause.',

@@ -101,7 +101,8 @@ export class Backlog {
    * must be looked up there.
    */
   has(id: string): boolean {
-    // Check the indexes by id first. Scan the commands in memory only if the indexes do not have the id.
+    // First look the id up among the waiting callers, which are indexed by id. Scan the commands in memory only if the id is not
+    // found there.
     if (this.isAwaited(id)) return true
     for (const commands of this.commandLists)
       for (const { entry, stage, inHome } of commands) if (entry.id === id && !inHome && stage !== 'over') return true
@@ -109,8 +110,8 @@ export class Backlog {
   }
 
   /**
-   * Returns true if a caller is waiting under this id, either in the bulk queue or among the waiters by id. Unlike
-   * `has`, it does not scan the commands in memory.
+   * Returns true if a caller is waiting for the command with this id, either in the queue of bulk commands or among the
+   * callers that are indexed by id. Unlike `has`, it does not scan the commands in memory.
    */
   isAwaited(id: string): boolean {
     return this.callers.has(id) || this.#bulkQueue.has(id)
@@ -152,8 +153,8 @@ export class Backlog {
   add(checked: ValidatedCommand, message: CommandMessage, caller: Caller): Taken {
     if (this.callers.closed !== null) throw this.callers.closed
     const { again, patient, prompt, input } = message
-    // A resent command is neither refused nor put into the bulk queue. It may already have been applied, and it is older than
-    // every command in the bulk queue.
+    // A resent command is neither refused nor put into the queue in which the commands of bulk requests wait for capacity. It may
+    // already have been applied, and it is older than every command in that queue.
     const refusal = again ? null : this.#refusal(checked.key, input.length)
     const mustQueue = patient && !again && (refusal === null ? !this.#bulkQueue.isEmpty : !isCommandSpecific(refusal))
     if (mustQueue ? this.#bulkQueue.isFull : refusal !== null) throw refusal ?? overloadError
@@ -188,14 +189,14 @@ export class Backlog {
     command.inHome = false
     command.delivered = true
     this.#admit(command)
-    // Notify the caller if the command is persisted in home. The flag is set after `#admit`, so that it does not cause the
-    // command to be persisted.
+    // Notify the caller if the command is persisted in home. `persistRequested` is set only after `#admit` has added the command
+    // to the backlog, because `#admit` would otherwise persist the command.
     command.persistRequested = true
   }
 
   /**
-   * The number of commands that may be delivered now. It is zero while home has earlier commands that have not been
-   * read back into memory.
+   * The number of commands that a command queue or a log may deliver to the backlog now. It is zero while home has
+   * earlier commands that have not been read back into memory.
    */
   get freeCapacity(): number {
     return this.#hasUnread ? 0 : this.#ready.freeCapacity
@@ -229,7 +230,7 @@ export class Backlog {
     return this.#blockedKeys.refusal(key) ?? this.admission.refusal(bytes)
   }
 
-  /** Admits commands from the bulk queue for as long as there is capacity. */
+  /** Admits the queued commands of bulk requests for as long as there is capacity. */
   drainBulkQueue(): void {
     const refusalOf = ({ entry }: Command): HeadraceError | null => this.#refusal(entry.key, entry.input.length)
     this.#bulkQueue.drain(refusalOf, (command, refusal) => {
@@ -241,8 +242,8 @@ export class Backlog {
   }
 
   /**
-   * Refuses a command from the bulk queue. Callers in that queue are not counted as in flight, so the count is
-   * incremented before the reply decrements it.
+   * Refuses a queued command of a bulk request. The callers of such commands are not yet counted as in flight, so the
+   * in-flight count is incremented here before the reply decrements it.
    */
   #refuseBulkLine(command: CommandState, error: HeadraceError): void {
     this.admission.callers += 1
@@ -260,7 +261,7 @@ export class Backlog {
     } else if (inHome) this.#replyOrAwaitOutcome(command)
   }
 
-  // Taking work out of the backlog.
+  // The methods below take the next commands to process out of the backlog of waiting commands.
 
   /** Resolves when there are commands to apply, to persist, or to read from home. */
   waitForWork(): Promise<void> {
@@ -268,7 +269,7 @@ export class Backlog {
     return new Promise((resolve) => (this.#wake = resolve))
   }
 
-  /** Resolves a pending `waitForWork`. */
+  /** Wakes the owner's loop by resolving a pending `waitForWork` call. */
   wake(): void {
     this.#wake?.()
     this.#wake = null
@@ -280,8 +281,8 @@ export class Backlog {
   }
 
   /**
-   * Called when the owner's loop has finished all work that it took since `selectToShed`. `hasFailed` is true if the
-   * last write to storage failed.
+   * Called at the end of an iteration of the owner's loop, when the loop has finished all work that it started since it
+   * called `selectToShed`. `hasFailed` is true if the last write to storage failed.
    */
   endIteration(hasFailed: boolean): void {
     this.#loadShedder.endIteration(this.#batch.length, hasFailed)
@@ -331,8 +332,8 @@ export class Backlog {
   }
 
   /**
-   * Returns the range of commands to read back from home. Returns null if home has no unread commands, or if memory is
-   * more than half full.
+   * Returns the next range of waiting commands to load from home into memory. Returns null if home has none left to
+   * load, or if the memory for waiting commands is more than half full.
    */
   nextRead(): ReadRange | null {
     return this.#hasUnread ? this.#ready.nextRead : null
@@ -355,7 +356,10 @@ export class Backlog {
     return this.#blockedKeys.takeDue(this.#limits.batchCommandsMax)
   }
 
-  /** Selects the commands for one batch from the parked commands that were read from home for the due keys. */
+  /**
+   * Selects the commands for one batch. The candidates are the parked commands, read from home, of the blocked keys
+   * that are due for a retry.
+   */
   takeParked(keys: readonly string[], entries: readonly Entry[]): Command[] {
     const chosen = chooseParked(entries)
     // A suspect is parked before it reaches the front of the backlog, so earlier commands of its key may still be waiting in
@@ -366,12 +370,12 @@ export class Backlog {
     return taken.map((entry) => this.#fromHome(entry, 'batch'))
   }
 
-  /** Whether a command before this position may not have been in a batch yet. */
+  /** Whether a command before this position may still be waiting for its first batch. */
   #waitsBefore(position: number): boolean {
     return (this.#ready.length > 0 || this.#hasUnread) && this.#ready.nextPosition < position
   }
 
-  // Recording the results that the owner reports.
+  // The following methods update the backlog with the results that the owner reports.
 
   /**
    * Records that these commands were appended to home. `known` lists the ids that home already had, and `outcomes`
@@ -462,8 +466,8 @@ export class Backlog {
   }
 
   /**
-   * Handles the caller of a command that is stored in home. The caller gets 'kept' if it requested persistence, and
-   * otherwise waits for the outcome by id.
+   * Handles the caller of a command that is stored in home. A caller that requested persistence gets the reply 'kept'
+   * (the command is persisted). Any other caller waits for the outcome by id.
    */
   #replyOrAwaitOutcome(command: CommandState): void {
     if (command.persistRequested) this.callers.sendReplies([{ waiter: command, reply: 'kept' }])

@@ -22,8 +22,8 @@ import type { RetryDecision } from '../failures/retry-policy.ts'
 const startupDelayMs = 100
 
 /**
- * How much the read window of a key grows for each parked command that gets its outcome. The window thus grows fourfold
- * with each batch.
+ * How much a key's read window (the number of its parked commands that are read for one batch) grows for each parked
+ * command that gets its outcome. The window thus grows fourfold with each batch.
  */
 const windowGrowth = 3
 
@@ -73,7 +73,7 @@ export class BlockedKeys {
     this.#limits = limits
     this.#onDue = onDue
     const startupEndsAt = Date.now() + startupDelayMs
-    // All keys that are already due share one timer, because there may be a million of them.
+    // All blocked keys whose retry is already due share one timer, because there may be a million of them.
     const startupMarker = (): void => {}
     for (const { key, retryAt, parked } of blocked) {
       if (retryAt === null || retryAt > startupEndsAt) this.block(key, retryAt, parked)
@@ -126,7 +126,7 @@ export class BlockedKeys {
     block.cancel = null
     this.#due.delete(key)
     if (retryAt === null) return
-    // The wall clock can jump, so limit the delay to the longest retry delay.
+    // The wall clock can jump, so cap the time until the retry at the configured maximum retry delay.
     const ms = Math.min(retryAt - Date.now(), this.#limits.retryMaxMs)
     if (ms <= 0) return this.#markDue(key)
     block.cancel = this.#lifetime.after(ms, 'busy', () => this.#onRetryTime(key, block))
@@ -164,10 +164,10 @@ export class BlockedKeys {
   }
 
   /**
-   * Removes up to `limit` keys from the set of due keys and returns them, in the order in which they became due.
-   * `keyLimit` is the number of commands to read per key. It divides a batch of `limit` commands among the keys, and
-   * the share that a key with few commands does not use goes to the other keys. `keyLimit` never exceeds the largest
-   * read window of these keys.
+   * Removes up to `limit` keys from the set of blocked keys that are due for a retry, and returns them in the order in
+   * which they became due. `keyLimit` is the number of parked commands to read per key. It divides a batch of `limit`
+   * commands among the keys, and the share that a key with few commands does not use goes to the other keys. `keyLimit`
+   * never exceeds the largest read window (a key's own limit on commands per batch) of these keys.
    */
   takeDue(limit: number): DueKeys {
     const keys: string[] = []
@@ -225,8 +225,8 @@ export class BlockedKeys {
 
 /**
  * Lists the blocked keys as home stores them, sorted by key. Leaves out a key whose dead letter was dropped and that
- * has no parked commands. Home frees such a key immediately, but the owner frees it only when it processes the due
- * keys.
+ * has no parked commands. Home unblocks such a key immediately, but the owner unblocks it only when it next processes
+ * the keys that are due for a retry.
  */
 export function listBlockedKeys(blocked: Iterable<BlockedKeyInfo>): BlockedKey[] {
   const keys: BlockedKey[] = []

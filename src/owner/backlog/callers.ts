@@ -87,7 +87,7 @@ export class Callers {
     return this.#hiddenOutcomes.has(id) || this.committing.some(({ entry }) => entry.id === id)
   }
 
-  /** Returns the ids for which `isHidden` is true, scanning the committing batch only once. */
+  /** Returns the ids whose outcomes must not be reported to callers yet (see `isHidden`), scanning the committing batch only once. */
   hiddenAmong(ids: ReadonlySet<string>): Set<string> {
     const hidden = new Set([...ids].filter((id) => this.#hiddenOutcomes.has(id)))
     for (const { entry } of this.committing) if (ids.has(entry.id)) hidden.add(entry.id)
@@ -99,9 +99,12 @@ export class Callers {
     this.#hiddenOutcomes.set(outcome.id, outcome)
   }
 
-  /** Sends a hidden outcome to all callers that wait for its id. Called when the outcome's batch is visible in every database. */
+  /**
+   * Sends an outcome that was held back to all callers that wait for its id. Called when the outcome's batch is visible
+   * in every database.
+   */
   reveal(outcome: StoredOutcome): void {
-    // The id may have expired and been reused, and may have a different outcome by now.
+    // The command id may have expired and been reused, and may have a different outcome by now.
     if (this.#hiddenOutcomes.get(outcome.id) !== outcome) return
     this.#hiddenOutcomes.delete(outcome.id)
     this.sendReplies(this.repliesFor(outcome))
@@ -159,7 +162,10 @@ export class Callers {
     return new HeadraceError('outcome-unknown', undefined, { retryAfterMs: 1_000, cause: error })
   }
 
-  /** Returns the replies for the callers that wait for this outcome's id. Returns no replies while the outcome is hidden. */
+  /**
+   * Returns the replies for the callers that wait for this outcome's id. Returns no replies while the outcome is
+   * hidden, which lasts until its batch has committed and is visible in every database.
+   */
   repliesFor(outcome: StoredOutcome): readonly PendingReply[] {
     const waiters = this.#waitersFor(outcome.id)
     return waiters.length === 0 || this.isHidden(outcome.id) ? none : waiters.map((each) => each.replyFor(outcome))
@@ -188,7 +194,7 @@ export class Callers {
     if (waiters.length === 0) this.#byId.delete(id)
   }
 
-  /** Refuses all callers that are waiting for an id, and all callers that register later. */
+  /** Refuses all callers that are waiting for the outcome of a command id, and all callers that start waiting later. */
   close(error: HeadraceError): void {
     this.#closed ??= error
     const unknown = new HeadraceError('outcome-unknown')

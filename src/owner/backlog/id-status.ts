@@ -51,16 +51,16 @@ type StateLookup = () => Promise<OutcomeState>
 
 /** The interval between checks of whether the command queue may still contain a command, in milliseconds. */
 const queuePollMs = 250
-/** The longest time that a retryable refusal is delayed by the lookup of its id, in milliseconds. */
+/** The longest time that a retryable refusal is delayed to look up whether the command's id was accepted earlier, in milliseconds. */
 const optionalLookupMsMax = 500
 /**
- * The longest time that a final refusal is delayed by the lookup of its id, in milliseconds. After this time the caller
- * gets 'outcome-unknown'.
+ * The longest time that a non-retryable refusal is delayed to look up whether the command's id was accepted earlier, in
+ * milliseconds. After this time the caller gets 'outcome-unknown'.
  */
 const requiredLookupMsMax = 3_000
 /**
- * The longest time that a final refusal waits for the command queue to deliver the messages that it had before this
- * owner started, in milliseconds.
+ * The longest time that a non-retryable refusal of a command waits for the command queue to deliver the messages that
+ * were queued before this owner started, in milliseconds.
  */
 const queueWaitMsMax = 5_000
 
@@ -87,7 +87,7 @@ export class IdStatus {
   async state(address: CommandAddress): Promise<OutcomeState> {
     requireCommand(this.#dependencies.commands, address.command)
     checkAddress(address)
-    // Evaluate this before the lookups, because the command may arrive while they are in progress.
+    // Check whether the command may still arrive before looking up its stored state, because it may arrive during that lookup.
     const mayArrive = this.#dependencies.validationQueue.has(address) || this.#resendWindowLeftMs > 0
     const stored = await this.#readState(scopedIdOf(address))
     if (stored.state !== 'unknown') return stored
@@ -122,14 +122,15 @@ export class IdStatus {
     if (id === null) return null
     const input = new RefusedInput(message)
     const mustKnow = message.again || !refusal.retryable
-    // 'command-unknown' needs no ownership check, because a node queries home itself before it reports a command name as unknown
-    // (`cluster/remote-names.ts`).
+    // Before it reports 'command-unknown', this process need not verify that it is still the owner. A node queries home itself
+    // before it reports a command name as unknown (`cluster/remote-names.ts`).
     const mustBeOwner = message.again || (mustKnow && refusal.code !== 'command-unknown')
     // A caller that is not allowed to send this input must learn nothing about the input that the id was first used with.
     const otherInputReply = (): Reply | null => (refusal.retryable ? idReusedError({ id }) : null)
     const queueWaitEndsAt = performance.now() + queueWaitMsMax
     if (!mustKnow && this.#lookups.isBehind) return null
-    // Bulk lines have no lookup timeout because there may be many of them. Resent commands have none because they wait for the next owner.
+    // The id lookup has no timeout for the commands of a bulk request, because there may be many of them. Resent commands have
+    // none because they wait for the next owner.
     const withLookupTimeout = <T>(work: Promise<T>): Promise<T> =>
       message.again || message.patient ? work : withTimeout(work, requiredLookupMsMax, throwLookupTimeout)
     let found = await (mustKnow ? withLookupTimeout(this.#find(id, input)) : withTimeout(this.#find(id, input), optionalLookupMsMax))
@@ -140,7 +141,8 @@ export class IdStatus {
       if (found.state === 'kept') await this.#waitWhilePersisted(id, input, incoming)
       if (found.state === 'unknown') return mustBeOwner ? withLookupTimeout(this.#ownerChecks.run()).then(() => null) : null
       if (found.state === 'perhaps-queued' && !message.again) {
-        // Only a final 4xx response means that the command will never be applied, so other refusals need not wait for the command queue.
+        // Only a final 4xx response promises that the command will never be applied. Other refusals need not wait to find out
+        // whether an earlier copy of the command is in the command queue.
         if (refusal.retryable || refusal.status >= 500) return null
         if (performance.now() >= queueWaitEndsAt) return new HeadraceError('outcome-unknown', undefined, { cause: refusal })
       }
@@ -163,7 +165,10 @@ export class IdStatus {
     await this.#waitForReply(id, lookUp, persistRequested.signal, { isCounted: false }).catch(() => undefined)
   }
 
-  /** Finds the state of an id for a refused command. Unlike `#readState`, it shares its reads of home with other lookups. */
+  /**
+   * Finds out whether the id of a refused command is already pending or has an outcome. Unlike `#readState`, this
+   * method shares its reads of home with other lookups.
+   */
   async #find(id: string, input: RefusedInput): Promise<IdLookupResult | { readonly state: 'perhaps-queued' }> {
     const { backlog, mayBeQueued, queue } = this.#dependencies
     const { ended } = this.#redrives
@@ -232,13 +237,14 @@ export class IdStatus {
     const { ended } = this.#redrives
     const waits = mayBeQueued(id) || backlog.has(id) || (await home.waitingAmong([id])).has(id)
     const outcome = (await home.outcomes([id])).get(id)
-    // Check this last, because the command's batch may have started to commit since the first lookup.
+    // Check last whether the outcome must still be hidden from callers, because the command's batch may have started to commit
+    // since the first lookup.
     if (backlog.callers.isHidden(id)) return { state: 'pending' }
     if (outcome !== undefined) return { state: 'done', status: outcome.status, body: outcome.body }
     if (waits) return { state: 'pending' }
     if (this.#redrives.begun === ended) return { state: 'unknown' }
-    // A redrive moves a command from the outcomes back to the waiting commands. That is the reverse of the lookup order, so the
-    // lookups may have missed the command.
+    // A redrive moves a command from the outcomes back to the waiting commands. The lookups check the waiting commands first and
+    // the outcomes last, so they may have missed the command.
     await this.#redriving
     return this.#readState(id)
   }
@@ -253,7 +259,7 @@ export class IdStatus {
     }
   }
 
-  /** Waits for the outcome of this id. Resolves with null if the id must be looked up again. */
+  /** Waits for the outcome of the command with this id. Resolves with null if the command's status must be looked up again. */
   async #waitForReply(id: string, lookUp: StateLookup, signal: AbortSignal, { isCounted = true } = {}): Promise<Settled | null> {
     const { callers } = this.#dependencies.backlog
     const { promise, resolve, reject } = deferred<Settled | null>()

@@ -34,7 +34,10 @@ export class ReadyQueue {
     return this.freeCapacity > 0 && this.#bytes + bytes <= this.#limits.memoryBytesMax
   }
 
-  /** The range of commands to read next from home, limited to the free capacity. Null while memory is more than half full. */
+  /**
+   * The range of waiting commands to read next from home, limited to the free capacity of the in-memory queue. Null
+   * while that queue is more than half full.
+   */
   get nextRead(): ReadRange | null {
     const { memoryCommandsMax, memoryBytesMax } = this.#limits
     if (this.length * 2 > memoryCommandsMax || this.#bytes * 2 > memoryBytesMax) return null

@@ -26,8 +26,8 @@ import type { Loop } from '../loop.ts'
 import type { Backlog } from './backlog.ts'
 
 /**
- * The longest time that a page of redrives waits for the previous page to be applied, and the polling interval during
- * that wait, in milliseconds.
+ * The longest time that the redrive of a page of dead letters waits for the previous page to be applied, and the
+ * polling interval during that wait, in milliseconds.
  */
 const applyWaitMsMax = 1_000
 const pollMs = 2
@@ -45,8 +45,8 @@ export class Redrives {
   readonly #loop: Pick<Loop, 'betweenBatches'>
   readonly #mutex = new Semaphore(1)
   /**
-   * The keys that redrives have made due, and that were still due at the last check. One list is for the most recent
-   * page, and the other is for older pages.
+   * The keys whose parked commands became due through a redrive, and were still due at the last check. One list is for
+   * the most recently redriven page of dead letters, and the other is for older pages.
    */
   #lastPageKeys: readonly string[] = []
   #olderPageKeys: readonly string[] = []
@@ -104,8 +104,9 @@ export class Redrives {
   }
 
   /**
-   * Waits until the previous page has been applied. A key that live callers keep busy may stay due for a long time.
-   * Such a key is waited for only once, and afterwards only reduces the size of later pages.
+   * Waits until the previously redriven page of dead letters has been applied. A key that keeps receiving new commands
+   * may have parked commands to apply for a long time. Such a key is waited for only once, and afterwards only reduces
+   * the size of later pages.
    */
   async #waitForLastPage(until: number): Promise<void> {
     const isDue = (key: string): boolean => this.#backlog.keyStateOf(key) === 'due'
@@ -131,19 +132,22 @@ export class Redrives {
   }
 }
 
-/** Decides which dead letters are redriven in one page. `select` is called in order of position. */
+/**
+ * Selects the dead letters for one page of a redrive, which is one commit of home. `select` is called for the dead
+ * letters in order of position.
+ */
 class PageSelector {
   reason: string | null = null
   readonly #limits: Limits
   readonly #backlog: Backlog
-  /** The dead letters that were requested for this page, by position. */
+  /** The dead letters that were requested for this page of a bulk redrive, by position. */
   readonly #listed: ReadonlyMap<number, ListedDeadLetter>
   readonly #selectedByKey = new Map<string, number>()
   readonly #deferredKeys = new Set<string>()
   readonly #deferredPositions = new Set<number>()
   #selected = 0
   #bytes = 0
-  /** The position of the first dead letter that does not fit into the page. */
+  /** The position of the first dead letter that does not fit into this page of the redrive, which is one commit of home. */
   #endPosition = Number.POSITIVE_INFINITY
 
   constructor(limits: Limits, backlog: Backlog, listed: readonly ListedDeadLetter[]) {
@@ -187,8 +191,8 @@ class PageSelector {
     if (state !== 'held' && (state !== 'free' || (this.#selectedByKey.get(key) ?? 0) * 2 >= keyParkedMax))
       return `Commands of the key ${JSON.stringify(key)} are parked. The key's dead letters are not redriven until the parked commands are applied.`
     const waiting = admission.inHome + admission.inQueue
-    // The commands of a key that a dead letter blocks stay parked. Count the backlog twice for such a key, so that each page does
-    // not take half of the remaining capacity again.
+    // The commands of a key that a dead letter blocks stay parked. Count the backlog twice for such a key, so that each page of
+    // redriven dead letters does not take half of the remaining capacity again.
     const weight = state === 'held' ? 2 : 1
     const isOverHalf =
       (this.#selected + 1) * 2 > waitingCommandsMax - waiting * weight ||

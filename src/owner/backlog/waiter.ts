@@ -1,4 +1,4 @@
-/** Holds a caller until the caller has received its reply. */
+/** Keeps a reference to a command's caller until the caller has received its reply. */
 import type { Caller, Settled } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 

@@ -49,16 +49,19 @@ import { CommandsFailed, type Failure, HandlerFailed, type BatchInputs } from '.
 export type ApplyContext = BatchContext &
   OutageContext & {
     readonly backlog: Pick<Backlog, 'isBlocked'>
-    /** Held from the start of an attempt until it has failed, or `committed` has resolved. See `Loop.betweenBatches`. */
+    /**
+     * This lock is held from the start of an attempt to apply a batch until the attempt has failed, or the `committed`
+     * callback has resolved. See `Loop.betweenBatches`.
+     */
     readonly batchLock: Semaphore
     /** Called when a batch, or one part of a split batch, has committed. Resolves when the next part may begin. */
     readonly committed: (result: BatchResult, ms: number) => Promise<void>
   }
 
 /**
- * Where the commands of a batch come from. In a batch of parked commands, the keys are blocked only by those commands
- * themselves, so the commands do not wait. With 'parked-as-suspects', home stores the commands as suspects until their
- * batch commits.
+ * Where the commands of a batch come from. A batch of parked commands does not wait for its keys to be unblocked,
+ * because only those commands themselves block the keys. With 'parked-as-suspects', home stores the commands as
+ * suspects until their batch commits.
  */
 export type BatchOrigin = 'memory' | 'parked' | 'parked-as-suspects'
 
@@ -76,8 +79,9 @@ interface SharedBatchState {
   readonly snapshots: BatchInputs['snapshots']
   readonly clearsSuspects: boolean
   /**
-   * True until an attempt has failed, and allows BEGIN and the last writes to be pipelined. Later attempts wait for
-   * each step, so that an error is reported by the step that caused it.
+   * If true, BEGIN and the batch's last writes may be pipelined with other statements. It becomes false once an attempt
+   * of the batch has failed. Later attempts wait for each step, so that an error is reported by the step that caused
+   * it.
    */
   mayDefer: boolean
 }
@@ -116,8 +120,8 @@ async function applyPart(
   let failed = failures
   let conflicts = 0
   while (remaining.length + failed.length > 0) {
-    // An operator's request may commit while the batch waits for the lock. With a home in SQLite files, that commit blocks the
-    // event loop until the disk is done.
+    // An operator's request may commit while this batch waits for the batch lock. With a home in SQLite files, that commit blocks
+    // the event loop until the disk is done, so announce the wait in the heartbeat.
     if (!context.home.shared) context.heartbeats.waitsForDisk()
     await batchLock.acquire()
     const { ready, keyBlocked, toPostpone } = classifyCommands(remaining, failed, shared)
@@ -168,8 +172,8 @@ async function applyPart(
       } else if (violation !== null && ready.length > 1) {
         mustIsolate = !context.violations.guard(ready, violation)
       } else {
-        // If BEGIN was deferred, a handler's first read is also the first statement to hit an unresponsive connection. In that
-        // case, retry the whole batch instead of splitting it.
+        // If BEGIN was not sent in advance, an unresponsive connection first shows up as an error in a handler's first read. In
+        // that case, retry the whole batch instead of splitting it to find a failing command.
         mustIsolate = !(mayDefer && isInstance(error, HandlerFailed) && ready.every(isBatchedWithTables))
       }
 
@@ -185,13 +189,14 @@ async function applyPart(
       } else {
         if (!backedOff) reportRetry(definition.name, ready.length, 'split', cause)
         const half = Math.ceil(remaining.length / 2)
-        // Commit each retry decision with the half that contains its position, because the decision may block the command's key.
+        // The batch is split in half. Commit the retry decision of each failed command with the half that contains the command's
+        // position, because the decision may block the command's key.
         const middle = (remaining[half] as Command).entry.position
         const earlier = failed.filter(({ entry }) => entry.position < middle)
         const later = failed.filter(({ entry }) => entry.position >= middle)
         await applyPart(shared, remaining.slice(0, half), earlier, outage.forFirstHalf())
-        // If the first half has blocked the key of a later failed command, discard the retry decision of that command. The
-        // command runs again later.
+        // If the first half of the split batch has blocked the key of a failed command in the second half, discard the retry
+        // decision of that command. The command runs again later.
         const behind = later.flatMap(({ command }) => (shared.blocked.has(command.entry.key) ? [command] : []))
         remaining = [...remaining.slice(half), ...behind].sort((a, b) => a.entry.position - b.entry.position)
         failed = later.filter(({ entry }) => !shared.blocked.has(entry.key))

@@ -98,11 +98,15 @@ export interface AttemptState extends HandlerContext {
   readonly runsAlone: Map<string, Fallback>
   /** The keys that a failed command has blocked in this attempt. Later commands of these keys must wait. */
   readonly waitingKeys: Set<string>
-  /** The segments that have not started, in reverse order: the next segment is the last element. */
+  /**
+   * The batch's segments (groups of commands that run together) that have not started, in reverse order: the next
+   * segment is the last element.
+   */
   remainingSegments: (readonly Command[])[]
   /**
    * Commands that violated a constraint while running ahead of earlier commands, and the later commands of their keys.
-   * They run after all segments, in order of position, so that no command is deferred twice.
+   * They are deferred until the rest of the batch has run, and then run in order of position, so that no command is
+   * deferred twice.
    */
   deferred: { readonly keys: Set<string>; readonly commands: Command[] } | null
 }

@@ -35,22 +35,28 @@ export interface BatchPlan {
   /** The commands to park because their keys are blocked. A command that already has an outcome is not parked. */
   readonly keyBlocked: readonly Command[]
   /**
-   * The retry decisions for commands that failed in an earlier attempt. These commands are not applied again. A
-   * decision is discarded if home already knows the id, because the command may have failed before its id was looked
-   * up.
+   * For each command that failed in an earlier attempt of this batch, the decision whether to retry it later. These
+   * commands are not applied again in this batch. A decision is discarded if home already knows the command's id,
+   * because the command may have failed before its id was looked up.
    */
   readonly failed: readonly RetryDecision[]
-  /** The commands to postpone. They are parked like `keyBlocked`, but they also block their keys themselves for a limited time. */
+  /**
+   * The commands to postpone. They are parked like the commands in `keyBlocked`, but each of them also blocks its own
+   * key for a limited time.
+   */
   readonly toPostpone: readonly Command[]
   readonly snapshots: BatchInputs['snapshots']
-  /** If true, and all of `ready` are table commands, BEGIN is sent with the first reads, and the last writes are sent with the commit. */
+  /**
+   * If true, and all commands to apply (`ready`) are table commands, BEGIN is sent with the first reads, and the last
+   * writes are sent with the commit.
+   */
   readonly mayDefer?: boolean
   /**
    * True if home has marked the commands as suspects only as a precaution. Commands that stay parked are then written
    * again, to clear that mark.
    */
   readonly clearsSuspects?: boolean
-  /** Called before the handlers run, if any command in `ready` has no outcome yet. */
+  /** Called before the handlers run, if any command that is ready to be applied has no outcome yet. */
   readonly beforeHandlers: () => void
 }
 
@@ -171,7 +177,8 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     const { failure } = batch
     await batch.abort()
     callers.committing = []
-    // If a handler timed out, its statement reveals that it was waiting for a row lock only when the abort cancels the statement.
+    // If a handler timed out while its statement was waiting for a row lock, the row lock error appears only after the batch's
+    // abort has cancelled that statement.
     if (failure === null && isRowLocked(batch.failure)) throw batch.failure
     // A handler may swallow a storage error, or throw an error that only looks like one. Only `batch.failure` shows reliably
     // whether the storage has failed.
@@ -189,7 +196,7 @@ function databasesOf(commands: readonly Command[]): string[] {
 interface LookupResult {
   /** The commands to apply. */
   readonly fresh: Command[]
-  /** The retry decisions that are still valid after the lookup of the ids. */
+  /** The decisions about retrying failed commands that are still valid after the commands' ids were looked up in home. */
   readonly failed: RetryDecision[]
   /** The commands to park behind their blocked keys. */
   readonly waiting: Command[]
@@ -229,8 +236,8 @@ function lookUpIds(batch: Batch, { ready, keyBlocked, toPostpone, failed }: Batc
     }
   }
   const stillFailed: Command[] = []
-  // The keys that a discarded retry decision would have blocked. The commands that were held back behind that decision must block
-  // these keys instead.
+  // The keys that a failed command would have blocked, had its retry decision not been discarded. The commands that were held
+  // back behind the failed command must block these keys instead.
   const unblocked = new Set<string>()
   for (const retryDecision of failed) {
     classify(retryDecision.command, stillFailed)

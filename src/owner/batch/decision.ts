@@ -1,4 +1,4 @@
-/** Verifies that a handler has returned a valid decision. */
+/** Verifies that a handler has returned a valid decision to accept or reject its command. */
 import { inspect } from 'node:util'
 import type { Decision } from '../../app/command.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'

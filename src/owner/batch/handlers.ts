@@ -1,5 +1,6 @@
 /**
- * Calls the handlers of a batch, segment by segment. The form of a handler determines how it is called:
+ * Calls the handlers of a batch, one segment (a group of commands of the same kind) at a time. The form of a handler
+ * determines how it is called:
  *
  *   run with tables        all commands together, against a row cache (owner/tables/apply.ts)
  *   run with databases     one command at a time, each inside a savepoint (run-in-savepoints.ts)
@@ -105,7 +106,8 @@ async function applySegment(attempt: AttemptState, commands: readonly Command[])
     if (violations.hasFailed(first)) await decideInParts(attempt, segment.commands, handlers, null)
     else await decideSegment(attempt, segment, handlers)
   } catch (error) {
-    // This attempt cannot be saved. Make the next attempt use savepoints, so that it finds all failing commands within one transaction.
+    // This attempt to apply the batch is lost. Make the next attempt use savepoints, so that it finds all failing commands within
+    // one transaction.
     if (violationOf(batch.failure) === null && canUndo(attempt, error)) violations.guard([first], null)
     throw error
   }
@@ -119,7 +121,10 @@ function nextSegment(attempt: AttemptState): readonly Command[] | undefined {
   return attempt.remainingSegments.pop()
 }
 
-/** The reason why a segment was rolled back. `culprit` is the command that caused the error, or null if that command is not known. */
+/**
+ * The reason why a segment (a group of commands from one batch) was rolled back. `culprit` is the command that caused
+ * the error, or null if that command is not known.
+ */
 type SegmentFailure =
   | { readonly violation: Violation }
   | { readonly violation: null; readonly error: unknown; readonly culprit: Command | null }
@@ -150,11 +155,13 @@ async function decideInParts(
   if (segmentFailure.violation === null && segmentFailure.culprit !== null) {
     const { culprit, error } = segmentFailure
     const index = commands.indexOf(culprit)
-    // If an earlier command also fails, the failing command saw a state that is never committed, so it must run again.
+    // Apply the earlier commands first. If one of them also fails, the command that failed originally saw a state that is never
+    // committed, so it must run again.
     if (await decideInParts(attempt, commands.slice(0, index), handlers, null))
       recordFailure(attempt, decideRetry(culprit, error, attempt.limits))
     else await decideInParts(attempt, [culprit], handlers, null)
-    // Apply the remaining commands in halves. Otherwise each further failing command would cause all remaining commands to be loaded again.
+    // Apply the remaining commands in halves. Otherwise, after each further failing command, `load` would run again for all
+    // remaining commands.
     for (const part of halvesOf(commands.slice(index + 1))) await decideInParts(attempt, part, handlers, null)
     return false
   }
@@ -166,8 +173,8 @@ async function decideInParts(
 }
 
 /**
- * Applies a segment under a savepoint. If it resolves with a `SegmentFailure`, the whole segment has been rolled back.
- * Any other failure is thrown and aborts the batch.
+ * Applies a segment (commands of one kind from a batch) under a savepoint. If it resolves with a `SegmentFailure`, the
+ * whole segment has been rolled back. Any other failure is thrown and aborts the batch.
  */
 async function decideOrUndo(attempt: AttemptState, segment: Segment, handlers: LoadDecideSave): Promise<SegmentFailure | null> {
   const { batch, results } = attempt

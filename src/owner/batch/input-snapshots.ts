@@ -13,7 +13,10 @@
 import type { Entry } from '../../home/contract.ts'
 import type { ValidatedInput } from '../admission/validate.ts'
 
-/** The content of one object, in order: either its items, or alternating names and values. */
+/**
+ * The content of one object in a command's input, in order: either its items, as for an array or a set, or alternating
+ * names and values.
+ */
 type Content = readonly unknown[]
 type BorrowedObjects = [object, Content][]
 
@@ -21,15 +24,15 @@ type BorrowedObjects = [object, Content][]
 const originalField = Symbol('as it is')
 
 /**
- * Limits for a snapshot, because a schema may add anything to an input: the number of items beyond what the input's
- * JSON text could contain, and the nesting depth.
+ * Limits for the snapshot of a command's input, because a validation schema may add anything to an input: the number of
+ * items beyond what the input's JSON text could contain, and the nesting depth.
  */
 const addedItemsMax = 16_384
 const depthMax = 256
 
 /**
- * The objects that contain more than `smallItemsMax` items, including nested items. If such an object appears again, it
- * is a constant of the app, and is too large to record for every command.
+ * The objects in command inputs that contain more than `smallItemsMax` items, including nested items. If such an object
+ * appears in another input, it is a constant of the app, and is too large to include in every command's input snapshot.
  */
 const largeObjects = new WeakSet<object>()
 const smallItemsMax = 512
@@ -75,8 +78,8 @@ export class InputSnapshot {
   }
 
   /**
-   * Also copies every object that contains a copied object. Children are recorded after their parents, except for a
-   * child with two parents, so one reverse pass may not be enough.
+   * Also copies every object that contains a copied object. The snapshot lists children after their parents, except for
+   * a child with two parents, so one reverse pass over the snapshot may not be enough.
    */
   #copyParents(copies: Map<unknown, object>): void {
     const childrenFirst = [...this.#contents].reverse()
@@ -89,8 +92,9 @@ export class InputSnapshot {
 }
 
 /**
- * Runs `dryRun` with restored inputs, and then undoes its changes to the objects that were reused instead of copied.
- * The real state may refer to those objects. `dryRun` must be synchronous.
+ * Runs `dryRun` with command inputs that are restored from their snapshots. A restored input reuses unchanged objects
+ * instead of copying them, and the app's real state may refer to those objects. So the dry run's changes to them are
+ * undone afterwards. `dryRun` must be synchronous.
  */
 export function withBorrowedInputs<T>(dryRun: (borrow: (snapshot: InputSnapshot) => ValidatedInput) => T): T {
   const borrowed: BorrowedObjects = []
@@ -117,11 +121,11 @@ function contentOf(object: object, itemsMax: number): Content | null {
     return content
   }
   if (kind !== Object.prototype && kind !== null) return null
-  // This takes half as long as Reflect.ownKeys.
+  // Listing the names and the symbols separately takes half as long as Reflect.ownKeys.
   const names: (string | symbol)[] = Object.getOwnPropertyNames(object)
   for (const symbol of Object.getOwnPropertySymbols(object)) names.push(symbol)
   if (2 * names.length > itemsMax) {
-    // Even listing the properties of such an object is slow, so skip the object from now on.
+    // Even listing the properties of such a large object is slow, so leave it out of the input snapshots from now on.
     if (names.length > smallItemsMax) largeObjects.add(object)
     return null
   }

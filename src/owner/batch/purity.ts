@@ -45,8 +45,8 @@ export function impureRejections(
     if (end?.equals(serialize(replayed)) === true) return []
     if (isDeepStrictEqual(replayed, after)) return []
   } catch {
-    // The copy has lost its prototypes, so decide() may throw on it. The check of each rejection below then fails in the same
-    // way, and reports nothing.
+    // The deserialized copy of the state has lost its prototypes, so decide() may throw on it. The check of each rejected command
+    // below then fails in the same way, and reports nothing.
   }
   return findImpure(deserialize(before), accepted, decide)
 }

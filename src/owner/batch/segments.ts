@@ -14,12 +14,15 @@ export function isBatchedWithTables({ definition }: Command): boolean {
   return databases === undefined || Object.keys(databases).length === 0
 }
 
-/** The empty string is the kind of all batched table commands. It cannot collide with a command name, because names are never empty. */
+/**
+ * Commands are grouped by kind, which is normally the command's name. The empty string is the kind of all batched table
+ * commands. It cannot collide with a command name, because names are never empty.
+ */
 const kindOf = (command: Command): string => (isBatchedWithTables(command) ? '' : command.entry.command)
 
 export function segmentsOf(commands: readonly Command[]): Command[][] {
   const segments: Command[][] = []
-  /** The indexes of the segments of each kind. */
+  /** For each kind of command, the indexes of the segments (groups of commands) of that kind. */
   const indexesByKind = new Map<string, number[]>()
   const lastOfKey = new Map<string, number>()
   for (const item of commands) {
@@ -42,7 +45,10 @@ export function segmentsOf(commands: readonly Command[]): Command[][] {
   return segments
 }
 
-/** Divides the commands into segments in strict order of position. No command overtakes another command, even if their keys differ. */
+/**
+ * Divides the commands into segments (groups of commands of one kind) in strict order of position. No command overtakes
+ * another command, even if their keys differ.
+ */
 export function segmentsInOrder(commands: readonly Command[]): Command[][] {
   return segmentsBy(
     commands.toSorted((a, b) => a.entry.position - b.entry.position),
@@ -50,7 +56,7 @@ export function segmentsInOrder(commands: readonly Command[]): Command[][] {
   )
 }
 
-/** Divides the commands into segments, starting a new segment wherever the kind changes. */
+/** Divides the commands into segments of consecutive commands for which `kind` returns the same value. */
 export function segmentsBy(commands: readonly Command[], kind: (command: Command) => string): Command[][] {
   const segments: Command[][] = []
   let last: string | null = null

@@ -11,7 +11,10 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { HandlerFailed } from './attempt-state.ts'
 
-/** The number of `trackRejections` calls that use the AsyncLocalStorage after an unhandled rejection. */
+/**
+ * After an unhandled rejection, this many `trackRejections` calls use an AsyncLocalStorage to trace rejections to the
+ * batch that caused them.
+ */
 const trackedCallsAfterRejection = 1_000
 
 interface HandlerCall {

@@ -16,9 +16,12 @@ import { TimeSeries } from './time-series.ts'
 const spanMs = 600_000
 const spanCount = 3
 export const recentMs = spanCount * spanMs
-/** The load counts as repeating if the recent rate is at most this many times the rate of one retention period ago. */
+/**
+ * The forecast assumes that the traffic of the last outcome retention period will repeat if the recent command rate is
+ * at most this many times the rate of one period ago.
+ */
 const repeatsFactorMax = 1.1
-/** The number of points in time within one outcome TTL at which the forecast is evaluated. */
+/** The number of future points in time, spread over one outcome TTL, for which the number of stored outcomes is forecast. */
 const steps = 360
 
 export class OutcomeForecast {
@@ -85,7 +88,7 @@ export class OutcomeForecast {
     const inherited = Math.max(0, stored - this.#ttlSeries.growthWithin(outcomeTtlMs))
     const inheritedPerMs = ageMs < outcomeTtlMs ? Math.max(perMs, inherited / (outcomeTtlMs - ageMs)) : 0
     const youngerThan = (ms: number): number => this.#ttlSeries.growthWithin(ms) + Math.max(0, ms - ageMs) * inheritedPerMs
-    // Outcomes that are older than their TTL are being prevented from expiring, so assume that they stay.
+    // If outcomes older than their TTL are still stored, something prevents them from expiring, so assume that they stay.
     const overdue = Math.max(0, stored - youngerThan(outcomeTtlMs))
     return (ms) => Math.min(stored, overdue + youngerThan(outcomeTtlMs - ms))
   }

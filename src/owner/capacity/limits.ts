@@ -27,16 +27,16 @@ export interface CapacitySnapshot {
 export interface Usage {
   readonly used: number
   readonly max: number
-  /** The usage at or above which the limit is reported as a problem. */
+  /** The usage of the resource at or above which the owner reports that the resource's limit is near. */
   readonly warnsFrom: number
-  /** The number of stored outcomes at which the limit is reached. Set only for a resource that outcomes consume. */
+  /** The number of stored outcomes at which the resource runs out. Set only for a resource that outcomes consume. */
   readonly outcomesAtMax?: number
-  /** The time until the limit is reached even if no outcome is added, in milliseconds. */
+  /** The time until the resource reaches its limit even if no further outcomes are stored, in milliseconds. */
   readonly reachedInMs?: number
 }
 
 export interface CapacityLimit {
-  /** The name of the option or of the machine resource. It is the label of the limit's gauges. */
+  /** The name of the option or of the machine resource that sets this capacity limit. It is the metric label of the limit's gauges. */
   readonly name: string
   /** The name of the doctor's check that reports this limit. */
   readonly check: string
@@ -45,20 +45,20 @@ export interface CapacityLimit {
   /** Describes what happens when the limit is reached. The default text says that new commands are refused. */
   readonly atMax?: string
   readonly remedy: string
-  /** Returns the current usage, or null if the limit does not apply. */
+  /** Returns the current usage of the limited resource, or null if this capacity limit does not apply. */
   measure(snapshot: CapacitySnapshot): Usage | null
 }
 
 /**
- * Returns the usage of a limit on a backlog, with a warning at half of the limit. A backlog has no forecast, and is
- * close to 0 in a healthy app.
+ * Returns how much of a backlog's size limit is used, with a warning at half of the limit. The growth of a backlog is
+ * not forecast, and its size is close to 0 in a healthy app.
  */
 const backlogUsage = (used: number, max: number): Usage => ({ used, max, warnsFrom: max / 2 })
 
 const memoryWarnShare = 0.8
 /**
- * The share of the disk from which a warning is possible. The free bytes count too, because a large disk that is nearly
- * full of other data may still have plenty of space for a small home.
+ * The fraction of the disk that must be in use before a warning is possible. The number of free bytes counts too,
+ * because a large disk that is nearly full of other data may still have plenty of space for a small home.
  */
 const diskWarnShare = 0.9
 const logBytes = 1024 ** 3
@@ -135,7 +135,8 @@ export const capacityLimits: readonly CapacityLimit[] = [
       used: usedBytes,
       max: bytes,
       warnsFrom: bytes * memoryWarnShare,
-      // The memory must also be enough for the next start of the owner, which needs more bytes per id.
+      // The memory must also be enough for the next start of the owner, which needs more bytes per stored command id than normal
+      // operation does.
       outcomesAtMax: (bytes - usedBytes + admission.outcomes * idBytes) / idBytesAtStart,
     }),
   },

@@ -25,16 +25,16 @@ import { TimeSeries } from './time-series.ts'
  */
 const warnsAheadMs = 12 * 3_600_000
 /**
- * Hysteresis for warnings. A warning ends only when both the remaining capacity and the remaining time are 25% above
- * the thresholds that start the warning.
+ * Hysteresis for warnings that a capacity limit is near. A warning ends only when both the remaining capacity and the
+ * predicted time until the limit are 25% above the thresholds that start the warning.
  */
 const clearFactor = 1.25
 const dayMs = 86_400_000
 /** The shortest period over which the permanent growth of home is measured. Growth over a shorter period may come from a single spike. */
 const permanentGrowthMsMin = 3 * 3_600_000
 /**
- * If the number of outcomes grows by more than this share, the disk space of outcomes cannot be distinguished from the
- * permanent growth of home.
+ * If the number of outcomes grows by more than this fraction during a measurement, their disk space cannot be
+ * distinguished from the permanent growth of home, which comes from rows that never expire.
  */
 const steadyShareMax = 0.05
 /**

@@ -12,7 +12,10 @@ export class TimeSeries {
   #stepAt: number
   #last: { readonly at: number; readonly value: number }
 
-  /** Creates a series that covers the last `spanMs` milliseconds. For all times before `at`, the number is assumed to have been `value`. */
+  /**
+   * Creates a time series that records a number over the last `spanMs` milliseconds. For all times before `at`, the
+   * number is assumed to have been `value`.
+   */
   constructor(spanMs: number, at: number, value: number) {
     this.#stepMs = spanMs / stepsMax
     this.#values = [value]
@@ -32,7 +35,7 @@ export class TimeSeries {
     this.#last = { at, value }
   }
 
-  /** Returns how much the number grew in the `ms` milliseconds before the last recorded sample. */
+  /** Returns how much the tracked value grew in the `ms` milliseconds before the last recorded sample. */
   growthWithin(ms: number): number {
     if (ms <= 0) return 0
     const { at, value } = this.#last

@@ -32,7 +32,10 @@ const closeMsMax = 2_000
 /** The initial and the maximum delay between attempts to open the log reader, in milliseconds. */
 const openBaseMs = 100
 const openMaxMs = 2_000
-/** The delay after a failed commit that contained only read positions, and the interval between checks for a problem, in milliseconds. */
+/**
+ * The delay after a failed commit that contained only the log's read positions, and the interval between checks for a
+ * problem with the log, in milliseconds.
+ */
 const retryDelayMs = 1_000
 
 export interface CommandLogDependencies {
@@ -56,14 +59,15 @@ export class CommandLog {
   #problemSince: number | null = null
   #isBackingOff = false
   /**
-   * A past value of the reader's `settledAt`. The value is adopted only after all entries that had been read by then
-   * are covered by a commit.
+   * The time up to which the log has finished redelivering messages. It is a past value of the log reader's
+   * `settledAt`, and is adopted only after home has committed its progress past all log entries that had been read by
+   * then.
    */
   #settledAt: number | null = null
   #settling: { readonly at: number; readonly serial: number } | null = null
-  /** The most recent result of `mayExpireOutcomes`. */
+  /** The most recent result of `mayExpireOutcomes`: true if the log cannot redeliver any message whose outcome is old enough to expire. */
   #mayExpireOutcomes = false
-  /** The number of entries that have been read from the log, including entries that the intake has not processed yet. */
+  /** The number of entries that have been read from the command log, including entries that have not been processed yet. */
   #readSerial = 0
 
   /**
@@ -108,12 +112,12 @@ export class CommandLog {
     return { behind: behind === null ? null : behind + this.#readSerial - this.#lanes.serial, troubleMs: this.problem?.ms ?? 0 }
   }
 
-  /** True if home should commit now, even without any command, to store the progress in the log. */
+  /** True if home should commit now, even without any command, to store how far the log has been read. */
   get needsCommit(): boolean {
     return !this.#isBackingOff && this.#lanes.needsCommit
   }
 
-  /** Delays the next commit that contains only log progress. Called when such a commit has failed. */
+  /** Delays the next commit that only stores progress in reading the command log. Called when such a commit has failed. */
   backOff(): void {
     this.#isBackingOff = true
     this.#lifetime.after(retryDelayMs, 'idle', () => {
@@ -123,8 +127,8 @@ export class CommandLog {
   }
 
   /**
-   * Returns the log progress to store in the commit that decides or parks these commands. Returns null if there is no
-   * progress to store.
+   * Returns the progress in reading the log, to be stored in the commit that gives these commands an outcome or parks
+   * them. Returns null if there is no progress to store.
    */
   recordWith(commands: readonly Command[]): LogRecord | null {
     const advance = this.#lanes.advance(new Set(commands.map(({ caller }) => caller)))
@@ -170,7 +174,7 @@ export class CommandLog {
       const reader = await this.#lifetime.untilClosed(opening, (unwanted) => unwanted.close())
       this.#reader = reader
       this.#failure = null
-      // Add an empty entry, so that home records that the log has been reached even if the log has no messages.
+      // Add an empty log entry, so that home records that the log has been connected to, even if the log has no messages.
       this.#lanes.add({ entry: { lane: '', position: '', message: null }, serial: 0, isDone: true, deadEvent: null })
       this.#backlog.wake()
       if (this.#lifetime.isClosed) await reader.close()
@@ -190,8 +194,8 @@ export class CommandLog {
       const entries = await reader.read(this.#intake.paused)
       this.#readSerial += entries.length
       const { trouble: problem } = reader
-      // Report only a gap in the log immediately. A problem that may be transient is reported after it has lasted for a while
-      // (`owner/health/problem-log.ts`).
+      // Report a problem immediately only if it is a gap, where the log has deleted messages before they were read. A problem
+      // that may be transient is reported after it has lasted for a while (`owner/health/problem-log.ts`).
       if (problem?.code === 'log-gap' && problem !== reportedProblem) this.#publishNotice('error', problem.message, problem)
       reportedProblem = problem
       await this.#intake.take(entries)

@@ -52,8 +52,8 @@ export class LogEventPublisher {
   }
 
   /**
-   * Opens the writer of a topic even before there are events to publish. Consumers of the log are blocked for as long
-   * as a previous owner's page transaction stays open.
+   * Opens the writer of a topic even before there are events to publish. This ends any transaction in which a previous
+   * owner was publishing events. Consumers of the log are blocked for as long as such a transaction stays open.
    */
   async open(topic: string): Promise<void> {
     await this.#topicWriterOf(topic)
@@ -79,7 +79,8 @@ export class LogEventPublisher {
       const failure = headraceErrorOf(error, 'engine-failed')
       const culprit = events.find((event) => isCausedBy(event, failure) && !published.includes(event))
       if (culprit === undefined) return { published, refused: [], blockedBy: failure }
-      // Open a new writer now, to end the open page transaction. There may be no further event that would cause a writer to be opened.
+      // Open a new writer for the topic now, which ends the log transaction that the failed page of events has left open. There
+      // may be no further event that would cause a writer to be opened.
       detach(this.open(topic).catch(() => undefined))
       return { published, refused: [toRefusedItem(culprit, failure)], blockedBy: null }
     }
@@ -97,8 +98,8 @@ export class LogEventPublisher {
     const startedAt = performance.now()
     const last = events.at(-1) as QueuedEvent
     const numbers = events.map(({ n }) => n)
-    // Redriven events come before the events of the last receipt. In that case the new receipt must still list the events of the
-    // last receipt.
+    // Redriven events have lower numbers than the events of the last receipt. When such events are published, the new receipt
+    // must still list the events of the last receipt.
     if (topicWriter.published !== null && topicWriter.published.last.n < last.n) topicWriter.published = null
     const receipt = serializeReceipt(topicWriter.published?.last ?? last, [...numbers, ...(topicWriter.published?.numbers ?? [])])
     const page = new Map<LogEvent, QueuedEvent>(events.map((event) => [logEventOf(event), event]))

@@ -29,9 +29,15 @@ import type { Backlog } from '../backlog/backlog.ts'
 import type { LaneProgress, TrackedEntry } from './lane-progress.ts'
 import { commandOf, deadEventOf } from './message.ts'
 
-/** When the deferred messages exceed this many bytes, the owner stops reading the log lanes that they came from. */
+/**
+ * When the messages that wait for a retry of a failed validation exceed this many bytes, the owner stops reading the
+ * log lanes that they came from.
+ */
 const pauseBytesMin = 1024 ** 2
-/** The polling interval for capacity that is freed by anything other than a finished log command, in milliseconds. */
+/**
+ * How often to check whether the backlog has capacity for more commands from the log, in milliseconds. Polling finds
+ * the capacity that is freed by anything other than a finished command from the log.
+ */
 const capacityPollMs = 20
 /** The minimum time between two warnings about messages that are not valid commands, in milliseconds. */
 const warnEveryMs = 1_000
@@ -87,8 +93,8 @@ class IncomingEntry implements TrackedEntry, Caller {
   }
 
   refused(error: HeadraceError): void {
-    // A retryable error means that the owner is stopping or has failed. The entry stays unfinished, so the read position does not
-    // move past it.
+    // A retryable error means that the owner is stopping or has failed. The log message stays unfinished, so the read position in
+    // the log does not move past it.
     if (!error.retryable) this.#onFinished(this, error)
   }
 }
@@ -123,8 +129,9 @@ export class LogIntake {
   }
 
   /**
-   * The log lanes that must not be read for now, because too many bytes are deferred. Below that limit reading
-   * continues, because later messages show whether validation fails for all messages or only for one.
+   * The log lanes that must not be read for now, because the messages that are held back for another validation attempt
+   * take up too many bytes. Below that limit reading continues, because later messages show whether validation fails
+   * for all messages or only for one.
    */
   get paused(): ReadonlySet<string> | undefined {
     return this.#heldBack.bytes > pauseBytesMin ? this.#heldBack.keys : undefined
@@ -136,15 +143,15 @@ export class LogIntake {
   }
 
   /**
-   * Processes entries that were read from the log. Resolves when every entry is in the backlog, done or deferred, or
-   * when the intake stops.
+   * Processes entries that were read from the log. Resolves when every entry is in the backlog, needs no further work
+   * or is deferred for a later retry. Also resolves when message processing stops.
    */
   async take(entries: readonly LogEntry[]): Promise<void> {
     const { lanes, stopped, definition } = this.#dependencies
     const { memoryBytesMax } = definition.options
     for (const entry of entries) {
-      // An entry without a message never waits for capacity. The initial positions of a topic must go into one commit, because a
-      // partition without a stored position would be mistaken for a new partition.
+      // A log entry without a message only advances the read position, and never waits for capacity. The initial read positions
+      // of a topic must go into one commit, because a partition without a stored position would be mistaken for a new partition.
       const needsCapacity = entry.message !== null
       while (needsCapacity && !stopped.aborted && (!this.#hasCapacity() || this.#heldBack.bytes > memoryBytesMax))
         await this.#waitForCapacity()
@@ -158,8 +165,9 @@ export class LogIntake {
   }
 
   /**
-   * The limit that stops the intake even though memory has capacity, or null. These limits also refuse other callers.
-   * Invalid messages may use only half of deadEventsMax, which leaves the other half for the app's events.
+   * Describes the limit that stops the owner from reading commands from the log even though memory has capacity, or
+   * null. These limits also refuse other callers. Invalid messages may use only half of deadEventsMax, which leaves the
+   * other half for the app's events.
    */
   get #blockedReason(): string | null {
     const { backlog, lanes, retainsOutcomes } = this.#dependencies
@@ -169,7 +177,8 @@ export class LogIntake {
       return `${setAside} messages and events are among the dead events, which is half of deadEventsMax. Redrive or drop some (headrace dlq ls --events).`
     if (admission.deadLetters >= admission.deadLettersMax)
       return `There are ${admission.deadLetters} dead letters, which reaches deadLettersMax. Redrive or drop some (headrace dlq ls).`
-    // Ignore the limit on outcomes if outcomes cannot expire until more of the log is read. Otherwise the intake would wait forever.
+    // Ignore the limit on stored outcomes if outcomes cannot expire until more of the log is read. Otherwise reading the log
+    // would wait forever.
     const refusal = admission.refusal(0, retainsOutcomes() ? Number.POSITIVE_INFINITY : undefined)
     return refusal?.code === 'queue-full' ? refusal.message : null
   }
@@ -188,8 +197,8 @@ export class LogIntake {
   }
 
   /**
-   * Validates an entry and adds its command to the backlog, or refuses it. Returns null if that completed
-   * synchronously, and otherwise a promise. The promise rejects if the message must be retried.
+   * Validates a log entry, and either adds its command to the backlog or refuses the command. Returns null if that
+   * completed synchronously, and otherwise a promise. The promise rejects if the entry must be retried.
    */
   #admit(incoming: IncomingEntry): Promise<void> | null {
     const { message } = incoming.entry
@@ -216,7 +225,7 @@ export class LogIntake {
       await this.#check(message, command)
       this.#checks.recordSuccess(command.command, message.id)
     } catch {
-      // Ignore the error. A failed probe says nothing about the other messages.
+      // Ignore the error. This message was validated only as a test, and its failure says nothing about the other messages.
     }
   }
 
@@ -225,8 +234,8 @@ export class LogIntake {
     const { id, body } = incoming.message
     this.#checks.recordSuccess(command.command, id)
     if (stopped.aborted) return null
-    // HTTP callers may have used up the capacity during validation. Wait for capacity, because a command in memory must not
-    // overtake commands that were spilled to home.
+    // HTTP callers may have filled the in-memory backlog while this command was being validated. Wait for capacity, because a
+    // command in memory must not overtake commands that were spilled to home.
     if (backlog.freeCapacity === 0 || this.#inFlight >= this.#commandsMax) return this.#deliverLater(incoming, command, checked)
     this.#inFlight += 1
     this.#inFlightBytes += body?.length ?? 0
@@ -252,7 +261,8 @@ export class LogIntake {
     }
     this.#checks.remove(id)
     if (command === null) return this.#finish(incoming, reason)
-    // Do not wait for the lookup. Later messages proceed in the meantime, so that many invalid messages can share one lookup.
+    // Do not wait for home to look up the command's id. Later messages proceed in the meantime, so that many invalid messages can
+    // share one lookup.
     detach(this.#setAsideUnlessRepeat(incoming, command, reason))
     return null
   }

@@ -14,7 +14,7 @@ import { Deque } from '../../std/collections/deque.ts'
 
 export interface TrackedEntry {
   readonly entry: LogEntry
-  /** The sequence number of the entry among all entries that this owner has read. */
+  /** The sequence number of this log entry among all entries that this owner has read from the command log. */
   readonly serial: number
   isDone: boolean
   deadEvent: SetAsideEvent | null
@@ -23,12 +23,15 @@ export interface TrackedEntry {
 /** The log progress that one commit of home must store: read positions and dead events. */
 export interface LogRecord<Passed = void> {
   readonly record: Pick<BatchRecord, 'positions' | 'setAside'>
-  /** Call this when the commit is on disk, and before requesting the next record. */
+  /** Call this when the commit that stores this log progress is on disk, and before requesting the `LogRecord` for the next commit. */
   committed(): Passed
 }
 
 export class LaneProgress {
-  /** The log entries that no commit has moved past yet, by lane. A lane without such entries is removed. */
+  /**
+   * The entries that were read from the log and are not yet covered by a committed read position, by lane. A lane
+   * without such entries is removed.
+   */
   readonly #lanes = new Map<string, Deque<TrackedEntry>>()
   readonly #positions: Map<string, string>
   /** True if home has never stored read positions, not even an empty set. */
@@ -52,13 +55,16 @@ export class LaneProgress {
     return this.#positions
   }
 
-  /** True if a commit without any command would move past at least one log entry. */
+  /**
+   * True if a commit of home would advance the stored read position past at least one log entry, even if the commit
+   * contained no command.
+   */
   get needsCommit(): boolean {
     for (const lane of this.#lanes.values()) if (lane.peek()?.isDone === true) return true
     return false
   }
 
-  /** The lowest serial that is not yet covered by a commit. Commits have moved past all earlier entries. */
+  /** The serial number of the first log entry that the committed read positions do not cover yet. They cover all earlier entries. */
   get firstSerial(): number {
     let first = this.serial + 1
     for (const lane of this.#lanes.values()) first = Math.min(first, lane.peek()?.serial ?? first)
@@ -75,7 +81,7 @@ export class LaneProgress {
     lane.push(tracked)
   }
 
-  /** Marks an entry as done. `deadEvent` is set if the entry is not a valid command. */
+  /** Marks a log entry as done, so that the read position may move past it. `deadEvent` is set if the entry is not a valid command. */
   finish(tracked: TrackedEntry, deadEvent: SetAsideEvent | null): void {
     tracked.isDone = true
     tracked.deadEvent = deadEvent
@@ -83,8 +89,8 @@ export class LaneProgress {
   }
 
   /**
-   * Returns the progress to store in a commit that completes the entries in `finishing`. Returns null if that commit
-   * would not move past any entry.
+   * Returns the read positions and dead events to store in a commit that completes the log entries in `finishing`.
+   * Returns null if that commit would not advance any read position past an entry.
    */
   advance(finishing: ReadonlySet<unknown>): LogRecord<LogEntry[]> | null {
     const passed: LogEntry[] = []

@@ -29,7 +29,7 @@ export class AckProgress {
     this.#begun.push(position)
   }
 
-  /** Marks a message as done. Returns true if `ackPosition` has advanced. */
+  /** Marks a message as done. Returns true if this has advanced `ackPosition`, the position up to which all messages are done. */
   finish(position: number): boolean {
     this.#done.add(position)
     const before = this.#ackPosition

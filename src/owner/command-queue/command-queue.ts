@@ -188,7 +188,8 @@ export class CommandQueue {
       (error: unknown) => {
         const headraceError = HeadraceError.is(error) ? error : new HeadraceError('internal', undefined, { cause: error })
         const wasSent = !notSentCodes.includes(headraceError.code)
-        // The message may have been delivered despite the error. In that case its batch may already have replied to the caller.
+        // The queue may have delivered the command despite the publish error. In that case, the caller may already have received
+        // the command's outcome.
         if (this.#backlog.callers.removeWaiter(id, caller))
           caller.refused(wasSent ? unconfirmedError(message, headraceError) : headraceError)
         // Even if this copy was not sent, an earlier copy of the same command may be in the queue.
@@ -248,8 +249,8 @@ export class CommandQueue {
 
   async #close(): Promise<void> {
     await Promise.all([this.#sharedPartition.close(), ...this.#partitions.map((partition) => partition.close())])
-    // Close these last, because a message that a partition has received may still be in the process of being forwarded to another
-    // partition.
+    // Close the producer and the intake of queue messages last, because a message that a partition has received may still be in
+    // the process of being forwarded to another partition.
     await Promise.all([this.#producer.close(), this.#intake.close()])
   }
 

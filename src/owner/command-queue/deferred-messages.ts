@@ -14,9 +14,12 @@ interface DeferrableMessage {
 export interface DeferredMessagesContext<Message> {
   readonly retryBaseMs: number
   readonly retryMaxMs: number
-  /** Admits a message. Rejects if the message cannot be admitted yet. */
+  /** Admits a message from the command queue for processing by the owner. Rejects if the message cannot be admitted yet. */
   readonly admit: (message: Message) => Promise<void>
-  /** Validates a later message without admitting it, to find out whether it fails like the first deferred message. */
+  /**
+   * Validates a later message without admitting it, to find out whether it fails in the same way as the first message
+   * that is waiting for a retry.
+   */
   readonly probe: (message: Message) => Promise<void>
   /** Returns the id under which `has` finds a message. If omitted, messages are not indexed by id. */
   readonly idOf?: (message: Message) => string
@@ -27,7 +30,7 @@ export class DeferredMessages<Message extends DeferrableMessage> {
   readonly #byKey = new Map<string, Deque<Message>>()
   /** The number of deferred messages with each id. */
   readonly #countById = new Map<string, number>()
-  /** The approximate size of all deferred messages, in bytes. */
+  /** The approximate size of all messages that are held back because they cannot be admitted yet, in bytes. */
   bytes = 0
 
   constructor(context: DeferredMessagesContext<Message>) {

@@ -28,8 +28,8 @@ interface TopicBuffer {
   events: QueuedEvent[]
   characters: number
   /**
-   * The event number after which this topic's events must be read from home again. Null if the buffer has all of the
-   * topic's events that have been read so far.
+   * Set when the topic's in-memory buffer overflows: the events after this event number must be read from home again.
+   * Null if the buffer has all of the topic's events that have been read so far.
    */
   rereadAfter: number | null
 }
@@ -39,7 +39,7 @@ export class EventFeed implements Feed<QueuedEvent> {
   readonly #declared: ReadonlySet<string>
   readonly #onCountChange: EventCountListener
   readonly #buffers = new Map<string, TopicBuffer>()
-  /** The redriven events whose topic buffers have not been rewound yet. */
+  /** The redriven events for which the read position of their topic's in-memory buffer has not been moved back yet. */
   readonly #redriven: Pick<QueuedEvent, 'n' | 'topic'>[] = []
   /** The number of the last event that was read from home. */
   #lastRead = 0
@@ -49,8 +49,8 @@ export class EventFeed implements Feed<QueuedEvent> {
   #hasBacklog = false
 
   /**
-   * If `fullPages` is true, one read can fill a whole page of events. It is set when events go to a log, where each
-   * page costs a transaction.
+   * If `fullPages` is true, one read from home can return all events that are published together as one page. It is set
+   * when events go to a log, where each page costs a transaction.
    */
   constructor(home: EventHome, declared: ReadonlySet<string>, onCountChange: EventCountListener, fullPages = false) {
     this.#readLimit = fullPages ? bufferEventsMax : defaultReadMax
@@ -105,8 +105,8 @@ export class EventFeed implements Feed<QueuedEvent> {
     const limit = this.#readMax
     const events = await this.#readAfter(this.#lastRead)
     this.#hasBacklog = events.length === limit
-    // Redrive dead events whose topic is declared again, before any later event of that topic is buffered. The next page reads
-    // these events again.
+    // Redrive dead events whose topic was unknown and is now declared again, before any later event of that topic is buffered.
+    // The next read from home returns these events again.
     const declaredAgain = events.filter(({ topic, refusal }) => refusal?.code === 'topic-unknown' && this.#declared.has(topic))
     if (declaredAgain.length > 0) await this.redrive(declaredAgain)
     else
@@ -118,7 +118,10 @@ export class EventFeed implements Feed<QueuedEvent> {
     return events.length > 0
   }
 
-  /** Skips the events of topics that will read their events again anyway. Returns true if there may be more events to skip. */
+  /**
+   * Skips the events in home of topics whose buffer is full, because those events are read again later anyway. Returns
+   * true if there may be more events to skip.
+   */
   async #skipBacklog(): Promise<boolean> {
     const topics = [...this.#buffers].flatMap(([topic, { rereadAfter }]) => (rereadAfter === null ? [] : [topic]))
     if (topics.length === 0) return false
@@ -130,7 +133,7 @@ export class EventFeed implements Feed<QueuedEvent> {
   async #catchUp(topic: string, buffer: TopicBuffer, rereadAfter: number): Promise<void> {
     const events = await this.#readAfter(rereadAfter)
     buffer.rereadAfter = null
-    // Events after `#lastRead` are left to `#readNew`.
+    // Buffer only events up to `#lastRead`, the newest event that has been read before. `#readNew` buffers the later events.
     for (const event of events)
       if (event.topic === topic && event.n <= this.#lastRead && buffer.rereadAfter === null) bufferEvent(buffer, event)
     const last = events.at(-1)?.n ?? this.#lastRead

@@ -37,8 +37,8 @@ export class InFlightCommands {
    */
   readonly #fingerprints = new Map<number, number>()
   /**
-   * The in-flight commands that the queue did not confirm, by id hash. Each entry has the command's partition, and the
-   * number of messages that the queue had confirmed in that partition by then.
+   * The in-flight commands whose publication the queue did not confirm, by id hash. Each entry has the command's
+   * partition, and the number of messages that the queue had confirmed in that partition when the entry was added.
    */
   readonly #unconfirmed = new Map<number, { readonly partition: number; readonly confirmed: number }>()
   /** How many messages the queue has confirmed, by partition. */
@@ -91,7 +91,7 @@ export class InFlightCommands {
     this.#countByKey.set(key, this.expectedParkedCount(key) + 1)
   }
 
-  /** Returns the number of in-flight commands for which `expectParked` was called with this key. */
+  /** Returns the number of in-flight commands that are expected to be parked under this key (see `expectParked`). */
   expectedParkedCount(key: string): number {
     return this.#countByKey.get(key) ?? 0
   }
@@ -154,11 +154,12 @@ export class InFlightCommands {
     const { home, callers, retryBaseMs, retryMaxMs, stopped } = this.#context
     for (let failures = 0; this.#duplicateIds.size > 0 && !stopped.aborted; ) {
       const ids = [...this.#duplicateIds].slice(0, lookupIdsMax)
-      // Remove the ids before the lookup. An id that is reported as a duplicate again during the lookup needs another lookup.
+      // Remove the ids from the set of reported duplicates before looking them up in home. An id that is reported as a duplicate
+      // again during the lookup needs another lookup.
       for (const id of ids) this.#duplicateIds.delete(id)
       try {
-        // Check the waiting commands before the outcomes, which is the order in which a command moves. A command that is in
-        // neither place stays in flight until it has been delivered and stored.
+        // Look in home's waiting commands before its outcomes, because a command moves from the former to the latter. A command
+        // that is in neither place stays in flight until the queue has delivered it and home has stored it.
         const waiting = await home.waitingAmong(ids)
         const outcomes = await home.outcomes(ids)
         for (const id of ids) {

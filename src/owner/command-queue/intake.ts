@@ -32,13 +32,13 @@ import { messageHashOf, type QueueWatch } from './poison-messages.ts'
 /** How long a message may wait for capacity in the partition of its key, in milliseconds. After this time it is published again. */
 const forwardMsMax = 3_600_000
 /**
- * The number of messages that may be forwarded to the partition of their key concurrently. Beyond this limit, the
- * intake waits for each message.
+ * The number of messages that may be forwarded to the partition of their key concurrently. Beyond this limit, each
+ * message must be forwarded before the next delivered message is handled.
  */
 const forwardingMax = 2_000
 /**
- * The limit on the total size of invalid messages whose ids are being looked up, in bytes. Beyond this limit, the
- * intake waits for each lookup.
+ * The limit on the total size of invalid messages whose ids are being looked up in home, in bytes. Beyond this limit,
+ * each lookup must finish before the next message is handled.
  */
 const lookupBytesMax = 4 * 1024 ** 2
 
@@ -111,14 +111,17 @@ export class Intake {
     return this.#deliver(message, parsed, checked, delivery)
   }
 
-  /** Validates a message without admitting it, and records a success. Implements `CommandPartitionContext.probe`. */
+  /**
+   * Validates a message without adding it to the backlog. If the message is valid, records that validation works for
+   * its command. Implements `CommandPartitionContext.probe`.
+   */
   async probe(message: QueueMessage): Promise<void> {
     try {
       const command = parseCommand(message, this.#definition.options)
       await this.#validate(message, command)
       this.#validationFailures.recordSuccess(command.command, message.id)
     } catch {
-      // A failed probe proves nothing about the other messages, so it is not recorded.
+      // This message was validated only as a probe. Its failure proves nothing about the other messages, so it is not recorded.
     }
   }
 
@@ -188,7 +191,7 @@ export class Intake {
     const accepted = acceptedCommandOf(message, command)
     if (this.#lifetime.isClosed) return delivery.leave()
     if (accepted === null) {
-      // Later messages proceed during the lookup, so that many invalid messages share one lookup.
+      // Later messages proceed while this command is looked up in home, so that many invalid messages share one lookup.
       const deadLettering = this.#deadLetterUnlessResend(message, command, refusal, delivery)
       return this.#lookupBytes < lookupBytesMax ? detach(deadLettering) : deadLettering
     }

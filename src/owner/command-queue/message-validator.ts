@@ -41,7 +41,8 @@ export function createMessageValidator(
   wasValidated: (id: string) => boolean,
 ): MessageValidator {
   return (message, command) => {
-    // A monitored validation costs two heartbeats. Skip them for a command that arrived over HTTP and has already passed its schema.
+    // Monitoring a validation for hangs costs two heartbeats to the supervisor. Skip the monitoring for a command that arrived
+    // over HTTP and has already passed its schema.
     if (watch === undefined || wasValidated(scopedId(command.command, command.tenant, command.id)))
       return validateCommand(commands, options, command)
     const name = messageHashOf(message.id)

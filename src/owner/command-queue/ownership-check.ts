@@ -37,7 +37,7 @@ export class OwnershipCheck {
   #lastBatch: number | undefined
   readonly #confirmations = new Coalescer(() => this.#confirm())
 
-  /** `checkOwnership` comes from `OwnerDependencies`. `lifetime` is closed when this owner stops. */
+  /** `checkOwnership` checks whether another node has taken over (see `OwnerDependencies`). `lifetime` is closed when this owner stops. */
   constructor(
     home: Pick<Home, 'isOwned' | 'batch'>,
     checkOwnership: () => Promise<void>,
@@ -62,7 +62,8 @@ export class OwnershipCheck {
     if (this.#home.batch !== this.#lastBatch) this.#missedPolls = 0
     this.#lastBatch = this.#home.batch
     this.#missedPolls += 1
-    // Release the leases on every tick, because a lease request may have been in flight during the previous tick.
+    // While home is unresponsive, release the partition leases on every tick, because a lease request may have been in flight
+    // during the previous tick.
     if (this.isHomeUnresponsive) for (const partition of this.#partitions()) partition.releaseLease()
   }
 

@@ -80,9 +80,12 @@ export interface Delivery {
   leave(): void
 }
 
-/** How long one `take` call waits for messages before it is repeated, in milliseconds. */
+/** How long one `take` call waits for messages from the queue before the call is repeated, in milliseconds. */
 const takeWaitMs = 5_000
-/** Replaces `takeWaitMs` while messages of an earlier lease may still be redelivered. */
+/**
+ * How long one fetch waits for messages while messages of an earlier lease may still be redelivered, in milliseconds.
+ * Replaces `takeWaitMs` during that time.
+ */
 const settlingWaitMs = 100
 /** The maximum number of messages and bytes in one `take` call. */
 const takeMessagesMax = 512
@@ -120,7 +123,7 @@ interface LeaseSession {
    * has reported a depth.
    */
   initialDepth: number | null
-  /** The time since which `take` has returned no messages. Null if the last `take` returned a message. */
+  /** The time since which fetching from the partition (`take`) has returned no messages. Null if the last fetch returned a message. */
   emptySince: number | null
   acknowledged: number
   readonly acknowledgements: Coalescer
@@ -132,7 +135,7 @@ export class CommandPartition {
   readonly #context: CommandPartitionContext
   /** Closed when the partition stops taking messages. */
   readonly #lifetime = new Lifetime()
-  /** Closed when `close` stops waiting for the delivered messages to finish. */
+  /** This lifetime ends when `close` stops waiting for the delivered messages to finish. */
   readonly #draining = new Lifetime()
   readonly #running: Promise<void>
   #session: LeaseSession | null = null
@@ -149,8 +152,8 @@ export class CommandPartition {
   }
 
   /**
-   * Returns true if the partition may contain a command with this id that was accepted before the current lease, or
-   * whose validation is being retried.
+   * Returns true if the queue partition may contain a command with this id that was accepted before this owner acquired
+   * its current lease on the partition, or whose validation is being retried.
    */
   mayContain(id: string): boolean {
     return this.#session === null || !this.#settled || this.#session.deferred.has(id)
@@ -161,7 +164,8 @@ export class CommandPartition {
    * Returns null while messages of an earlier lease may still be redelivered.
    */
   settledSince(now: number): number | null {
-    // A message that waits for a validation retry may duplicate a command whose outcome is old.
+    // A message that waits for a validation retry may be a duplicate of a command that finished long ago, so old outcomes must
+    // not expire yet.
     if (this.#session === null || !this.#settled || this.#session.deferred.bytes > 0) return null
     return this.#session.doneSince ?? now
   }
@@ -240,7 +244,7 @@ export class CommandPartition {
     lifetime.onClose(this.#lifetime.onClose(() => taking.end()))
     try {
       if (!lease.lost.aborted) await this.#take(session, taking.signal)
-      // Drain the deliveries, so that waiting callers get their outcomes before the owner has stopped.
+      // Wait for the delivered messages to finish, so that waiting callers get their outcomes before the owner has stopped.
       await this.#waitUntilDrained(session)
       // Release even a lost lease, because it may still lock out every consumer, including this process.
       await lease.release().catch(() => undefined)
@@ -260,8 +264,9 @@ export class CommandPartition {
       const free =
         session.deferred.bytes > deferredBytesMax ? 0 : Math.min(freeCapacity(), takeMessagesMax, unfinishedMax - session.progress.span)
       if (free <= 0) {
-        // A full home may leave no capacity for hours, so the settled state must be updated here too. The delay gives the engine
-        // time to count the messages that it was sending.
+        // A full home may prevent fetching for hours, so check here too whether all messages from before this lease have been
+        // delivered. Waiting `settlingWaitMs` after the last fetch gives the engine time to count the messages that it was
+        // sending.
         if (performance.now() - takenAt >= settlingWaitMs) this.#updateSettled(session, 0)
         await pause(capacityPollMs, ended)
         continue
@@ -307,7 +312,10 @@ export class CommandPartition {
     this.#settled = quiet || (session.initialDepth !== null && session.delivered > session.initialDepth + unfinishedMax)
   }
 
-  /** Creates the `Delivery` for a message, and passes both to `CommandPartitionContext.admit`. */
+  /**
+   * Passes a message from the command queue on for admission (`CommandPartitionContext.admit`), together with a new
+   * `Delivery` through which the message is later marked as done or refused.
+   */
   #admit(session: LeaseSession, message: QueueMessage): Promise<unknown> | null {
     let ended = false
     session.openDeliveries += 1
@@ -374,7 +382,10 @@ export class CommandPartition {
     }
   }
 
-  /** Waits until every admitted message has finished or has been left in the queue, or until the lease has ended. */
+  /**
+   * Waits until every message that was admitted to the backlog has finished or has been left in the queue, or until the
+   * partition's lease has ended.
+   */
   async #waitUntilDrained(session: LeaseSession): Promise<void> {
     const isOver = (): boolean => session.lifetime.isClosed || this.#draining.isClosed
     while ((session.openDeliveries > 0 || session.acknowledgements.isBusy) && !isOver()) await pause(drainPollMs, session.lifetime.signal)

@@ -4,7 +4,7 @@
  */
 import { hash53 } from '../../std/hash.ts'
 
-/** Identifies a message. Has the same format as `Caller.sent`. */
+/** Identifies a message of the command queue. Like `Caller.sent`, which identifies a command from an edge, it is a pair of numbers. */
 export type MessageHash = readonly [number, number]
 
 export interface QueueWatch {

@@ -15,7 +15,7 @@ import { storageFaultOf } from '../health/health-metrics.ts'
 import { commandGroup } from './message.ts'
 
 export class PublishHealth {
-  /** The topic to publish commands to. It records the result of every write. */
+  /** The topic to publish commands to, wrapped so that the success or failure of every write is recorded. */
   readonly target: AppendTarget
   readonly #topic: QueueTopic
   readonly #probe: HealthProbe

@@ -109,11 +109,15 @@ export class SharedPartition {
       await lease.release().catch(() => undefined)
     }
   }
-  /** Returns false if the message cannot be admitted at the moment and should no longer block later messages. */
+  /**
+   * Tries to admit a message from the command queue. Returns false if the message cannot be admitted at the moment and
+   * should no longer block later messages.
+   */
   async #tryAdmit(message: QueueMessage, delivery: Delivery, sameCommand: QueueMessage | undefined): Promise<boolean> {
     const { admit, probe, retryBaseMs, retryMaxMs } = this.#context
     const type = message.headers['type']
-    // A message that was returned to the queue would have been redelivered by now, so the earlier outage has ended.
+    // Forget old validation failures of this command name. A message that was returned to the queue would have been redelivered
+    // by now, so the outage that caused those failures has ended.
     if (performance.now() - (this.#failing.get(type)?.last ?? 0) > holdMsMax + 2 * retryMaxMs) this.#failing.delete(type)
     for (let failures = 0; !delivery.signal.aborted; failures++) {
       try {
@@ -136,7 +140,8 @@ export class SharedPartition {
 function deliveryOf(lease: QueueLease, calls: LeaseCalls, message: QueueMessage, signal: AbortSignal, ended: () => void): Delivery {
   return {
     signal,
-    // The shared partition acknowledges each message individually, so no message blocks the acknowledgement of others.
+    // In the shared partition (for messages without a key), each message is acknowledged individually, so no message blocks the
+    // acknowledgement of others.
     blocksPartition: () => false,
     end(refusal) {
       if (refusal === undefined) {

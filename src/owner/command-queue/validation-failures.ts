@@ -6,11 +6,14 @@
  * while other messages pass, the message is at fault. That failure counts as a failed attempt of the command, and the
  * usual retry limit applies.
  */
-/** How long all validations of a command name may fail, in milliseconds. After this time, failing messages are no longer retried. */
+/**
+ * How long every command with the same name may keep failing validation, in milliseconds. After this time, the queued
+ * messages that fail validation are no longer retried.
+ */
 const failingMsMax = 60_000
 
 interface CommandValidations {
-  /** The number of successful validations since the first failure. */
+  /** The number of successful validations of this command name since its first validation failure. */
   passed: number
   /** The time since which every validation has failed, on the monotonic clock. Null if the last validation succeeded. */
   failingSince: number | null
@@ -38,8 +41,8 @@ export class ValidationFailures {
   }
 
   /**
-   * Records a failure. Returns how often the message has failed while other messages passed, including this failure.
-   * Returns infinity if every validation has failed for longer than `failingMsMax`.
+   * Records a failed validation. Returns how often the message has failed validation while other messages passed,
+   * including this failure. Returns infinity if every validation has failed for longer than `failingMsMax`.
    */
   recordFailure(command: string, messageId: string, now: number): number {
     const validations = this.#byCommand.get(command) ?? { passed: 0, failingSince: null, failedAt: now }

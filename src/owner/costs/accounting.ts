@@ -9,16 +9,19 @@ import type { Command } from '../command.ts'
 export interface Fallback {
   readonly reason:
     | 'databases' // The command also declares `databases`, so it runs alone.
-    | 'own-write' // The command reads what only the database knows after the command's own write, so it runs alone.
+    | 'own-write' // The command reads a value that depends on its own write and that only the database can compute, so it runs alone.
     | 'side-effects' // A write may change any row, for example through a trigger, so all rows are read again.
     | 'cascade' // A foreign key cascades a write to other rows, so all rows are read again.
-    | 'two-keys' // One table is declared with different keys, so all rows are read again after a write to it.
+    | 'two-keys' // One table is declared with different key columns, so all cached rows are read again after a write to it.
     | 'key-comparison' // Only the database can determine which row a key or a condition matches.
     | 'unknown-value' // The command reads a value that the database computed in an earlier command's write.
     | 'dependent-read' // The rows that the command reads depend on an earlier command's write.
     | 'violation' // The database refused a write, so the commands were applied again in smaller groups.
   readonly table: string | null
-  /** The column for 'unknown-value' and 'own-write', and `TableSchema.sideEffects` for 'side-effects'. Otherwise null. */
+  /**
+   * The column involved, if the fallback's reason is 'unknown-value' or 'own-write'. For 'side-effects', the cause of
+   * the side effects (`TableSchema.sideEffects`), such as 'has triggers'. Otherwise null.
+   */
   readonly detail: string | null
 }
 
@@ -27,7 +30,7 @@ export interface CommandCost {
   /** How many commands were attempted. A command counts again when it or its batch is retried. */
   attempts: number
   ms: number
-  /** The part of `ms` in which batched table handlers waited for something other than their tables. */
+  /** The part of the total time (`ms`) in which the batched handlers of table commands waited for something other than their tables. */
   outsideMs: number
   /** The number of round trips to a database server. A round trip that several commands share is divided among them. */
   roundTrips: number
@@ -64,7 +67,10 @@ export class CostAccounting {
     for (const commands of segments) for (const { entry } of commands) costOf(this.#costs, entry.command).attempts += 1
   }
 
-  /** Divides the time and the round trips since the last call evenly among these commands. Returns the time of this call. */
+  /**
+   * Charges the time and the database round trips since the last call of this method to these commands, in equal
+   * shares. Returns the time of this call.
+   */
   charge(commands: readonly NamedCommand[], hasWaitedOutside = false): number {
     const now = performance.now()
     if (commands.length === 0) return now
@@ -94,7 +100,7 @@ export class CostAccounting {
   }
 }
 
-/** Adds a cost to the sum for its command name. */
+/** Adds a measured cost (attempts, time, round trips and fallbacks) to the total for its command name. */
 export function addCost(sums: Map<string, CommandCost>, cost: CommandCost): void {
   const sum = costOf(sums, cost.command)
   sum.attempts += cost.attempts

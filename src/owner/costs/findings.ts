@@ -4,11 +4,20 @@ import { type Finding, finding } from '../../link/finding-contract.ts'
 import { formatElapsed, pluralize } from '../../std/text/format.ts'
 import type { CommandCost, Fallback, RecentCosts } from './accounting.ts'
 
-/** The maximum number of commands that the findings name. The details of the `commands` finding list all commands. */
+/**
+ * The maximum number of commands that the text of a cost finding in `headrace doctor` names. The details of the
+ * `commands` finding list all commands.
+ */
 const namedMax = 3
-/** The doctor gives advice on a command once the command has taken this many milliseconds recently, which is 5% of a minute. */
+/**
+ * `headrace doctor` gives advice on a command once the command has recently taken this many milliseconds in total,
+ * which is 5% of a minute.
+ */
 const adviceMsMin = 3_000
-/** The advice is reported as a warning if all handlers together have taken at least this share of the owner's time. */
+/**
+ * The doctor's advice on an expensive command is reported as a warning if all handlers together have taken at least
+ * this share of the owner's time.
+ */
 const busyShareMin = 0.5
 /** A fallback is reported as a cause of a command's cost if it has occurred in at least this share of the attempts. */
 const fallbackShareMin = 0.1

@@ -6,7 +6,7 @@ import { publish } from '../../std/diagnostics.ts'
 import { explainFallback } from './findings.ts'
 import { addCost, type CommandCost, type Fallback, type RecentCosts } from './accounting.ts'
 
-/** The history has this many periods, including the current one. */
+/** The history of command costs covers this many time periods, including the current one. */
 const periodsMax = 6
 const periodMs = 10_000
 
@@ -17,9 +17,12 @@ export class CostHistory {
   readonly #app: string
   readonly #now: () => number
   readonly #startedAt: number
-  /** The costs, keyed by period number and then by command name. */
+  /** The recent costs of commands, keyed by the number of the time period and then by command name. */
   readonly #periods = new Map<number, Map<string, CommandCost>>()
-  /** The pairs of reason and command name that were already logged. Only the app's own commands have costs, so this set is bounded. */
+  /**
+   * The pairs of fallback reason and command name that were already logged. Costs are recorded only for commands that
+   * the app defines, so this set is bounded.
+   */
   readonly #logged = new Set<string>()
 
   /** `now` is a monotonic clock, in milliseconds. */
@@ -47,7 +50,7 @@ export class CostHistory {
     return { overMs, commands: [...sums.values()].sort((a, b) => b.ms - a.ms) }
   }
 
-  /** Drops the periods that have expired. */
+  /** Drops the recorded command costs of the time periods that have expired. */
   #advance(): { current: number; overMs: number } {
     const elapsedMs = this.#now() - this.#startedAt
     const current = Math.floor(elapsedMs / periodMs)

@@ -7,7 +7,10 @@ import { publish } from '../../std/diagnostics.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
 
-/** The minimum interval between two log lines, in milliseconds, and the minimum number of conflicts that justifies a line. */
+/**
+ * The minimum interval between two log lines about conflicts with other transactions, in milliseconds, and the minimum
+ * number of conflicts that justifies a line.
+ */
 const logEveryMs = 60_000
 const conflictsMin = 5
 /** The maximum number of tables, and of commands, that one log line names. */

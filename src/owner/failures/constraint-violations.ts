@@ -26,11 +26,15 @@ import { outcomeOf } from '../outcome.ts'
  */
 const guardedBatches = 16
 /**
- * Larger groups are split in half, even if the error names the refused value. Otherwise, if every command were refused,
- * each split would remove only one command and rerun all the rest.
+ * After a constraint violation, a group with more commands than this is split in half, even if the error names the
+ * refused value. Otherwise, if every command were refused, each split would remove only one command and rerun all the
+ * rest.
  */
 const searchedCommandsMax = 64
-/** How often a table command runs again for a different refused value. On MySQL, another program may take each id that `nextId` returns. */
+/**
+ * The maximum number of times that a table command is rerun after constraint violations, each on a different value. On
+ * MySQL, another program may insert each id that `nextId` returns before the command does.
+ */
 const idRacesMax = 16
 
 export class ConstraintViolations {
@@ -38,10 +42,10 @@ export class ConstraintViolations {
   readonly #guarded = new Map<string, number>()
   /** The values that the database refused in this batch, if the errors name them. */
   readonly #refusedValues = new Set<string>()
-  /** The number of times each command was refused in this batch while it ran alone. */
+  /** The number of times that a database refused each command's data in this batch while the command ran alone. */
   readonly #refusals = new Map<Command, number>()
 
-  /** Call this once per batch, not once per attempt. */
+  /** Resets the constraint violations that were recorded for the previous batch. Call this once per batch, not once per attempt. */
   beginBatch(): void {
     if (this.#refusedValues.size > 0) this.#refusedValues.clear()
     if (this.#refusals.size > 0) this.#refusals.clear()
@@ -62,8 +66,9 @@ export class ConstraintViolations {
   }
 
   /**
-   * Makes commands with these names run under a savepoint in the next batches. `violation` is null if a handler threw.
-   * Returns false if all of the names were already guarded.
+   * Makes commands with these names run under a savepoint in the next batches. `violation` is null if the cause is a
+   * handler that threw, and not a constraint violation. Returns false if all of the names already ran under a
+   * savepoint.
    */
   guard(commands: readonly Command[], violation: Violation | null): boolean {
     const before = this.#guarded.size
@@ -78,7 +83,8 @@ export class ConstraintViolations {
     const value = valueKey(violation)
     const refusals = this.#refusals.get(command) ?? 0
     const racesMax = value !== null && command.definition?.options.tables !== undefined ? idRacesMax : 1
-    // A value that was refused earlier in this batch already existed when this command did its reads, so the violation is not a race.
+    // If a constraint refused the same value earlier in this batch, the value already existed when this command did its reads.
+    // The violation is then not caused by a concurrent write.
     const isFinal = !violation.mayBeRace || refusals >= racesMax || (value !== null && this.#refusedValues.has(value))
     this.#refusals.set(command, refusals + 1)
     this.guard([command], violation)
@@ -115,8 +121,9 @@ export function halvesOf(commands: readonly Command[]): (readonly Command[])[] {
 }
 
 /**
- * Guesses the index of the command whose input contains the refused value, or returns -1. An input may contain only
- * some columns of a composite key, so the column value that first appears latest in the list is the best evidence.
+ * Guesses the index of the command whose input contains the value that the database refused, or returns -1. An input
+ * may contain only some columns of a composite key. So this finds the first command that contains each column's value,
+ * and picks the latest of those commands.
  */
 function indexOfValue(value: string, commands: readonly Command[]): number {
   const indexes = value.split(', ').map((column) => {

@@ -33,7 +33,8 @@ export function contendedRowsOf(error: HeadraceError): ContendedRows {
 function rowsOfCall({ method, args }: HandlerCall): Omit<ContendedRows, 'database'> {
   if (method === 'sql') return rowsOfStatement(args[0] as readonly string[], args.slice(1) as SqlValue[])
   const [table, by, list] = args as [string, string | readonly string[], readonly unknown[]]
-  // An insert waits for a parent row or for an uncommitted row, and its arguments identify neither.
+  // A blocked insert waits for the parent row of a foreign key or for another transaction's uncommitted row, and the arguments of
+  // `insertMany` identify neither row.
   if (method === 'insertMany') return { table, rows: null }
   const key = typeof by === 'string' ? [by] : by
   const takesKeys = method === 'selectIn' || method === 'deleteIn'
@@ -77,20 +78,23 @@ const matchLockingSelect = (text: string): RegExpExecArray | null =>
 /** Returns how often SELECT, FROM and WHERE occur in total in a statement of this kind that has no join and no subquery. */
 const expectedKeywordCount = (text: string): number => (/^update/i.test(text) ? 1 : /^delete/i.test(text) ? 2 : 3)
 
-/** The maximum number of rows that are read to compute the digest for one statement. */
+/**
+ * The maximum number of one statement's rows that are read to compute a digest of their contents, which shows whether
+ * locked rows are changing.
+ */
 const digestRowsMax = 100
 
 /** A set of rows in one table that a single database call can lock or read. */
 export interface RowAccess {
   lock(): Promise<unknown>
   /**
-   * Reads the rows without waiting for locks. Returns a name and a digest of the contents for each row, or one such
-   * pair for all rows of a SQL statement.
+   * Reads the rows without waiting for locks. Returns a pair for each row: a name that identifies the row, and a digest
+   * of its contents. Rows that are selected by the app's own SQL statement share one such pair.
    */
   readDigests(): Promise<(readonly [name: string, digest: string])[]>
 }
 
-/** Combines the selected rows of one table into few database calls, always in the same order. */
+/** Combines the given rows of one table into a few database calls that lock or read them. The calls are always in the same order. */
 export function createRowAccesses(
   database: Database,
   engine: string | undefined,

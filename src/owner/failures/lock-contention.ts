@@ -32,38 +32,42 @@ import { type RowAccess, createRowAccesses, type RowSelector, type ContendedRows
 const shortWaitMs = 10
 const backOffPeriodMs = 1_000
 /**
- * The timeout of a deliberate wait for locked rows, in milliseconds. After `missesMin` failed waits, a handler or
- * commit waits up to the handler's timeout, limited to `changingRowsWaitMs.several`.
+ * The timeout with which a batch deliberately waits for rows that another program has locked, in milliseconds. After
+ * `missesMin` failed waits, a handler or commit may wait longer: up to the handler's timeout, but at most
+ * `changingRowsWaitMs.several`.
  */
 const lockWaitMs = 125
 const missesMin = 2
 /**
- * The lock timeouts for rows that have changed while a command was waiting for them, which shows that their lock queue
- * is moving. The timeout for several rows is shorter, because the batch may already hold some of them, and PostgreSQL
- * aborts a deadlocked transaction after one second.
+ * The lock timeouts for rows that have changed while a command was waiting to lock them. Such a change shows that the
+ * queue for their locks is moving. The timeout for several rows is shorter than for one row, because the batch may
+ * already hold some of them, and PostgreSQL aborts a deadlocked transaction after one second.
  */
 const changingRowsWaitMs = { one: 2_000, several: 800 }
 /**
- * The cooldown after a lock wait, as a multiple of the time waited. For rows that are not observed to change, the
- * factor doubles with each consecutive failed wait, up to `cooldownFactorMax`.
+ * The cooldown after a batch has waited for row locks, as a multiple of the time waited. For rows that are not observed
+ * to change, the factor doubles with each consecutive failed wait, up to `cooldownFactorMax`.
  */
 const cooldownFactor = 3
 const cooldownFactorMax = 64
 /**
- * The part of a lock wait that causes no cooldown, in milliseconds. Splitting the batch and postponing its keys would
- * take just as long.
+ * How much of a wait for row locks causes no cooldown (a period in which no further lock wait is allowed), in
+ * milliseconds. Splitting the batch and postponing its keys would take just as long.
  */
 const cooldownExemptMs = { perKey: 2 * shortWaitMs, max: 250 }
 /** If only one key has had commands for this many milliseconds, its lock waits delay no other key and need no cooldown. */
 const singleKeyMs = 5_000
-/** The maximum number of attempts with a lock wait before a batch is split. This allows one attempt for each of two tables. */
+/**
+ * The maximum number of attempts in which a batch waits for locked rows before the batch is split. This lets a batch
+ * that conflicts in two tables wait once for each table.
+ */
 const lockAttemptsMax = 2
-/** The contention state is reset after this many milliseconds without a conflict. */
+/** The state that tracks contention for row locks is reset after this many milliseconds without a lock conflict. */
 const resetAfterMs = 60_000
-/** The maximum number of keys with a recorded lock request, and of stored row digests. */
+/** The maximum number of keys for which a lock wait is scheduled, and of row digests that are stored to detect changes to locked rows. */
 const keysMax = 10_000
 
-/** The locks that the next attempt for a key waits for. */
+/** The row locks that the next attempt of a key's commands waits for. */
 interface LockRequest {
   readonly first: (ContendedRows & { readonly table: string; readonly rows: RowSelector }) | null
   /** The name of the command whose handler waits for the lock. Null if no handler waits. */
@@ -74,11 +78,17 @@ interface LockRequest {
 /** The state of the current batch attempt. Only one attempt runs at a time. */
 interface Attempt {
   readonly requests: Map<string, LockRequest>
-  /** The lock requests that are skipped because of a cooldown. They are restored if their keys back off again. */
+  /**
+   * The requests to wait for row locks that this attempt skips, because an earlier lock wait has started a cooldown.
+   * They are restored if the commands of their keys fail to lock their rows again.
+   */
   readonly deferredRequests: Map<string, LockRequest>
-  /** True if a handler has yet to do its lock wait in this attempt. */
+  /** True if, in this attempt of the batch, a handler has yet to wait for the rows that other transactions have locked. */
   isHandlerDue: boolean
-  /** True while the transaction has the long lock timeout, which stays set even after a failed wait. */
+  /**
+   * True while the transaction has the long lock timeout that lets it wait for contended rows. That timeout stays set
+   * even after a failed wait.
+   */
   hasLongTimeout: boolean
   waitingSince: number | null
   hasWaited: boolean
@@ -106,11 +116,14 @@ export class LockContention {
   readonly #stalls: Stalls
   readonly #handlerTimeoutMs: number
   readonly #lockRequests = new Map<string, LockRequest>()
-  /** The last conflict and its time on the monotonic clock. Null if there was no conflict since the last reset. */
+  /**
+   * The last lock conflict and its time on the monotonic clock. Null if there was no conflict since the contention
+   * state was last reset.
+   */
   #lastConflict: { readonly conflict: HeadraceError; readonly at: number } | null = null
   /**
-   * The digest of each row before the last lock wait for that row, and the time of that read. The time uses the wall
-   * clock, like `acceptedAt`.
+   * A digest of each contended row's contents, read before the last wait for that row's lock, and the time of that
+   * read. The time uses the wall clock, like a command's `acceptedAt`.
    */
   readonly #rowDigests = new Map<string, { readonly digest: string; readonly at: number }>()
   /** The key of the most recent command, and the last time that two consecutive commands had different keys. */
@@ -118,8 +131,8 @@ export class LockContention {
   /** The number of failed lock waits: consecutive failures, and the total since the last reset. */
   #misses = { inRow: 0, all: 0 }
   /**
-   * The end times of the two cooldowns. `unchangedRows` prevents lock waits for rows that are not observed to change,
-   * and `all` prevents all lock waits.
+   * The end times of the two cooldowns during which batches may not wait for row locks. `unchangedRows` prevents lock
+   * waits for rows that are not observed to change, and `all` prevents all lock waits.
    */
   readonly #cooldownUntil = { unchangedRows: 0, all: 0 }
   #attempt = newAttempt(new Map())
@@ -131,7 +144,10 @@ export class LockContention {
     this.#handlerTimeoutMs = handlerTimeoutMs
   }
 
-  /** True if an attempt must call `beforeHandlers`, `afterHandlers` and `afterCommit`. */
+  /**
+   * True if a row lock conflict is being handled, so that a batch attempt must call `beforeHandlers`, `afterHandlers`
+   * and `afterCommit`.
+   */
   get isActive(): boolean {
     return this.#lastConflict !== null
   }
@@ -146,7 +162,7 @@ export class LockContention {
     return this.#attempt.waitingSince !== null
   }
 
-  /** True if the current attempt had no lock wait, and the next attempt is allowed one. */
+  /** True if the current attempt of the batch did not wait for rows that other transactions have locked, and the next attempt may do so. */
   get mayWaitForLocks(): boolean {
     return this.#attempt.requests.size === 0 && !this.#isCoolingDown
   }
@@ -157,15 +173,15 @@ export class LockContention {
   }
 
   /**
-   * Call this before the handlers of an attempt. Waits for previously contended rows if allowed, and sets the short
-   * lock timeout if needed.
+   * Call this before the handlers run in each attempt of a batch. If allowed, locks the rows that caused earlier lock
+   * conflicts, and waits for them. Also sets a short lock timeout for the handlers if needed.
    */
   async beforeHandlers(batch: Batch, commands: readonly Command[]): Promise<void> {
     const quietMs = performance.now() - (this.#lastConflict?.at ?? 0)
     this.#recordKeys(commands)
     const requests = this.#takeLockRequests(commands)
-    // An attempt that locked its recorded rows but failed on other rows is repeated without a cooldown. Otherwise its successful
-    // wait would be wasted.
+    // After a lock wait, further waits are normally suspended for a cooldown period. An attempt that locked the rows it waited
+    // for, but failed on other rows, is repeated without that cooldown. Otherwise its successful wait would be wasted.
     const skipsCooldown = this.#skipsCooldown
     this.#skipsCooldown = false
     this.#attempt = this.#isCoolingDown && !skipsCooldown ? newAttempt(new Map(), requests) : newAttempt(requests)
@@ -175,7 +191,10 @@ export class LockContention {
     await this.#useShortWait(batch)
   }
 
-  /** Call this before the handlers of one segment, or before the `run` of one command, outside its savepoint. */
+  /**
+   * Sets the row lock timeout for the next handlers. Call this before the handlers of one group of commands that are
+   * applied together, or before the `run` handler of one command, outside its savepoint.
+   */
   async beforeHandler(batch: Batch, commands: readonly Command[]): Promise<void> {
     if (this.#attempt.hasLongTimeout) return this.#useShortWait(batch)
     if (!commands.some(({ entry }) => this.#attempt.requests.get(entry.key)?.inHandlerOf === entry.command)) return
@@ -183,7 +202,7 @@ export class LockContention {
     await this.#waitInPlace(batch, commands[0]?.definition?.options.timeoutMs)
   }
 
-  /** Call this after the last handler of an attempt. */
+  /** Call this after the last command handler of a batch attempt has run. */
   async afterHandlers(batch: Batch): Promise<void> {
     this.#attempt.isHandlerDue = false
     if (this.#attempt.hasLongTimeout) await this.#useShortWait(batch)
@@ -216,8 +235,8 @@ export class LockContention {
     const atCommit = isLockedAtCommit(conflict)
     for (const { entry } of commands) {
       const previous = this.#attempt.requests.get(entry.key)
-      // The attempt had locked the recorded rows. The new conflict therefore comes from a trigger, a foreign key, or a second
-      // contended row.
+      // This batch attempt began by locking the rows that caused the previous lock conflict. The new conflict therefore comes
+      // from a trigger, a foreign key, or a second contended row.
       const wasNotEnough =
         this.#attempt.hasPrelocked &&
         previous?.first != null &&
@@ -233,8 +252,8 @@ export class LockContention {
   }
 
   /**
-   * Returns true if a batch that has backed off this many times should be retried unchanged. Otherwise the batch must
-   * be split or postponed.
+   * Returns true if a batch that has backed off from locked rows this many times should be retried unchanged. Otherwise
+   * the batch must be split or postponed.
    */
   shouldRetry(conflicts: number): boolean {
     if (conflicts > lockAttemptsMax) return false
@@ -243,7 +262,10 @@ export class LockContention {
     return this.#attempt.hasWaited || this.mayWaitForLocks || performance.now() >= this.#cooldownUntil.unchangedRows
   }
 
-  /** Call this before a batch is split, so that each half discovers for itself which rows it needs. */
+  /**
+   * Forgets which rows these commands failed to lock. Call this before a batch is split, so that each half discovers
+   * for itself which rows it needs.
+   */
   dropLockRequests(commands: readonly Command[]): void {
     for (const { entry } of commands) this.#lockRequests.delete(entry.key)
   }
@@ -268,8 +290,9 @@ export class LockContention {
   }
 
   /**
-   * Locks the recorded rows of the table that the most keys need. Only one table is locked, because the batch would
-   * have to wait for a second table while holding locks.
+   * Locks in advance the rows that these commands failed to lock in an earlier attempt. Only rows of one table are
+   * locked, because the batch would have to wait for a second table while holding locks. It chooses the table that the
+   * most commands need.
    */
   async #prelockRows(batch: Batch, commands: readonly Command[]): Promise<void> {
     const candidates = commands.flatMap((command) => {
@@ -299,8 +322,8 @@ export class LockContention {
       this.#attempt.hasPrelocked = true
     } catch (error) {
       if (this.recordIfConflict(error, chosenCommands) || isStorageError(error) || isClosed(error)) throw error
-      // Headrace issued this statement, so no command is blamed for its failure. In the next attempt, the handlers wait for the
-      // locks instead.
+      // Headrace itself issued this statement to lock the rows in advance, so no command is blamed for its failure. In the
+      // batch's next attempt, the handlers wait for the locks instead.
       throw new HeadraceError('row-locked', `The rows of '${one.table}' could not be locked in advance.`, {
         details: { database: one.database, lockedTable: one.table },
         cause: error,
@@ -309,8 +332,9 @@ export class LockContention {
   }
 
   /**
-   * Returns the lock timeout for these rows, or null if the attempt should not wait for them. Digests from before
-   * `since` are ignored, because earlier batches may have changed the rows.
+   * Returns the lock timeout for these rows, or null if this attempt of the batch should not wait for them. This
+   * depends on whether the rows are changing, which is detected by comparing digests of their contents. Digests from
+   * before `since` are ignored, because earlier batches may have changed the rows.
    */
   async #waitMsFor(all: readonly RowAccess[], since: number): Promise<number | null> {
     const at = Date.now()
@@ -345,7 +369,10 @@ export class LockContention {
     await batch.waitForRows?.(shortWaitMs)
   }
 
-  /** Ends the current lock wait, if any, and starts the resulting cooldown. Returns the time waited, in milliseconds. */
+  /**
+   * Ends the batch's current wait for row locks, if any, and starts the cooldown during which further lock waits are
+   * restricted. Returns the time waited, in milliseconds.
+   */
   #endWait(): number {
     const { waitingSince, requests } = this.#attempt
     if (waitingSince === null) return 0

@@ -61,7 +61,7 @@ export interface OutageContext {
 export interface FailedAttempt {
   /** The commands that the attempt was to apply. */
   readonly ready: readonly Command[]
-  /** The commands in `ready`, plus the commands that were to be parked or stored as dead letters. */
+  /** The commands that the failed attempt was to apply (`ready`), plus the commands that were to be parked or stored as dead letters. */
   readonly all: readonly Command[]
   /** True if the attempt got as far as calling a handler. */
   readonly wasCalled: boolean
@@ -86,7 +86,7 @@ export class Outage {
   readonly #context: OutageContext
   readonly #startedAt = performance.now()
   #failures = 0
-  /** The number of consecutive failures after which a probe write succeeded. */
+  /** How many times in a row the batch has failed although a probe write succeeded afterwards. */
   #isolatedFailures = 0
   /** True if the batch was already split because it failed while other writes succeeded. Its halves are then split after fewer failures. */
   #isSplit = false
@@ -97,7 +97,10 @@ export class Outage {
     this.#context = context
   }
 
-  /** Creates the `Outage` for the first half of a split batch. This object continues with the second half. */
+  /**
+   * Creates a separate `Outage` to handle the storage errors of the first half of a split batch. This object continues
+   * with the second half.
+   */
   forFirstHalf(): Outage {
     const part = new Outage(this.#context)
     part.#isSplit = this.#isSplit
@@ -208,7 +211,8 @@ export class Outage {
     const { home } = this.#context
     if (unavailable !== null && !isReadOnlyTransactionError(error)) return false
     if (!wasCalled || !statementErrorCodes.includes(error.code)) return false
-    // Commands that are not durable need no isolation, because they are refused when the retries are exhausted.
+    // If some commands are not yet durable, there is no need to find the command that causes the failure. Such commands are
+    // refused when the retries are exhausted.
     if (!mayBeCausedByCommand(error) && !ready.every(({ isDurable }) => isDurable)) return false
     try {
       await (unavailable === null ? home.probe() : home.servers?.find(({ name }) => name === unavailable)?.probeOnce(true))

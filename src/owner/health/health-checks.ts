@@ -128,12 +128,14 @@ export class HealthChecks {
       const slow = `The current work has taken ${formatElapsed(ms)} so far, in several steps. ${batch} last waited for ${waitsFor[phase]}.`
       return finding('home', 'warn', slow, 'Check again to see which step is slow. The slow step blocks all other commands.', details)
     }
-    // After a failure, report the total time, because the phases restart with each attempt.
+    // After a failure, report the batch's total time instead of the time in its current phase, because the phases restart with
+    // each attempt.
     const waits = `${batch} waited ${formatElapsed(failure === null ? phaseMs : ms)} so far for ${waitsFor[phase]}.`
     const found =
       failure === null ? waits : `${waits} The last attempt failed: ${asSentence(failure.message.slice(0, quotedCharactersMax))}`
     const isOnlyFiles = databases.every(({ engine }) => engine === 'sqlite')
-    // A SQLite home waits asynchronously only for a file lock, so a wait in these phases means that the file is locked.
+    // A SQLite home waits asynchronously only for a file lock, so a wait to begin a transaction or to store commands means that
+    // the file is locked.
     if (
       failure === null
         ? isOnlyFiles && (phase === 'begin' || phase === 'keep')

@@ -31,7 +31,7 @@ export function ownerHealthMetrics(stalls: Stalls, tenants: TenantCounts, unpark
     const name = `${database} ${table}`
     if (tables.size < namesMax && !tables.has(name)) tables.set(name, { database, table, ms })
   }
-  // After a failure, the phase keeps its value during the backoff, although no commit is in progress.
+  // After a failure, `work.phase` still names the step of the batch that failed. No commit is in progress during the backoff that follows.
   const isCommitting = work !== null && work.failure === null && (work.phase === 'commit' || work.phase === 'keep')
   return {
     batchMs: work?.ms ?? 0,

@@ -95,8 +95,8 @@ export function keyFindings(blocked: Iterable<BlockedKeyInfo>, deadLetters: Prob
   const explained = { held: 0, others: 0 }
   let unread = 0
   for (const each of blocked) {
-    // Prefer the dead letter from home. Memory has no dead letters from before this owner started, and only home shows which dead
-    // letters have since been dropped.
+    // Prefer the dead letter from home as the cause of the blocked key. The owner's memory has no dead letters from before this
+    // owner started, and only home shows which dead letters have since been dropped.
     const deadLetter = each.retryAt === null ? blocking.get(each.key) : undefined
     if (deadLetter !== undefined) keys.push({ ...each, cause: deadLetter })
     else if (each.cause === null || explained[each.retryAt === null ? 'held' : 'others']++ < explainedMax) keys.push(each)
@@ -157,8 +157,8 @@ export function formatKeys(keys: readonly string[], count: number): string {
 }
 
 /**
- * Returns the pattern by which an error is grouped. The last word of a truncated message is omitted, so that the result
- * is a substring of the pattern that `headrace dlq` matches.
+ * Returns the message pattern by which similar errors are grouped. The last word of a truncated message is omitted, so
+ * that the result is a substring of the pattern that `headrace dlq` matches.
  */
 function patternOf(key: string, { id, message }: BlockCause): string {
   const wholeWords = message.length < quotedCharactersMax ? message : message.slice(0, message.lastIndexOf(' ') + 1)
@@ -166,16 +166,16 @@ function patternOf(key: string, { id, message }: BlockCause): string {
 }
 
 /**
- * Returns the first dead letter of a group as the group's cause. If the messages in the group differ, the message is
- * replaced by its pattern.
+ * Returns the first of several dead letters with similar errors as their common cause. If their error messages differ,
+ * its message is replaced by a generalized pattern.
  */
 function commonCause([first, ...others]: readonly [DeadLetterInfo, ...DeadLetterInfo[]]): BlockCause {
   return others.every(({ message }) => message === first.message) ? first : { ...first, message: patternOf(first.key, first) }
 }
 
 function redriveAllCommand(key: string, cause: BlockCause): string {
-  // Cut the pattern at the first control character. The terminal would show that character as an escape sequence, which would
-  // match no dead letter.
+  // Cut the error message pattern at the first control character. The terminal would show that character as an escape sequence,
+  // so the printed redrive command would match no dead letter.
   const error = /^\P{C}*/u.exec(patternOf(key, cause))?.[0].trim() || cause.code
   return `headrace dlq redrive --all --command ${shellWord(cause.command)} --error ${shellWord(error)}`
 }

@@ -5,11 +5,14 @@
  * false recovery.
  */
 
-/** The delay after each successive false recovery, in milliseconds. The last value applies to all further failures. */
+/**
+ * How long successful health probes are ignored after a write has failed, in milliseconds. The next value applies each
+ * time a probe has wrongly indicated a recovery. The last value applies to all further failures.
+ */
 const delaysMs = [1_000, 4_000, 16_000, 30_000]
 
 export class ProbeBackoff {
-  /** The number of times that a probe was accepted as a recovery since the last successful real write. */
+  /** The number of times that a successful health probe was taken as proof that writes work again, since the last successful real write. */
   #acceptedProbes = 0
   #until = 0
 
@@ -17,13 +20,16 @@ export class ProbeBackoff {
     this.#until = performance.now() + (delaysMs[this.#acceptedProbes] ?? 0)
   }
 
-  /** Records that a real write has succeeded, which resets the delay. */
+  /**
+   * Records that a real write, as opposed to a health probe, has succeeded. This resets the delay during which
+   * successful probes are ignored.
+   */
   recordWrite(): void {
     this.#acceptedProbes = 0
     this.#until = 0
   }
 
-  /** Call this after a probe has succeeded. Returns true if the probe counts as a recovery. */
+  /** Call this after a health probe has succeeded. Returns true if the probe counts as a recovery from an earlier write failure. */
   acceptsProbe(): boolean {
     if (performance.now() < this.#until) return false
     this.#acceptedProbes = Math.min(this.#acceptedProbes + 1, delaysMs.length - 1)

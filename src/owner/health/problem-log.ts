@@ -10,13 +10,19 @@ import { formatElapsed } from '../../std/text/format.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 
 const pollEveryMs = 1_000
-/** This threshold is reached at the fifth consecutive poll, even if the timer fires slightly early. */
+/**
+ * How long a problem must persist before it is logged. This threshold is reached at the fifth consecutive poll, even if
+ * the timer fires slightly early.
+ */
 const sustainedMs = 3.5 * pollEveryMs
 
 /** A problem that was detected from state in memory. Only `explain` may query a database, and it never rejects. */
 export interface DetectedProblem {
   readonly check: string
-  /** The checks that cannot detect anything while this problem lasts. Their problems are not considered resolved during that time. */
+  /**
+   * The health checks that cannot detect anything while this problem lasts. The problems that those checks found are
+   * not considered resolved during that time.
+   */
   readonly hides?: readonly string[]
   explain(): Promise<readonly Finding[]> | readonly Finding[]
 }

@@ -8,7 +8,10 @@ import type { Command } from '../command.ts'
 
 /** The maximum number of tracked keys that wait for a row lock. At the limit, the keys that were blocked first are retained. */
 const keysMax = 1_000
-/** A key is removed when its next attempt is overdue by this many milliseconds, because its commands must have been refused or dropped. */
+/**
+ * A key that waits for a row lock is no longer tracked when its next attempt is overdue by this many milliseconds,
+ * because its commands must have been refused or dropped.
+ */
 const lateMsMax = 10_000
 /**
  * Commits count as slow if consecutive commits each took at least `each`, and at least `together` in total. Slow
@@ -23,10 +26,16 @@ export interface CurrentWork {
   readonly phase: BatchPhase
   /** The time since the current phase began, in milliseconds. */
   readonly phaseMs: number
-  /** The time since the work began, or since it last committed some of its commands, in milliseconds. Includes all attempts. */
+  /**
+   * The time since the batch loop began its current work, or since that work last committed some of its commands, in
+   * milliseconds. Includes all attempts.
+   */
   readonly ms: number
   readonly commands: number
-  /** The storage error of the last attempt, after which the work is retried. Null if there was no such error. */
+  /**
+   * The storage error with which the last attempt of the batch loop's current work failed. The work is then retried.
+   * Null if there was no such error.
+   */
   readonly failure: { readonly code: ErrorCode; readonly message: string } | null
 }
 
@@ -75,8 +84,8 @@ export class Stalls {
   }
 
   /**
-   * The most recent storage error, or null if there was none recently. The error is returned even if the failed work
-   * has ended, because that work may have ended by refusing its commands.
+   * The most recent storage error, or null if there was none recently. The error is returned even if the batch loop is
+   * no longer retrying the work that failed, because the loop may have given up and refused the commands.
    */
   get lastFailure(): HeadraceError | null {
     const failed = this.#lastFailure

@@ -114,8 +114,8 @@ export class WriteHealth {
     this.#needsProbeWrite = false
     this.#writtenAt = performance.now()
     this.#writeProbe.markHealthy()
-    // A successful write does not prove that a full disk has recovered. Home may still store commands, and other databases may
-    // still apply them.
+    // A successful write does not prove that a full disk has recovered. While one disk is full, home may still be able to store
+    // commands, and other databases to apply them.
     if (this.#diskFullError === null) this.#probeBackoff.recordWrite()
   }
 

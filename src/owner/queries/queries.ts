@@ -70,8 +70,8 @@ export class Queries {
   async invalidate(keys: ReadonlySet<string>): Promise<void> {
     // The last batch may finish after the cache has been closed.
     if (keys.size === 0 || this.#lifetime.isClosed) return
-    // The batch number cannot serve as the version. A batch may invalidate its keys twice, and a batch number may be reused after
-    // a failover of home.
+    // The batch number cannot serve as the version of a cache invalidation. A batch may invalidate its keys twice, and a batch
+    // number may be reused after a failover of home.
     const version = ++this.#invalidations
     await this.#cache.change([...keys].map((name) => ({ kind: 'key', name, version })))
   }
@@ -104,7 +104,8 @@ export class Queries {
     const timeoutMs = definition.timeoutMs ?? this.#limits.queryTimeoutMs
     if (definition.key === undefined) return this.#loader.load(message, timeoutMs)
     // Validate the caller before reading the cache, because a cached result is served to every caller that passes validation.
-    // Await only real promises, because the supervisor detects a hanging schema only until this call returns.
+    // Await the validation only if it returns a promise, because the supervising process detects a hanging validation only until
+    // this call returns.
     const validatedCaller = validateCaller(`query '${name}'`, definition.caller, message.caller, timeoutMs)
     const caller = (validatedCaller instanceof Promise ? await validatedCaller : validatedCaller) as never
     const checked: unknown = validateInput(`query '${name}'`, definition.input, JSON.parse(message.input), timeoutMs)

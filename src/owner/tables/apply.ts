@@ -52,7 +52,7 @@ const definitionOf = ({ definition }: Command): AnyCommand => definition as AnyC
 const handlerOf = (command: Command): ((context: object) => Promise<Decision> | Decision) =>
   (definitionOf(command).handlers as RunHandler<unknown, Handles, Decision>).run as never
 
-/** Schedules these segments to run next, in the given order. */
+/** Schedules these segments (groups of the batch's commands) to run next, in the given order. */
 function requeue({ remainingSegments }: AttemptState, segments: readonly (readonly Command[])[]): void {
   for (const segment of segments.toReversed()) remainingSegments.push(segment)
 }
@@ -110,8 +110,8 @@ function discardResult({ results }: AttemptState, command: Command): void {
 }
 
 /**
- * Applies the commands with shared reads and writes. If `mayDefer` is true and no segment follows, the last writes are
- * sent together with the commit.
+ * Applies the commands with shared reads and writes. If `mayDefer` is true and no other group of commands follows in
+ * the batch, the last writes are sent together with the commit.
  */
 async function applyTogether(attempt: AttemptState, commands: readonly Command[], layout: BoundTables, mayDefer: boolean): Promise<void> {
   const { batch, results, limits, heartbeats, schemas } = attempt
@@ -145,9 +145,9 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
     batch.pipelineCalls(() => Promise.all([segment.cache.flush(), layout.verify()]), true).catch(() => schemas.clear())
     return
   }
-  // An altered table is not a failure of a handler, so the error from `verify` is rethrown unchanged.
+  // `verify` fails if a table was altered. That is not a failure of a handler, so its error is rethrown unchanged.
   const finish = () => Promise.all([segment.cache.flush(), Promise.allSettled([layout.verify()])])
-  // The writes get the same timeout that they would have if they were sent with the commit.
+  // The buffered table writes are sent here on their own, but get the same timeout as if they were sent with the commit.
   const [, [verified]] = await roundTrip(finish, Math.max(timeoutMs, limits.statementTimeoutMs))
   if (verified.status === 'rejected') throw verified.reason
   results.times.saveMs += performance.now() - decidedAt

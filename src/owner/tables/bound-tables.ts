@@ -1,6 +1,7 @@
 /**
- * Binds the tables that the commands of one segment declare to their databases and schemas. All declarations of a table
- * with the same key share one `BoundTable`, and therefore one row cache.
+ * Binds the tables that the commands of one segment (a group of table commands from one batch) declare to their
+ * databases and schemas. All declarations of a table with the same key columns share one `BoundTable`, and therefore
+ * one row cache.
  */
 import type { AnyCommand } from '../../app/command.ts'
 import type { Database, Row } from '../../databases/contract.ts'
@@ -17,7 +18,7 @@ export interface BoundTable {
   readonly catalog: TableCatalog
   readonly schema: TableSchema
   readonly key: readonly string[]
-  /** True if a command of the segment may write to the table. Then reads lock their rows. */
+  /** True if any of the table commands that are applied together may write to the table. Then reads lock their rows. */
   readonly isWritable: boolean
   /** The columns that the database may set in any write. */
   readonly computed: readonly string[]
@@ -25,7 +26,7 @@ export interface BoundTable {
   anyWriteFallback: Fallback | null
   /** The fallback reason if a delete, or a change of a unique or foreign key column, may change any row of any table. Otherwise null. */
   relatedWriteFallback: Fallback | null
-  /** The foreign keys among the segment's tables in which this table is the child, the parent or both. */
+  /** The foreign keys in which this table is the child, the parent or both. Covers only the tables that this group of commands declares. */
   readonly links: ForeignKeyLink[]
 }
 
@@ -95,7 +96,10 @@ export class BoundTables {
     return bindings
   }
 
-  /** Rejects with 'sql-conflict' if a table has been altered since its schema was read. Call it after the segment's last statement. */
+  /**
+   * Rejects with 'sql-conflict' if a table has been altered since its schema was read. Call it after the last statement
+   * of the segment (the group of commands that share these tables).
+   */
   verify(): Promise<unknown> {
     const byDatabase = [...groupBy(this.#tables, ({ database }) => database)]
     // A fixed order keeps the text of the statement the same, so that the server can reuse its plan.
@@ -115,7 +119,8 @@ function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTab
     const tables: BoundTable[] = []
     const hasCascadeChild = ofDatabase.some(({ schema }) => schema.cascades === 'child')
     for (const ofTable of groupBy(ofDatabase, ({ schema }) => schema.identity).values()) {
-      // A declaration without a key can only insert, so it can share the cache of any other declaration of the table.
+      // A table declaration without key columns allows only inserts, so it can share the row cache of any other declaration of
+      // the same table.
       const anyKey = ofTable.find(({ declared }) => declared.keyColumns.length > 0)?.declared.keyColumns ?? []
       const byKey = groupBy(ofTable, ({ declared: { keyColumns } }) => (keyColumns.length > 0 ? keyColumns : anyKey).join())
       const isWritable = ofTable.some(({ declared }) => declared.options.readOnly !== true)
@@ -178,7 +183,7 @@ export function idOf({ schema }: BoundTable, columns: readonly string[], row: Pr
 
 /**
  * Returns a string that two rows share if and only if they have literally the same values in these columns. The string
- * never equals a result of `idOf`.
+ * never equals a row id from `idOf`, which compares values as the database does.
  */
 export function spellingOf(columns: readonly string[], row: Row): string {
   const parts = columns.map((name) => [name, typeof row[name], isDate(row[name]) ? row[name].toISOString() : String(row[name])])
@@ -187,7 +192,8 @@ export function spellingOf(columns: readonly string[], row: Row): string {
 
 function foldedValue(column: ColumnSchema | undefined, value: Predicted | undefined): string | null {
   if (column === undefined || value === undefined || value === null || value === unknown) return null
-  // A value that a column check refuses also gets no id. Otherwise the cache would hold a row whose key is unknown.
+  // A row also gets no id in the row cache if a column's check refuses its value. Otherwise the cache would hold a row whose key
+  // is unknown.
   const stored = column.store(value)
   return stored === unknown || stored === null ? null : column.type.fold(stored)
 }

@@ -1,7 +1,7 @@
 /**
- * Caches the rows of one segment, including the changes of the commands accepted so far. The cache predicts the effect
- * of each accepted write, and evicts rows if it cannot. A *wave* is one round trip that sends the pending writes and
- * reads all requested rows.
+ * Caches the rows that one segment (a group of commands within a batch) uses, including the changes of the commands
+ * accepted so far. The cache predicts the effect of each accepted write, and evicts rows if it cannot. A *wave* is one
+ * round trip that sends the pending writes and reads all requested rows.
  *
  * Rows are never changed in place, so a read is still current if and only if the cache returns the same object for it.
  */
@@ -17,14 +17,18 @@ import { type BoundTable, idOf, type PredictedRow, spellingOf } from './bound-ta
 import { entryOf, WriteLog } from './write-log.ts'
 import { forAbsentRow, rowAfter, shapeOf, type Write } from './writes.ts'
 
-/** The maximum number of rows that one segment may read. A batch that needs more rows is split. */
+/**
+ * The maximum number of rows that one segment (a group of table commands that are applied together) may read. A batch
+ * that needs more rows is split.
+ */
 const segmentRowsMax = 250_000
 /** The maximum number of `find` statements per table in one round trip. Each statement may return `findRowsMax` rows. */
 const findsPerWaveMax = 25
 
 /**
- * A read request to the cache. For 'get' and 'find', `id` is the `idOf` of the condition. For 'id', it identifies the
- * command and the `nextId` call, so that a rerun of the handler gets the same value.
+ * A handler's read request to the row cache. For the kinds 'get' and 'find', the `id` field identifies the search
+ * condition (see `idOf`). For the kind 'id', the field identifies the command and its call of `nextId`, so that a rerun
+ * of the handler gets the same generated id.
  */
 export interface Lookup extends ReadCall {
   readonly columns: readonly string[]
@@ -34,7 +38,7 @@ export interface Lookup extends ReadCall {
 /** The result of a lookup: a row or null for 'get', a list of rows for 'find', and a number for 'id'. */
 export type LookupResult = PredictedRow | readonly PredictedRow[] | SqlValue
 
-/** Returns the lookup `id` for a command's nth call of `nextId`. */
+/** Returns the string that identifies a command's nth call of `nextId` among the lookups of the row cache. */
 export const reservationOf = (position: number, nth: number): string => `${position} ${nth}`
 
 export function findLookup(table: BoundTable, where: Row): Lookup {
@@ -44,8 +48,8 @@ export function findLookup(table: BoundTable, where: Row): Lookup {
 }
 
 /**
- * Returns the `idOf` under which a `find` by these columns matches the row. Returns `undefined` if one of the columns
- * is null, because such a row matches no condition.
+ * Returns the row's values in these columns, encoded by `idOf` as the lookup key of a `find` by these columns. Returns
+ * `undefined` if one of the columns is null, because such a row matches no condition.
  */
 export function matchIdOf(table: BoundTable, columns: readonly string[], row: PredictedRow | null | undefined): string | null | undefined {
   return row === null || row === undefined || columns.some((name) => row[name] === null) ? undefined : idOf(table, columns, row)
@@ -66,13 +70,16 @@ interface Index {
 }
 
 /**
- * For each table, the rows that were written more than once in the last segment that used the table. Other programs may
- * have changed these rows since.
+ * For each table, the rows that were written more than once by the last segment (group of table commands) that used the
+ * table. Other programs may have changed these rows since.
  */
 const hotRows = new WeakMap<TableSchema, ReadonlyMap<string, PredictedRow>>()
 
 class CachedTable {
-  /** The rows that the previous segment wrote more than once. They serve as guesses until the real rows are read. */
+  /**
+   * The rows that the previous segment (group of table commands) wrote more than once. They serve as guesses of the
+   * current values until the real rows are read.
+   */
   readonly guesses: ReadonlyMap<string, PredictedRow> | undefined
   readonly hot = new Map<string, PredictedRow>()
   readonly written = new Set<string>()
@@ -84,13 +91,16 @@ class CachedTable {
    * to the table clears them.
    */
   readonly verbatim = new Map<string, LookupResult>()
-  /** The ids that were reserved for `nextId` calls, keyed by lookup id, and the highest reserved id. */
+  /**
+   * The ids for new rows that were reserved for the handlers' `nextId` calls, keyed by the call's `Lookup.id`, and the
+   * highest reserved id.
+   */
   readonly ids = new Map<string, SqlValue>()
   highestId = 0n
   requested: Lookup[] = []
   /**
-   * The kinds of lookups that need one statement each, because the rows of a shared statement could not be assigned to
-   * the individual lookups.
+   * The kinds of row lookups that need one statement each, because the rows that a combined statement returned could
+   * not be matched to the individual lookups.
    */
   readonly readAlone = new Set<string>()
 
@@ -111,14 +121,14 @@ export class RowCache {
   /** The reason for the most recent eviction from the cache. */
   lastEvictionReason: Fallback | null = null
   writeCount = 0
-  /** True if `guess` has returned a row, and the real row has yet to be read from the database. */
+  /** True if `guess` has given a handler a possibly outdated row, and the current row has yet to be read from the database. */
   needsWave = false
   #hasLoaded = false
   readonly #tables = new Map<BoundTable, CachedTable>()
   readonly #log = new WriteLog()
   #rowsRead = 0
 
-  /** Returns undefined if the lookup needs a wave. */
+  /** Returns the cached result of a row lookup, or undefined if the rows must first be read from the database. */
   peek(lookup: Lookup): LookupResult | undefined {
     const { kind, table, id } = lookup
     const cache = this.#cacheOf(table)
@@ -135,9 +145,10 @@ export class RowCache {
   }
 
   /**
-   * Before the segment's first round trip, returns a frequently written row as the previous segment left it. A handler
-   * that receives this guess must always run again. But the handler can continue to its next reads, so that those reads
-   * join the first round trip. Commands that share such a row would have to run again anyway.
+   * Returns a guess for a frequently written row: the row as the previous segment (group of commands) left it. Guesses
+   * are made only before the current segment's first round trip. A handler that receives a guess must always run again.
+   * But the handler can continue to its next reads, so that those reads join the first round trip. Commands that share
+   * such a row would have to run again anyway.
    */
   guess({ kind, table, id }: Lookup): PredictedRow | undefined {
     const row = this.#hasLoaded || this.writeCount > 0 || kind !== 'get' || id === null ? undefined : this.#cacheOf(table).guesses?.get(id)
@@ -173,19 +184,22 @@ export class RowCache {
       }
       cache.requested = []
     }
-    // A failed statement must leave nothing in the cache, so the results are stored only after all statements have succeeded.
+    // A failed statement must leave nothing in the row cache, so the results are stored only after all statements have succeeded.
     const [stores] = await Promise.all([Promise.all(reads), ...writes])
     for (const store of stores) store()
     if (this.#rowsRead > segmentRowsMax)
       throw new HeadraceError('table-limit', `The handler read more than ${segmentRowsMax} rows. Split the work into several commands.`)
   }
 
-  /** Starts the statements of all unsent writes. */
+  /** Sends the statements for all buffered writes that have not been sent to the database yet. */
   flush(): Promise<unknown> {
     return Promise.all(this.#log.send())
   }
 
-  /** Applies a write to the cache, and adds it to the write log. `position` is the position of the accepted command that made the write. */
+  /**
+   * Applies a write to the row cache, and adds it to the writes that will be sent to the database. `position` is the
+   * position of the accepted command that made the write.
+   */
   commit(write: Write, position: number): void {
     this.writeCount += 1
     const { shape, values, id } = write
@@ -197,7 +211,7 @@ export class RowCache {
       table.schema.sequences === null &&
       !isReserved(cache, position, values[table.key[0] as string])
     ) {
-      // The row may have taken an id that a later command has reserved.
+      // The inserted row may have taken an id that a later command has reserved with `nextId`.
       cache.ids.clear()
       this.lastEvictionReason = { reason: 'dependent-read', table: table.schema.name, detail: null }
     }
@@ -212,7 +226,7 @@ export class RowCache {
     if (shape.sideEffectFallback !== null || id === null) return this.#log.push(write)
 
     const before = cache.rows.get(id)
-    // A row that no handler has read is added to the cache only if a `find` may need it.
+    // A written row that no handler has read is added to the row cache only if a later `find` call may need it.
     if (before === undefined && (cache.indexes.size === 0 || (method !== 'insert' && method !== 'delete'))) {
       for (const [name, { columns }] of cache.indexes) if (mayMove(write, columns)) this.#dropIndex(table, name)
       return this.#log.push(write)
@@ -291,7 +305,8 @@ export class RowCache {
   #store({ kind, table, columns }: Lookup, wanted: ReadonlySet<string>, ids: readonly string[], found: readonly Row[]): void {
     const { rows, indexes } = this.#cacheOf(table)
     for (const [index, id] of ids.entries()) {
-      // Keep the cached row object, so that earlier reads of that row stay current.
+      // Keep a row object that is already cached. An earlier read of the row counts as current only while the cache returns the
+      // same object.
       const known = rows.get(id) ?? null
       if (known === null || hasUnknown(known)) this.#put(table, id, found[index] as Row)
     }
@@ -314,7 +329,7 @@ export class RowCache {
   }
 }
 
-/** True if the command at this position has reserved the value. */
+/** True if the command at this position has reserved the value as a new row id, by calling `nextId`. */
 function isReserved({ ids }: CachedTable, position: number, value: SqlValue | undefined): boolean {
   for (let nth = 0; ; nth++) {
     const id = ids.get(reservationOf(position, nth))

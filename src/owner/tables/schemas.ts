@@ -1,6 +1,7 @@
 /**
- * Reads and caches the schemas of an app's declared tables. Another program may alter a table at any time, so every
- * segment ends with `verify`, and the schemas are read again after every failure of a segment.
+ * Reads and caches the schemas of an app's declared tables. Another program may alter a table at any time, so `verify`
+ * checks the schemas after every segment (a group of table commands that are applied together). The schemas are read
+ * again after every failure of a segment.
  */
 import type { Definition } from '../../app/definition.ts'
 import type { Tables } from '../../app/table.ts'

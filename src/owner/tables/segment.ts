@@ -18,8 +18,8 @@ import { RowCache } from './row-cache.ts'
 import { SpeculativeRun } from './speculative-run.ts'
 
 /**
- * How often the remaining commands of a segment may run speculatively again, after a rerun of a handler has read
- * different rows than its first run.
+ * How often the remaining commands of a segment (table commands that are applied together) may run speculatively again,
+ * after a rerun of a handler has read different rows than its first run.
  */
 const respeculationsMax = 2
 /**
@@ -27,26 +27,32 @@ const respeculationsMax = 2
  * Handlers that exceed it are interrupted, and rerun one at a time.
  */
 const sharedWorkMax = 200_000
-/** A segment ends after this many writes or milliseconds. This bounds its write log, and the time for which its transaction is idle. */
+/**
+ * A segment (a group of table commands that are applied together) ends after this many writes or milliseconds. This
+ * bounds its list of recorded writes, and the time for which its transaction is idle.
+ */
 const segmentWritesMax = 200_000
 const segmentMsMax = 2_000
 /**
- * How long handlers that are served from memory may block the event loop and delay timers such as the node's heartbeat,
- * in milliseconds.
+ * How long handlers whose reads are served from the row cache may block the event loop and delay timers such as the
+ * node's heartbeat, in milliseconds.
  */
 const blockingMsMax = 50
 
 export interface SegmentHost {
   readonly costs: CostAccounting
   timeoutMsOf(command: Command): number
-  /** Calls the command's handler with the tables of this run. */
+  /** Calls the command's handler with the table objects of this speculative execution. */
   call(run: SpeculativeRun, signal: AbortSignal): unknown
   /** Called before a handler starts or continues. */
   heartbeat(): void
   /** True if the command must wait for an earlier command of its key. */
   skips(command: Command): boolean
   mustRunAlone(command: Command, fallback: Fallback): void
-  /** Records the result of a run, unless doing so sets `run.fallback`. Returns true if the command is accepted. */
+  /**
+   * Records the result of one execution of the command's handler, unless doing so shows that the command needs a
+   * fallback (`run.fallback`). Returns true if the handler has accepted the command.
+   */
   settle(command: Command, run: SpeculativeRun): boolean
   /** Sends statements in one round trip, and waits for them until the timeout. */
   roundTrip(start: () => Promise<void>): Promise<void>
@@ -75,7 +81,10 @@ export class TableSegment {
     this.#host = host
   }
 
-  /** Applies the commands in order, and returns how many were handled. The remaining commands need another segment. */
+  /**
+   * Applies the table commands in order as one group (a segment), and returns how many were handled. The remaining
+   * commands must be applied in another segment.
+   */
   async apply(commands: readonly Command[]): Promise<number> {
     const host = this.#host
     const endAt = performance.now() + segmentMsMax
@@ -86,7 +95,7 @@ export class TableSegment {
       let run = runs[index] as SpeculativeRun
       runs[index] = null
       let tookOtherPath = false
-      // A run that was interrupted while it shared its limits with other runs is not blamed. It is rerun alone.
+      // A handler that hit a time or work limit while it shared that limit with other commands' handlers is not blamed. It is rerun alone.
       let isValid = run.isCurrent && !(run.wasInterrupted && commands.length > 1)
       for (; ; isValid = true) {
         if (!isValid || run.fallback?.reason === 'unknown-value') {
@@ -110,8 +119,8 @@ export class TableSegment {
   }
 
   /**
-   * Requests all rows that the previous run read, so that the next round trip loads them. Returns the reason why some
-   * of these rows are not cached, or null if all are cached.
+   * Requests all rows that the previous execution of the command's handler read, so that the next round trip loads
+   * them. Returns the reason why some of these rows are not cached, or null if all are cached.
    */
   #prepareRerun(last: SpeculativeRun, isValid: boolean): Fallback | null {
     if (isValid) this.cache.evictUnknown()
@@ -131,7 +140,7 @@ export class TableSegment {
     const budget = { work: commands.length > 1 ? sharedWorkMax : Number.POSITIVE_INFINITY }
     const runs = commands.map((command) => new SpeculativeRun(command, this.cache, budget, this.#wake))
     const firstWave = this.#waves
-    // Most runs are served from memory, so the timeout timers start only when the runs have to wait or take long.
+    // Most handlers read only cached rows, so the timeout timers start only when the handlers have to wait or take long.
     let stopTimers: (() => void)[] | null = null
     let active = runs
     try {
@@ -148,7 +157,7 @@ export class TableSegment {
             await new Promise(setImmediate)
             this.#yieldAt = performance.now() + blockingMsMax
           }
-          // The promise of a handler that has returned settles one microtask later.
+          // Wait one microtask, because a handler's promise settles one microtask after the handler has returned.
           await nextMicrotask
           runnable = resumed.filter((run) => !run.isOver)
           if (runnable.length === 0) break
@@ -160,8 +169,8 @@ export class TableSegment {
         if (active.length === 0 && !needsWave) return runs
         const reading = active.filter((run) => run.hasPendingReads)
         const isWave = reading.length > 0 || needsWave
-        // Do not start the timers for the first round trip. It also sends the writes of earlier commands, whose time must not
-        // count against these runs.
+        // Do not start the handlers' timeouts for the first round trip. It also sends the writes of earlier commands, whose time
+        // must not count against these handlers.
         if (!isWave || this.#waves > firstWave) stopTimers ??= this.#startTimers(runs)
         if (isWave) {
           this.#waves += 1
@@ -180,7 +189,7 @@ export class TableSegment {
     }
   }
 
-  /** Starts the handler, or resolves its pending reads. Returns false if the run has ended or must wait. */
+  /** Starts the handler, or resolves its pending reads. Returns false if the handler has ended or must wait. */
   #resume(run: SpeculativeRun): boolean {
     if (run.isOver) return false
     this.#host.heartbeat()

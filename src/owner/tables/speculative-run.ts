@@ -31,24 +31,27 @@ interface Read {
 export class SpeculativeRun extends TableAccess {
   readonly command: Command
   readonly entry: Command['entry']
-  /** The command as it was passed to the handler. Null until the run has started. */
+  /** The command as it was passed to the handler. Null until the handler has been called. */
   submitted: Submitted<unknown> | null = null
   readonly writes: Write[] = []
-  /** Set if the run needs a value that only the database knows. The result of the run is then discarded. */
+  /** Set if the handler needs a value that only the database knows. The result of this execution of the handler is then discarded. */
   fallback: Fallback | null = null
-  /** True if the run timed out, or if the runs that started together exhausted their shared work budget. */
+  /** True if the handler timed out, or if the handlers that started together exhausted their shared work budget. */
   wasInterrupted = false
   readonly #budget: { work: number }
   readonly #cache: RowCache
   readonly #wake: () => void
   readonly #reads: Read[] = []
-  /** The number of resolved reads. All reads from this index onwards are pending. */
+  /** The number of the handler's reads that have been resolved. All reads from this index onwards are pending. */
   #resolvedCount = 0
   #idCalls = 0
   #result: unknown
   #hasFailed = false
 
-  /** `budget` is shared by the runs that start together. `wake` is called when the run ends or starts a read. */
+  /**
+   * `budget` limits the total table work of the handler runs that start together. `wake` is called when this handler
+   * run ends or starts a read.
+   */
   constructor(command: Command, cache: RowCache, budget: { work: number }, wake: () => void) {
     super()
     this.#budget = budget
@@ -73,14 +76,17 @@ export class SpeculativeRun extends TableAccess {
     return this.#result
   }
 
-  /** Requests all rows that this run has read from the cache again. Returns true if all of them are cached. */
+  /** Asks the row cache again for all rows that this execution of the handler has read. Returns true if all of them are cached. */
   requestReadsAgain(): boolean {
     let isCached = true
     for (const { lookup } of this.#reads) isCached = this.#cache.request(lookup) && isCached
     return isCached
   }
 
-  /** Resolves the pending reads and returns true, or requests the missing rows from the cache and returns false. */
+  /**
+   * Resolves the handler's pending reads from the row cache and returns true. If rows are missing, asks the cache to
+   * fetch them and returns false.
+   */
   resolveReads(): boolean {
     const reads = this.#reads
     let isResolvable = this.hasPendingReads
@@ -168,14 +174,18 @@ export class SpeculativeRun extends TableAccess {
   }
 
   /**
-   * Returns true if the write creates no row, or a row with a key below `id`. Without a sequence, a reserved id exceeds
-   * only the keys of stored rows, and may collide with this run's own inserts.
+   * Returns true if the write creates no row, or a row with a key below `id`, the id that was reserved for a `nextId`
+   * call. Without a database sequence, a reserved id exceeds only the keys of stored rows, and may collide with rows
+   * that the same handler has inserted.
    */
   #isBelow({ shape, values }: Write, id: LookupResult | undefined): boolean {
     return !shape.createsRows || Number(values[shape.table.key[0] as string]) < Number(id)
   }
 
-  /** Applies this run's own writes to the result of a `find`. Returns null if the result depends on a row that was not read. */
+  /**
+   * Applies the writes that this execution of the handler has buffered to the result of a `find`. Returns null if the
+   * result depends on a row that was not read.
+   */
   #withOwnWrites({ table, columns, id }: Lookup, stored: readonly PredictedRow[], own: readonly Write[]): PredictedRow[] | null {
     const rows = new Map<string | null, PredictedRow | null>(stored.map((row) => [idOf(table, table.key, row), row]))
     for (const write of own) {
@@ -193,8 +203,9 @@ export class SpeculativeRun extends TableAccess {
   }
 
   /**
-   * Returns a frozen row for the handler. An immutable row is shared between runs, and any other row is copied. In the
-   * copy, a column with an unknown value gets a getter, so that only a handler that reads this column needs a fallback.
+   * Returns a frozen row for the handler. An immutable row is shared between handlers, and any other row is copied. In
+   * the copy, a column whose value only the database knows gets a getter, so that only a handler that reads this column
+   * needs a fallback.
    */
   #copyOf(table: BoundTable, row: PredictedRow): PredictedRow {
     let isImmutable = true

@@ -10,7 +10,7 @@ import { isThenable } from '../../std/async/thenable.ts'
 import { type BoundTable, idOf, spellingOf } from './bound-tables.ts'
 import { forAbsentRow, type Write } from './writes.ts'
 
-/** The limits on reads, writes and found rows in one run. They stop a handler that is in an endless loop. */
+/** The limits on reads, writes and found rows in one execution of a handler. They stop a handler that is in an endless loop. */
 const readsMax = 10_000
 const writesMax = 100_000
 const foundRowsMax = 100_000
@@ -24,13 +24,16 @@ export interface ReadCall {
 
 export abstract class TableAccess {
   isOver = false
-  /** How many writes were passed to `accept`. */
+  /** How many writes the handler has made so far, counted as they are passed to `accept`. */
   protected writeCount = 0
   #hasReturned = false
   #reads = 0
   #writes = 0
   #foundRows = 0
-  /** For each table, the keys that this run knows to have no row, because `get` returned null or `nextId` returned the key. */
+  /**
+   * For each table, the keys that this execution of the handler knows to have no row, because `get` returned null or
+   * `nextId` returned the key.
+   */
   #absent: Map<BoundTable, Set<string>> | null = null
   #hasUncertainKey = false
 
@@ -39,7 +42,7 @@ export abstract class TableAccess {
   abstract find(table: BoundTable, where: Row): Promise<unknown>
   abstract nextId(table: BoundTable): Promise<unknown>
   protected abstract accept(write: Write): void
-  /** Called once, with the handler's return value or with the error that ended the run. */
+  /** Called once, with the handler's return value or with the error that ended the handler. */
   protected abstract ended(result: unknown, hasFailed: boolean): void
 
   start(handler: () => unknown): void {
@@ -56,7 +59,7 @@ export abstract class TableAccess {
     }
   }
 
-  /** Ends the run with this error, whatever the handler does afterwards. */
+  /** Ends this execution of the command's handler with the given error, whatever the handler does afterwards. */
   fail(error: unknown): void {
     if (this.isOver) return
     this.isOver = true
@@ -73,7 +76,8 @@ export abstract class TableAccess {
     const key = absent === undefined ? '' : (id ?? spellingOf(shape.table.key, values))
     const write = absent?.has(key) === true ? forAbsentRow(requested) : requested
     if (write === null) return
-    // A trigger may create any row, and so may a write with a key that only the database can compare.
+    // Forget which rows are known not to exist if this write may create them. A trigger may create any row, and so may a write
+    // with a key that only the database can compare.
     if (shape.sideEffectFallback !== null) this.#absent = null
     else if (shape.createsRows && (id === null || this.#hasUncertainKey)) absent?.clear()
     else if (shape.createsRows) absent?.delete(key)
@@ -81,7 +85,7 @@ export abstract class TableAccess {
     this.accept(write)
   }
 
-  /** Called with the result of each read. `writeCount` is the number of writes at the time when the handler started the read. */
+  /** Called with the result of each table read. `writeCount` is the number of writes that the handler had made when it started the read. */
   protected recordResult(read: ReadCall, writeCount: number, result: unknown): void {
     const { kind, table } = read
     if (kind === 'find') {
@@ -98,16 +102,17 @@ export abstract class TableAccess {
     }
   }
 
-  /** Charges work to the run: 1 for each table call, and 1 for each row that `find` returns. */
+  /** Deducts from the work budget of this handler run: 1 for each table call, and 1 for each row that `find` returns. */
   protected spend(_work: number): void {}
 
-  /** Counts one table call of the handler, and fails the run if it exceeds its limit of reads or writes. */
+  /** Counts one table call of the handler, and fails the handler if it exceeds its limit of reads or writes. */
   countCall(isWrite: boolean): void {
     this.spend(1)
     if (isWrite ? ++this.#writes <= writesMax : ++this.#reads <= readsMax) return
     const error = limitError(`made more than ${isWrite ? `${writesMax} writes` : `${readsMax} reads`}`)
     this.fail(error)
-    // A read that never settles stops a loop that awaits it, even inside `try`. Only a thrown error stops a synchronous loop.
+    // After the handler has exceeded its limit, its reads never settle, which stops a loop that awaits them, even inside `try`.
+    // Only a thrown error stops a synchronous loop.
     if (isWrite || this.#reads > 2 * readsMax) throw error
   }
 

@@ -19,7 +19,7 @@ export interface TableReader<T> {
   find(table: T, where: Row): Promise<unknown>
 }
 
-/** Creates the `tables` object for one run of a handler. */
+/** Creates the `tables` object for one execution of a handler. */
 export function tablesOf(bindings: readonly Binding[], access: TableAccess): object {
   const handles: Record<string, TableHandle> = {}
   for (const { name, declared, table } of bindings) handles[name] = new TableHandle(declared, table, access)

@@ -32,7 +32,10 @@ export class WriteLog {
     this.#writes.push(write)
   }
 
-  /** Starts all statements at once, and empties the log. A database runs the statements in the order in which they were started. */
+  /**
+   * Starts the statements for all buffered writes at once, and empties the buffer. A database runs the statements in
+   * the order in which they were started.
+   */
   send(): Promise<unknown>[] {
     const plan = new StatementPlan()
     for (const write of this.#writes) plan.add(write)
@@ -51,7 +54,7 @@ export function entryOf<K, V>(map: Map<K, V>, key: K, create: () => V): V {
   return value
 }
 
-/** Tracks the last statement that used each row id. A null id is unknown, so it is treated as equal to every other id. */
+/** Tracks the last statement that used each row id. A null id stands for an unknown row, so it is treated as equal to every other id. */
 class LastUse {
   any = -1
   #ofNull = -1
@@ -76,8 +79,8 @@ class TableUse {
 }
 
 /**
- * The role of a new row in a foreign key, as parent or as child. The row must be written after the other table's
- * statements that use the same id.
+ * The role of a new row in a foreign key, as parent or as child. The row must be written after those statements on the
+ * foreign key's other table that use the same parent key (`id`).
  */
 interface Reference {
   readonly own: LastUse

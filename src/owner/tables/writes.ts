@@ -10,8 +10,8 @@ import type { BoundTable, PredictedRow } from './bound-tables.ts'
 export type WriteMethod = 'insert' | 'update' | 'add' | 'upsert' | 'delete'
 
 /**
- * The properties that all writes in one SQL statement share: table, method and columns. Within a segment of a batch,
- * writes with the same shape share one `WriteShape` object.
+ * The properties that all writes in one SQL statement share: table, method and columns. Among table commands that are
+ * applied together, writes with the same shape share one `WriteShape` object.
  */
 export interface WriteShape {
   readonly table: BoundTable
@@ -41,13 +41,16 @@ export interface Write {
 }
 
 /**
- * Caches each table's write shapes with the arguments that created them. A table has few shapes, so comparing the
- * arguments is faster than building a lookup key.
+ * Caches each table's write shapes (combinations of a write method and columns) with the arguments that created them. A
+ * table has few shapes, so comparing the arguments is faster than building a lookup key.
  */
 const shapes = new WeakMap<BoundTable, { shape: WriteShape; names: readonly string[]; add: readonly string[] }[]>()
 const none: readonly string[] = []
 
-/** Returns the shared `WriteShape` for a write to the columns `names`. `add` and `insertOnly` are the options of an upsert. */
+/**
+ * Returns the shared `WriteShape` (table, method and columns) for a write to the columns `names`. `add` and
+ * `insertOnly` are the options of an upsert.
+ */
 export function shapeOf(table: BoundTable, method: WriteMethod, names: readonly string[], add = none, insertOnly = none): WriteShape {
   const known = shapes.get(table) ?? []
   for (const each of known) {
@@ -147,8 +150,9 @@ export function forAbsentRow(write: Write): Write | null {
 }
 
 /**
- * Merges two writes to the same row into one equivalent write. Returns null if no single write has the same effect.
- * Both writes must satisfy `isCertain` and `isMergeable`.
+ * Merges two writes to the same row into one equivalent write. Returns null if no single write has the same effect. For
+ * both writes, the database must be certain to accept the values (`isCertain`), and must not need to see each version
+ * of the row (`isMergeable`).
  */
 export function mergeWrites(earlier: Write, later: Write): Write | null {
   const { shape, id } = later

@@ -77,8 +77,8 @@ export class Dispatcher {
   }
 
   /**
-   * Returns true if a suspect message may run now. If another suspect is running, returns false and calls `retry` when
-   * that suspect has finished.
+   * Returns true if a suspect message (one that repeated process crashes have interrupted) may run now. If another
+   * suspect is running, returns false and calls `retry` when that suspect has finished.
    */
   admitSuspect(retry: () => void): boolean {
     const isFree = !this.#hasSuspect
@@ -89,8 +89,8 @@ export class Dispatcher {
 
   releaseSuspect(): void {
     this.#hasSuspect = false
-    // Wake all waiting suspects rather than only the first, because the consumer may have lost the partition of any of them in
-    // the meantime.
+    // Wake all waiting suspects (messages that run one at a time after repeated crashes) rather than only the first, because the
+    // consumer may have lost the partition of any of them in the meantime.
     for (const retry of this.#suspectWaiters.splice(0)) retry()
   }
 

@@ -13,8 +13,8 @@ export class Unprocessable extends Error {
 }
 
 /**
- * The errors that an inbox threw because its database was unavailable or full. Such an error does not count as an
- * attempt for the message.
+ * The errors that an inbox (which deduplicates messages in the handler's database) threw because that database was
+ * unavailable or full. Such an error does not count as an attempt for the message.
  */
 export const outageErrors = new WeakSet<HeadraceError>()
 

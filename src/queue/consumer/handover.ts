@@ -23,7 +23,10 @@ export interface HandoverHost {
 
 /** How long the first attempt to hand over a partition may block other keys while it waits for running handlers, in milliseconds. */
 const drainMsMax = 1_000
-/** Like `drainMsMax`, but for a consumer that cannot start another handler. */
+/**
+ * How long the first attempt to hand over a partition may wait for running handlers if the consumer has no free handler
+ * slot, in milliseconds. It replaces `drainMsMax` in that case.
+ */
 const busyDrainMsMax = 5_000
 
 export class Handover {
@@ -45,8 +48,9 @@ export class Handover {
   }
 
   /**
-   * Starts, completes, postpones or cancels the handover. It is called periodically, and `isExcess` is true if the
-   * partition exceeds its consumer's share.
+   * Starts, completes, postpones or cancels the handover of the partition to another consumer. It is called
+   * periodically. `isExcess` is true if the partition's current consumer must give it up, because that consumer holds
+   * more than its share of the partitions.
    */
   review(isExcess: boolean, now: number): void {
     if (!isExcess || this.#isPostponed) return this.#cancel()
@@ -66,8 +70,8 @@ export class Handover {
   }
 
   /**
-   * Resets the drain timeout of the next handover to its shortest value. It is called when the consumer holds no more
-   * than its share of the partitions.
+   * Resets to its shortest value the time that the next handover of a partition to another consumer waits for running
+   * handlers. It is called when this consumer holds no more than its share of the partitions.
    */
   resetBackoff(): void {
     this.#postponements = 0

@@ -139,7 +139,7 @@ export class KeyLanes {
     return taken
   }
 
-  /** Removes finished messages from their key's lane. Returns true if the lane has more messages. */
+  /** Removes finished messages from their key's in-memory queue (its lane). Returns true if that queue has more messages. */
   finish({ lane, items }: LaneBatch): boolean {
     this.#held -= items.length
     for (const { message } of items) this.#bodyCharacters -= message.body.length
@@ -153,13 +153,13 @@ export class KeyLanes {
     return true
   }
 
-  /** Returns the messages to the front of their key's lane, and makes the lane ready immediately. */
+  /** Returns the messages to the front of their key's in-memory queue, and makes that queue ready for the handler immediately. */
   putBack({ lane, items }: LaneBatch): void {
     for (const item of items.reverse()) lane.items.unshift(item)
     this.#markReady(lane)
   }
 
-  /** Returns the messages to the front of their key's lane, and blocks the lane until `resume` is called. */
+  /** Returns the messages to the front of their key's in-memory queue, and blocks that queue until `resume` is called. */
   park({ lane, items }: LaneBatch): void {
     this.#suspectKeys.add(lane.key)
     if (this.#suspectKeys.size > suspectsMax) this.#suspectKeys.delete(this.#suspectKeys.values().next().value as string)

@@ -77,8 +77,8 @@ export class LeaseCalls {
       return false
     }
     const failure = headraceErrorOf(error, 'engine-failed')
-    // Also report 'queue-full', although it is retryable. It means that the dead letters are full, which lasts until an operator
-    // intervenes.
+    // Also report 'queue-full', although it is retryable. It means that there is no room for more dead letters, which lasts until
+    // an operator intervenes.
     if ((!failure.retryable || failure.code === 'queue-full') && failure.code !== this.#reportedCode) {
       this.#reportedCode = failure.code
       this.#options.onError?.(failure)
@@ -120,8 +120,9 @@ export class LeaseCalls {
   }
 
   /**
-   * Records the attempt counts of a message, batched with other messages that fail at about the same time. Returns
-   * false in the same cases as `retry`, and the message will then be redelivered.
+   * Records the attempt counts of a message, batched with other messages that fail at about the same time. Like
+   * `retry`, returns false if they could not be stored, for example because the lease has ended. The message will then
+   * be redelivered.
    */
   record(failure: Tried): Promise<boolean> {
     this.#unrecorded.push(failure)

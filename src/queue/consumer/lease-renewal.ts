@@ -20,7 +20,10 @@ export function isFenced(error: unknown, epoch: number): error is HeadraceError 
   return HeadraceError.is(error) && error.code === 'fenced' && error.details?.['token'] === epoch
 }
 
-/** The delay before a failed renewal is retried while messages are waiting for the lease to be confirmed, in milliseconds. */
+/**
+ * The delay before a failed lease renewal is retried, in milliseconds. It applies while fetched messages are held back
+ * until the engine confirms that the lease is still held.
+ */
 const renewRetryMs = 200
 
 export interface LeaseRenewal {
@@ -58,8 +61,8 @@ export function startLeaseRenewal(lease: QueueLease, ttlMs: number, onLost: () =
   /** Like `renewedAt`, but on the wall clock, because the monotonic clock does not advance while the machine sleeps. */
   let renewedAtWall = Date.now()
   /**
-   * A lease on an ordered partition starts unconfirmed. If the process was paused, it may have received the lease long
-   * after the engine granted it.
+   * A lease on an ordered partition is not trusted until the engine has confirmed it again. If the process was paused,
+   * it may have received the lease long after the engine granted it.
    */
   let isConfirmed = !isOrdered
   const isRenewalOverdue = (): boolean => isOrdered && performance.now() - renewedAt > ttlMs
@@ -120,7 +123,8 @@ export function startLeaseRenewal(lease: QueueLease, ttlMs: number, onLost: () =
   const tick = (): void => {
     lifetime.after(untilNextTickMs(intervalMs), 'busy', tick)
     const now = performance.now()
-    // Remember when the process resumed, because the next tick may follow immediately, before the engine could respond.
+    // Remember when the process resumed from a pause, because the next tick of the lease renewal timer may follow immediately,
+    // before the engine could respond.
     if (hasPaused(now)) resumedAt = now
     lastTickAt = now
     if (mayHaveSlept()) isConfirmed = false

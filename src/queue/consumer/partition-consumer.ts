@@ -138,8 +138,8 @@ export class PartitionConsumer implements Startable {
   }
 
   /**
-   * Updates prefetching and the handover. It is called periodically with the number of consumers in the group, and with
-   * the partitions that exceed this consumer's share.
+   * Updates prefetching, and the handover of this partition to another consumer. It is called periodically with the
+   * number of consumers in the group, and with the partitions that exceed this consumer's share.
    */
   review(consumers: number, excess: readonly number[], now: number): void {
     this.#prefetcher.review(consumers, now)
@@ -332,7 +332,7 @@ export class PartitionConsumer implements Startable {
       if (await this.#calls.retry(() => lease.putBack(first.message, first, Math.ceil(pauseMs)))) this.#removeFromLanes(taken)
       return
     }
-    // Do not await the record here. Only the next attempt of this message has to wait for it.
+    // Do not wait here until the failed attempt is recorded. Only the next attempt of this message has to wait for that.
     const recorded = this.#calls.record(first)
     this.#lanes.park(laneBatch)
     this.#fetchLifetime.after(pauseMs, 'busy', () => recorded.then((isRecorded) => isRecorded && this.#resume(laneBatch)))
@@ -347,7 +347,8 @@ export class PartitionConsumer implements Startable {
     if (this.#outageAttempts === 0) this.#options.onError(error)
     if (!this.isStopped) await this.#calls.backOff(this.#outageAttempts++)
     for (const each of taken) this.#lanes.putBack(each)
-    // Return overdue messages to the engine here. The messages restart immediately, so the periodic `review` would never find them waiting.
+    // Return the messages that have waited too long for a handler to the engine here. Their next attempt starts immediately, so
+    // the periodic check (`review`) would never find them waiting.
     if (!this.isStopped) this.#prefetcher.putBackOverdue()
     this.#options.dispatcher.markReady(this)
   }

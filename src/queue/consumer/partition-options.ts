@@ -28,7 +28,10 @@ export interface PartitionConsumerOptions {
   readonly counts: ConsumerCounts
   readonly stragglers: Stragglers
   readonly random: () => number
-  /** This lifetime ends when the engine has been closed. Timers are useless after that, so they are tied to this lifetime. */
+  /**
+   * This lifetime ends when the queue engine has been closed. The consumer's timers are useless after that, so they are
+   * cancelled when this lifetime ends.
+   */
   readonly engineLifetime: Lifetime
   readonly onError: (error: HeadraceError) => void
 }

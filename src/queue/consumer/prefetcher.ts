@@ -58,11 +58,17 @@ export class Prefetcher {
   #waitingSince: number | null = null
   /** Aborts the fetch that is currently waiting for messages. */
   #takeController = new AbortController()
-  /** The enlarged buffer size, in messages. It applies if slow keys require a larger buffer than the tuner has computed. */
+  /**
+   * The enlarged size of the prefetch buffer, in messages. It applies if keys with slow handlers require a larger
+   * buffer than the automatically tuned size.
+   */
   #widenedSize = 0
   /** The time at which messages were first seen waiting for a handler. It is reset to null whenever a handler starts. */
   #unservedSince: number | null = null
-  /** In on-demand mode, the time at which the prefetcher began to wait for a free handler slot. Null during normal prefetching. */
+  /**
+   * The time at which the prefetcher began to wait for a free handler slot. Set only in on-demand mode, in which it
+   * fetches only after reserving a slot. Null during normal prefetching.
+   */
   #onDemandSince: number | null = null
   /** Releases the handler slot that is reserved for the next fetch. Null if no slot is reserved. */
   #releaseReservation: (() => void) | null = null
@@ -71,8 +77,8 @@ export class Prefetcher {
     const { lease, limits, prefetch } = options
     this.#options = options
     this.#isShared = lease.partition === sharedPartition
-    // Other consumers cannot handle messages that this consumer has prefetched. So for messages without a key, the minimum is
-    // only the number that can start immediately.
+    // Other consumers cannot handle messages that this consumer has prefetched. So for messages without a key, the minimum
+    // prefetch is only the number of messages that can be handled immediately.
     const factor = this.#isShared ? 1 : 2
     this.#prefetchMin = Math.min(limits.prefetchMax, Math.max(limits.concurrency, limits.batch) * factor)
     this.tuner = new PrefetchTuner({ min: this.#prefetchMin, max: limits.prefetchMax }, prefetch, performance.now())
@@ -127,8 +133,8 @@ export class Prefetcher {
   }
 
   /**
-   * Enlarges the buffer, or returns stalled messages to the engine, if necessary. It is called periodically with the
-   * number of consumers in the group.
+   * If necessary, enlarges the prefetch buffer, or returns messages that find no free handler to the engine. It is
+   * called periodically with the number of consumers in the group.
    */
   review(consumers: number, now: number): void {
     if (this.#options.stop.aborted) return
@@ -148,8 +154,9 @@ export class Prefetcher {
   }
 
   /**
-   * Called when a handler slot is free and no message is ready. Returns true if the slot must stay reserved for an
-   * on-demand fetch. In that case, `release` is called after the fetch.
+   * Called when the consumer could start another handler and no message is ready. Returns true if that handler slot
+   * must stay reserved for the next fetch, because messages are fetched on demand instead of prefetched. In that case,
+   * `release` is called after the fetch.
    */
   reserve(release: () => void): boolean {
     if (this.#onDemandSince === null || this.#releaseReservation !== null) return false
@@ -180,7 +187,8 @@ export class Prefetcher {
     const { lanes, limits, prefetch, dispatcher } = this.#options
     if (lanes.held <= this.tuner.size / 2) this.#widenedSize = 0
     if (prefetch !== undefined || lanes.hasReady || dispatcher.isBusy || now - (this.#waitingSince ?? now) < stallMs) return
-    // A fetch needs half of the buffer to be free, so twice the held count is the minimum size that allows a fetch. Use twice that minimum.
+    // A fetch needs half of the buffer to be free, so the minimum size that allows a fetch is twice the number of buffered
+    // messages. Use twice that minimum.
     this.#widenedSize = Math.min(limits.prefetchMax, lanes.held * 4)
     this.refill()
   }
@@ -191,8 +199,8 @@ export class Prefetcher {
     if (this.#unservedSince === null || now - this.#unservedSince < stallMs) return
     this.#onDemandSince = this.#unservedSince
     this.interrupt()
-    // Keep an interrupted message that already has a recorded crash. A second crash may be recorded only together with a real
-    // attempt, because the crash after that turns the message into a dead letter.
+    // Do not return a message to the queue if its last attempt was interrupted and it already has a recorded crash. A second
+    // crash may be recorded only together with a real attempt, because the crash after that turns the message into a dead letter.
     this.#putBackWaiting(({ interrupted, crashes }) => !interrupted || crashes === 0)
   }
 

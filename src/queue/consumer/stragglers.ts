@@ -26,8 +26,8 @@ export class Stragglers {
   }
 
   /**
-   * Returns true if the batch must wait because an old handler is still running for its key. In that case, `resume` is
-   * called when the old handler has finished.
+   * Returns true if these messages must wait because a handler from an earlier, lost lease is still running for their
+   * key. In that case, `resume` is called when that handler has finished.
    */
   deferIfRunning({ items }: LaneBatch, resume: () => void): boolean {
     const call = items[0] === undefined ? undefined : this.#calls.get(partitionedKeyOf(items[0].message))

@@ -16,7 +16,7 @@ export interface FeedItem {
   readonly body: string
   /** The time at which the item was written to the feed, in milliseconds since 1970. */
   readonly at: number
-  /** Distinguishes this item from other items with the same id. Set only by feeds that can contain such items. */
+  /** Distinguishes this item from other items in the feed that have the same id. Set only by feeds that can contain such items. */
   readonly serial?: string
 }
 
@@ -58,7 +58,10 @@ export interface Feed<Item extends FeedItem> {
   readPage(skippedTopics: readonly string[]): Promise<FeedPage<Item>>
   /** Deletes items from the feed after their queue has accepted them. */
   remove(items: readonly Item[]): Promise<void>
-  /** Persists the items as dead letters, together with the reasons. No later page contains these items, even after a restart. */
+  /**
+   * Persists the items as dead letters, together with the reasons. The feed never returns these items to the relay
+   * again, even after a restart.
+   */
   moveToDeadLetters(refused: readonly RefusedItem<Item>[]): Promise<void>
   /**
    * Returns the longest time between two page reads, in milliseconds. `isBusy` is true while items are being published.

@@ -69,8 +69,8 @@ export interface Inbox {
     handler: (deliveries: readonly Delivery<T>[], database: Database) => unknown,
   ): (deliveries: readonly Delivery<T>[]) => Promise<unknown>
   /**
-   * Records the deliveries in a transaction that you manage, and returns the deliveries that have not been handled yet.
-   * Handle them in the same transaction. Throws 'fenced'.
+   * Records the delivered messages in the inbox (the table of handled messages), in a transaction that you manage, and
+   * returns the deliveries that have not been handled yet. Handle them in the same transaction. Throws 'fenced'.
    */
   fresh<D extends Delivery>(database: Database, deliveries: readonly D[]): Promise<D[]>
   /**
@@ -84,7 +84,7 @@ const ownerTable = 'message_inbox_owner'
 const table = 'message_inbox'
 /** The maximum number of expired rows that one transaction deletes. */
 const pruneRowsMax = 1_000
-/** Expired rows are pruned each time this many messages have been handled. */
+/** Expired rows of the inbox table are pruned each time this many messages have been handled. */
 const pruneEvery = 10_000
 
 const sharedLock: Readonly<Record<InboxEngine, string>> = {
@@ -208,7 +208,10 @@ class MessageInbox implements Inbox {
     return pruned
   }
 
-  /** Raises the stored epoch of the delivery's partition to the delivery's epoch. Runs only one transaction per lease. */
+  /**
+   * Raises the stored epoch of the delivered message's partition to the epoch under which the message was delivered.
+   * Only the first message of a lease needs a transaction for this.
+   */
   #claimEpoch(delivery: Delivery): Promise<void> {
     const { epoch } = delivery
     const scope = scopeOf(delivery)
@@ -219,7 +222,7 @@ class MessageInbox implements Inbox {
     const claim = { epoch, done }
     this.#claims.set(scope, claim)
     done.catch(() => {
-      // Remove the failed claim, so that the next message retries raising the epoch.
+      // Forget the failed attempt to raise the stored epoch, so that the next message tries again.
       if (this.#claims.get(scope) === claim) this.#claims.delete(scope)
     })
     return done

@@ -40,7 +40,10 @@ export interface TopicResolver {
 export interface SendResult<Item> {
   readonly published: Item[]
   readonly refused: RefusedItem<Item>[]
-  /** The error that blocks the items that were neither published nor refused. Null if those items can be sent with the next page. */
+  /**
+   * The error that blocks the feed's items that were neither published nor refused. Null if the relay can send those
+   * items with the next page that it reads from the feed.
+   */
   blockedBy: HeadraceError | null
 }
 
@@ -78,8 +81,8 @@ export class RelayAppender {
   }
 
   /**
-   * Implements `RelaySender.send`. `until` is the `validUntil` time of the page that the items came from. The first
-   * append may start after that time, but further appends do not.
+   * Appends items of a feed to their topic (implements `RelaySender.send`). `until` is the time from which another
+   * relay may read the same items. The first append may start after that time, but further appends do not.
    */
   async send<Item extends FeedItem>(name: string, items: readonly Item[], until = Number.POSITIVE_INFINITY): Promise<SendResult<Item>> {
     const outcome: SendResult<Item> = { published: [], refused: [], blockedBy: null }
@@ -170,7 +173,7 @@ function prepareItems<Item extends FeedItem>(
   return prepared
 }
 
-/** Returns the first items that fit into one append, and always at least one item. */
+/** Returns the first of the relay's items that fit into one append to the topic, and always at least one item. */
 function nextBatch<Item>(prepared: readonly PreparedItem<Item>[], { messagesMax }: TopicState): PreparedItem<Item>[] {
   let sum = 0
   const end = prepared.findIndex(({ bytes }, index) => {

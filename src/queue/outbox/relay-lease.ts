@@ -31,8 +31,8 @@ export class RelayLease {
   /** Another relay's lease has expired when its heartbeat has not changed for longer than this, in milliseconds. */
   #heartbeatAgeMsMax = 0
   /**
-   * The `until_ms` value that this relay last wrote, and the `performance.now()` time of that write. The write's
-   * transaction may not have committed.
+   * The lease expiry (`until_ms`) that this relay last wrote, and the `performance.now()` time of that write. The
+   * write's transaction may not have committed.
    */
   #lastWrite = { untilMs: 0, at: 0 }
 
@@ -60,7 +60,7 @@ export class RelayLease {
     const [localTime, databaseTime] = [Date.now(), await readDatabaseTime(database)]
     // Add the milliseconds of the local clock to the database's whole seconds, so that two heartbeats in the same second differ.
     const end = Math.max(localTime, databaseTime - (databaseTime % clockStepMs) + (localTime % clockStepMs)) + this.#ttlMs
-    // Each heartbeat must change `until_ms`, even if the clock has been set back.
+    // Each heartbeat must change the lease's expiry time (`until_ms`), even if the clock has been set back.
     this.#lastWrite = { untilMs: end === untilMs ? end + 1 : end, at: now }
     await database.updateMany(ownerTable, 'scope', [{ scope: 'relay', owner: this.#name, until_ms: this.#lastWrite.untilMs }])
     return true
@@ -75,7 +75,7 @@ export class RelayLease {
   async #isExpired(database: Database, heartbeat: string, untilMs: number, now: number): Promise<boolean> {
     const ageMs = this.#heartbeatAge.observe(heartbeat, now)
     if (ageMs === 0) {
-      // Set a fallback limit first. It applies if reading the database's clock fails.
+      // Set a default for the maximum age of the heartbeat first. It applies if reading the database's clock fails.
       this.#heartbeatAgeMsMax = this.#ttlMs
       const time = Math.min(Date.now(), await readDatabaseTime(database))
       this.#heartbeatAgeMsMax = Math.min(this.#ttlMs, untilMs + clockStepMs - time)

@@ -44,12 +44,16 @@ const retryMaxMs = 1_000
  */
 const pageWaitMs = 100
 /**
- * A page read that skips topics can be expensive, because the feed may have to scan every skipped item. After such a
- * read, the relay pauses for `pauseFactor` times the duration of the read, but for at most `pauseMsMax` milliseconds.
+ * Reading a page of items from the feed can be expensive if some topics are skipped, because the feed may have to scan
+ * every skipped item. After such a read, the relay pauses for `pauseFactor` times the duration of the read, but for at
+ * most `pauseMsMax` milliseconds.
  */
 const pauseFactor = 4
 const pauseMsMax = 100
-/** How long the relay remembers a topic's block after the backoff has ended, if no later page contains the topic. In milliseconds. */
+/**
+ * How long the relay remembers a topic's publishing failures after their backoff has ended, if no later read of the
+ * feed returns messages for the topic. In milliseconds.
+ */
 const blockRetentionMs = 60_000
 
 /** Records why a topic is blocked, and until when. The times are `performance.now()` values. */
@@ -59,7 +63,7 @@ interface TopicBlock {
   readonly since: number
   readonly failures: number
   readonly until: number
-  /** True if the block has ended, so that page reads no longer skip the topic. */
+  /** True if the topic is no longer blocked after its failures, so the relay no longer skips the topic when it reads the feed. */
   isLifted: boolean
 }
 
@@ -78,14 +82,17 @@ export class Relay<Item extends FeedItem> {
   readonly #running: Promise<void>
   readonly #busy = new Set<string>()
   readonly #blocks = new Map<string, TopicBlock>()
-  /** True if a topic has been blocked since the last page read started. */
+  /** True if a failure to publish has blocked a topic since the relay last started to read a page of its feed. */
   #hasNewBlock = false
   /**
-   * `#wakeup` and `#topicFreed` are replaced before each page read. Earlier wake-ups can be discarded, because the read
-   * sees all earlier changes.
+   * Signals that the relay should read the feed again. `#wakeup` and `#topicFreed` are replaced before each read of a
+   * page from the feed. Earlier wake-ups can be discarded, because the read sees all earlier changes.
    */
   #wakeup = new Wakeup()
-  /** Triggered when a topic is no longer busy, so that the next page read can include it. */
+  /**
+   * Triggered when the relay has finished with a topic's messages in flight, so that the next read of the feed can
+   * include that topic again.
+   */
   #topicFreed = new Wakeup()
 
   /** `createSender` receives a signal that aborts when the relay is closed. */
@@ -150,9 +157,9 @@ export class Relay<Item extends FeedItem> {
   }
 
   /**
-   * Lifts the blocks whose backoff has ended, and returns the topics that remain blocked. Blocks are lifted only after
-   * a round in which no topic was newly blocked. Otherwise, many failing topics could fill every page in turn and
-   * starve the healthy topics.
+   * Unblocks the failing topics whose backoff has ended, and returns the topics that remain blocked. Topics are
+   * unblocked only after a relay round in which no topic was newly blocked. Otherwise, many failing topics could take
+   * turns filling every page that is read from the feed, and starve the healthy topics.
    */
   #updateBlocks(now: number): string[] {
     for (const [topic, block] of this.#blocks) {
@@ -164,8 +171,8 @@ export class Relay<Item extends FeedItem> {
   }
 
   /**
-   * Waits until there may be items to publish. During the first `pauseMs` milliseconds, the wait can end only if a busy
-   * topic becomes free.
+   * Waits until the feed may have items to publish. During the first `pauseMs` milliseconds, the wait can end only if a
+   * topic finishes publishing its current items.
    */
   async #waitForWork(pauseMs: number): Promise<void> {
     const { signal } = this.#lifetime

@@ -59,7 +59,7 @@ export class QueueAppends {
 
   #start(): void {
     while (this.#calls.length > 0 && this.#running < concurrencyMax) {
-      // If a call has to wait, all later calls for any of its partitions must wait too.
+      // If an append call has to wait, all later calls for any of its partitions must wait too, so that they cannot overtake it.
       const blocked = new Set(this.#busyPartitions)
       const group: AppendCall[] = []
       const remaining: AppendCall[] = []

@@ -136,8 +136,9 @@ export class QueueClient {
   }
 
   /**
-   * Like `checkRowSecurity`, but checks only once per `rowSecurityCheckMs` for all waiting consumers, unless it finds a
-   * problem. If the query itself fails, the error is ignored.
+   * Checks whether row-level security hides the queue's rows, like `checkRowSecurity`, but only once per
+   * `rowSecurityCheckMs` for all waiting consumers, unless it finds a problem. If the query itself fails, the error is
+   * ignored.
    */
   async checkRowSecurityIfDue(): Promise<void> {
     if (performance.now() < this.#nextRowSecurityCheckAt) return
@@ -147,7 +148,7 @@ export class QueueClient {
     refuseRowSecurity('PostgreSQL', hidden)
   }
 
-  /** Registers `wake` for notifications. See `Watchers.watch`. */
+  /** Calls `wake` whenever PostgreSQL sends a notification for the key `place`. See `Watchers.watch`. */
   watch(place: string, wake: () => void): Promise<() => void> {
     return this.#watchers.watch(place, wake)
   }

@@ -62,8 +62,9 @@ export const postgresQueueCapabilities: QueueCapabilities = withOldCapabilities(
 })
 
 /**
- * If a topic's `messagesMax` is at most this value, a publish in a user's transaction also counts the messages that
- * have no position in the order yet. For larger limits, counting them would be too expensive.
+ * If a topic's `messagesMax` is at most this value, a publish in a user's transaction also counts towards that limit
+ * the messages that have not been assigned a queue position yet. For larger limits, counting them would be too
+ * expensive.
  */
 const countedMax = 10_000
 

@@ -54,9 +54,12 @@ export class PostgresLease implements QueueLease {
    * messages without a key.
    */
   #lastTakenPosition = 0
-  /** The number of `take` statements that returned messages or were abandoned. */
+  /** The number of this lease's fetches (`take` statements) that returned messages, or were abandoned because they got no response. */
   #takeCount = 0
-  /** True if the last `take` statement on the shared partition got no response, so it is unknown which messages it claimed. */
+  /**
+   * True if the last statement that fetched messages without a key got no response, so it is unknown which messages it
+   * assigned to this consumer.
+   */
   #isTakeInDoubt = false
 
   constructor(
@@ -119,7 +122,7 @@ export class PostgresLease implements QueueLease {
         if (this.#client.closed) return []
       }
     } catch (error) {
-      // If the caller has aborted the take, a transient error does not need to be reported.
+      // If the caller has aborted this fetch of messages, a transient error does not need to be reported.
       if (signal?.aborted === true && HeadraceError.is(error) && error.retryable && error.code !== 'lease-lost') return []
       throw error
     } finally {

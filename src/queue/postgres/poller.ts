@@ -24,7 +24,10 @@ export interface LeaseKey {
 
 type BatchedQuery = (request: object) => Promise<QueueRow | undefined>
 
-/** How long requests are collected for one statement, in milliseconds. Timers that are aligned to the same tick fire within this window. */
+/**
+ * How long polling requests are collected so that they share one SQL statement, in milliseconds. Consumers' timers that
+ * are aligned to the same tick fire within this window.
+ */
 const batchWindowMs = 5
 const statementRequestsMax = 2_048
 /** How often waiting `take` calls poll in case they have missed a notification, in milliseconds. */
@@ -62,8 +65,8 @@ export class Poller {
   }
 
   /**
-   * Extends a lease through the shared statement, and returns false if the lease has ended. `extendAlone` is the
-   * fallback: it extends only this lease, and waits for the row lock.
+   * Extends a lease through the SQL statement that extends several leases at once, and returns false if the lease has
+   * ended. `extendAlone` is the fallback: it extends only this lease, and waits for the row lock.
    */
   async extend(lease: LeaseKey, ttlMs: number, extendAlone: () => Promise<boolean>): Promise<boolean> {
     const { timeoutMs, lifetime } = this.#client
@@ -71,7 +74,8 @@ export class Poller {
       const state = (await this.#extend({ ...lease, ttl: ttlMs }).catch(() => undefined))?.['state']
       if (state !== 'locked') return state === 'extended' || extendAlone()
       if (this.#lockWaiters >= lockWaitersMax) continue
-      // The row of a busy partition may be locked at every attempt. Only waiting for the lock guarantees that the extension gets it.
+      // The row of a busy partition may be locked at every attempt to extend the lease. Only waiting for the row lock guarantees
+      // that the extension gets that lock.
       this.#lockWaiters += 1
       return extendAlone().finally(() => {
         this.#lockWaiters -= 1
@@ -81,8 +85,8 @@ export class Poller {
   }
 
   /**
-   * Polls for messages after the position `taken`, and calls `wake` when a `take` may find some. This works even if no
-   * notification arrives. Returns a function that stops the polling.
+   * Polls the leased partition for messages after the position `taken`, and calls `wake` when there may be some to
+   * fetch. This works even if no notification arrives. Returns a function that stops the polling.
    */
   watch(lease: LeaseKey, taken: number, wake: () => void): () => void {
     if (this.#waitingTakes.size === 0) this.#schedulePoll()

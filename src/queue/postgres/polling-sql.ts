@@ -26,8 +26,8 @@ export function pollingStatements(s: string) {
     sharing: `select ord, (select count(*) from ${ofGroup('member')} and r.ends > clock_timestamp()) as consumers,
       to_json(array(select r.partition from ${ofGroup('place')} and r.partition >= 0 and not (r.held and r.ends > clock_timestamp()) order by 1))::text as free
       from ${requestRows()}`,
-    // The state 'alone' means that the caller must call `headrace_queue_extend` for this lease. Either the lease has ended, or
-    // the messages of a dead consumer must be released.
+    // The state 'alone' means that the caller must extend this lease separately, with `headrace_queue_extend`. Either the lease
+    // has ended, or the messages of a dead consumer must be released.
     extendAll: `with judged as materialized (
       select a.*, case
         when a.partition < 0 and (select min(r.ends) from ${ofGroup('member')} and r.epoch <> a.epoch) < clock_timestamp() then 'alone'
@@ -36,9 +36,9 @@ export function pollingStatements(s: string) {
       ), places as (${extend('place', 'a.partition >= 0 and r.partition = a.partition')}
       ), members as (${extend('member', 'a.partition < 0 and r.epoch = a.epoch')})
       select ord, state from judged, set_config('synchronous_commit', 'off', true)`,
-    // Selects the leases that should call `take` again. This is the case if the lease has ended, if the next append would not
-    // send a notification, if there are messages after the last one taken, or if a delayed message becomes available in the next
-    // `within` milliseconds.
+    // Selects the partition leases whose consumers should call `take` again to fetch messages. This is the case if the lease has
+    // ended, if the next append would not send a notification, if there are messages after the last one fetched, or if a delayed
+    // message becomes available in the next `within` milliseconds.
     takable: `select ord from ${requestRows('partition integer', 'epoch bigint', 'taken bigint', 'within integer')}
       where ${holds()} is null or (
         select bool_or(not q.waiting

@@ -56,8 +56,9 @@ export const deadLettersAmong = (row: string, numbers: string): string =>
   `${row}.n = any (${numbers}) and (${row}.topic = p_topic and ${row}.name = p_group) is true`
 
 /**
- * The statement to run after messages have been removed from a partition's delivery order. It adds them to the counter
- * `gone`, and advances `head` so that later scans skip their dead tuples.
+ * The statement to run after messages have been removed from a partition's delivery order. It adds them to `gone`, the
+ * count of removed messages. It also advances `head`, the position at which scans start, so that later scans skip their
+ * dead tuples.
  */
 export const countRemovedSql = (s: string, count: string): string =>
   `update ${s}.headrace_queue_place own set gone = own.gone + ${count}, head = coalesce(

@@ -63,7 +63,7 @@ export class Sequencer {
     const onSettled = (): void => {
       this.#nextBackgroundAt = performance.now() + backgroundPauseMs
     }
-    // Ignore a failure. The next publish, append or take assigns the missing positions.
+    // Ignore a failure. The next publish, append or fetch assigns positions to the messages that still lack one.
     detach(this.sequenceDue(null).then(onSettled, onSettled))
   }
 }

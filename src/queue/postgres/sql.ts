@@ -36,8 +36,8 @@ export const queueChannel = 'headrace_queue'
 export const leaseLostSqlState = 'HR001'
 
 /**
- * The maximum number of messages per partition and group to which one call of `promote` assigns positions. The same
- * limit applies to an append, which calls `promote` first.
+ * The maximum number of due messages per partition and group that one call of the SQL function `promote` adds to the
+ * delivery order. The same limit applies to an append, which calls `promote` first.
  */
 export const promotedMax = 1_000
 

@@ -5,8 +5,8 @@ import { promotedMax, queueChannel, quoteIdentifier, sharedQueueTables } from '.
 import { pollingStatements } from './polling-sql.ts'
 
 /**
- * The maximum number of (partition, group) pairs that one `promote` statement processes, so that the statement finishes
- * within its timeout.
+ * The maximum number of (partition, group) pairs in which one `promote` statement assigns positions to messages that
+ * have become deliverable. The limit lets the statement finish within its timeout.
  */
 const promotedPartsMax = 8
 
@@ -18,8 +18,9 @@ export function queueStatements(schema: string) {
     `select * from ${s}.headrace_queue_${name}(${Array.from({ length: parameters }, (_, index) => `$${index + 1}`).join(', ')})`
   const due = (partitions: string): string => `${s}.headrace_queue_due($1, ${partitions}, ${promotedMax + 1})`
   /**
-   * An append first assigns positions to earlier messages that are ready for delivery, but to at most `promotedMax` of
-   * them. If there are more, this condition skips the append, and the statement returns no row.
+   * An append first assigns queue positions to earlier messages that have become due for delivery and have no position
+   * yet, but to at most `promotedMax` of them. If there are more, this condition skips the append, and the statement
+   * returns no row.
    */
   const unlessBehind = (partitions: string): string => `where (select coalesce(sum(n), 0) from ${due(partitions)}) <= ${promotedMax}`
   // Declare the parameter as text. Some clients would encode the value as JSON a second time if its type were json.
@@ -34,13 +35,14 @@ export function queueStatements(schema: string) {
     append: `${call('append', 3)} ${unlessBehind('$2')}`,
     scheduleRecord: `select ${scheduleRecordSql(s, '$1::text')}::text as record`,
     appendDue: `select ${s}.headrace_queue_append_scheduled($1, $2, $3, $4, $5, $6) as state ${unlessBehind('array[$2::integer]')}`,
-    // Processes the partitions in the order in which appends lock them. `more` is true if messages remain for another call.
+    // Assigns positions to the messages that are due, and processes the partitions in the order in which appends lock them.
+    // `more` is true if messages remain for another call.
     promote: `select ${s}.headrace_queue_promote($1, partition, name), more from (
       select partition, name, n > ${promotedMax} or count(*) over () > ${promotedPartsMax} as more
       from ${due('$2')} order by partition, name collate "C" limit ${promotedPartsMax}) parts`,
     publish,
     // Publishes one message, and also takes its partition and id as parameters. Returns no row if the partition is full, counting
-    // the messages that have no position yet.
+    // the messages that have no position in the delivery order yet.
     publishCounting: `${publish} where ${s}.headrace_queue_admits($1, $3, $4)`,
     lease: call('lease', 4),
     ...pollingStatements(s),

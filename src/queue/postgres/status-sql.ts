@@ -4,7 +4,7 @@ import { trackHeader } from '../partition.ts'
 import { cancelledRetentionMs, cancelledSql, donePrefix } from '../status/status-contract.ts'
 import { nowMsSql, plannerSettings, withId } from './query-plans.ts'
 
-/** A transaction that stores n statuses deletes up to n expired statuses, plus this many more. */
+/** A transaction that stores n message statuses also deletes up to n expired statuses, plus this many more. */
 const extraDroppedMax = 9
 
 const job = `coalesce(substring(headers from '"${jobHeader}":"([^"]*)"'), '')`
@@ -12,7 +12,7 @@ const tracked = `filter (where ${hasHeaderSql('headers', trackHeader)})`
 
 /**
  * Aggregates the rows of cancelled messages into the last two arguments of `headrace_queue_keep_cancelled`: the ids and
- * the jobs of the tracked messages.
+ * the job headers of the messages whose status is tracked.
  */
 export const trackedIdsAndJobs = `array_agg(id) ${tracked}, array_agg(${job}) ${tracked}`
 

@@ -60,12 +60,13 @@ const lockAttemptsMax = 5
 const lockPauseSeconds = 0.2
 
 /**
- * Locks the tables before an upgrade does any work, because running nodes access the tables in many different orders.
+ * Locks the queue tables before an upgrade does any work, because running nodes access the tables in many different
+ * orders.
  *
- * Writers are blocked first, by locking the `part` and `place` tables in the order that writers use. Users'
- * transactions only read these two tables, so they can still finish. This matters because Headrace cannot retry a
- * user's transaction. A `take` that has already read messages deadlocks with the upgrade's second lock statement.
- * PostgreSQL aborts the `take`, and its node retries it.
+ * Writers are blocked first, by locking the two tables of per-partition state (`part` and `place`) in the order that
+ * writers use. Users' transactions only read these two tables, so they can still finish. This matters because Headrace
+ * cannot retry a user's transaction. A consumer's fetch (`take`) that has already read messages deadlocks with the
+ * upgrade's second lock statement. PostgreSQL aborts the fetch, and its node retries it.
  */
 export const lockTablesInUse = (s: string): string => `
 for headrace_try in 1..${lockAttemptsMax} loop

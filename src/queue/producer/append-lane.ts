@@ -30,8 +30,8 @@ export class AppendLane {
   readonly #onFull: OnFull
   readonly #queues = new Map<number, Deque<PendingMessage>>()
   /**
-   * The partitions that were full at the last attempt. Each entry has the time of the next attempt, and a separate
-   * `extendedDeadline` for that partition.
+   * The partitions that were full at the last attempt to append. Each entry has the time of the next attempt, and a
+   * separate deadline for that partition's pending messages (`extendedDeadline`).
    */
   readonly #stalls = new Map<number, { readonly until: number; readonly count: number; readonly extendedDeadline: number }>()
   readonly #wakeup = new Wakeup()
@@ -53,13 +53,16 @@ export class AppendLane {
 
   /**
    * The extended deadline for pending messages. With `onFull: 'wait'`, it moves forward each time the engine stores a
-   * message of this lane.
+   * message of any partition that this object sends to.
    */
   get extendedDeadline(): number {
     return this.#extendedDeadline
   }
 
-  /** The earliest time at which `expire` would reject a message, or Infinity if there is no such message. */
+  /**
+   * The earliest deadline of a message that is waiting to be published, or Infinity if no message can time out.
+   * `expire` rejects the message at that time.
+   */
   get nextDeadline(): number {
     const heads = [...this.#queues.values()].flatMap((queue) => firstUnsettled(queue) ?? [])
     const now = performance.now()
@@ -77,7 +80,7 @@ export class AppendLane {
     this.#calls.trigger()
   }
 
-  /** Stops extending the deadlines of pending messages, and resolves when the lane is idle. */
+  /** Stops extending the deadlines of pending messages, and resolves when no append to the engine is running or queued. */
   close(): Promise<void> {
     this.#isClosing = true
     return this.#calls.settled()

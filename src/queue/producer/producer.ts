@@ -1,10 +1,10 @@
 /**
  * Publishes the messages of one topic in order, with automatic batching and with limits on the messages in flight.
  *
- * A topic has a few append lanes (`append-lane.ts`), each of which sends one batch at a time. Each partition belongs to
- * one lane. Messages that exceed the in-flight limits wait in a single backlog. When capacity becomes free, as many
- * messages as fit are admitted synchronously and in order. No waiter has to be woken, so no wake-up can be lost, and no
- * message overtakes another.
+ * A topic has a few parallel senders, called append lanes (`append-lane.ts`), each of which sends one batch at a time.
+ * Each partition belongs to one lane. Messages that exceed the in-flight limits wait in a single backlog. When capacity
+ * becomes free, as many messages as fit are admitted synchronously and in order. No waiter has to be woken, so no
+ * wake-up can be lost, and no message overtakes another.
  *
  * A single timer, set for the oldest message, rejects the messages that have timed out, whether they are in the backlog
  * or in a lane. The timeout of the messages in the backlog restarts whenever any lane makes progress.
@@ -167,8 +167,8 @@ export class TopicProducer {
 
   /** Rejects the messages whose deadline is at or before `now`, and sets the timer for the next deadline. */
   readonly #expire = (now: number): void => {
-    // Expire the backlog first. Expiring messages in the lanes frees capacity, which must not go to backlog messages that have
-    // already timed out.
+    // Expire the backlog (the messages that wait for capacity) first. Expiring admitted messages frees capacity, which must not
+    // go to backlog messages that have already timed out.
     for (let first = this.#backlog.peek(); first !== undefined && this.#backlogDeadline(first) <= now; first = this.#backlog.peek())
       first.reject(publishTimeoutError(this.#topic.name, this.#limits.publishTimeoutMs))
     for (const lane of this.#lanes) lane.expire(now)

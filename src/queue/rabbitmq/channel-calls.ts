@@ -79,8 +79,9 @@ export async function queueStateOf(channel: Channel, options: ResolvedOptions, q
     const { messageCount: ready, consumerCount: consumers } = await brokerCall(options, action, channel.checkQueue(queue))
     const repliedAt = performance.now()
     if (ready > 0 || consumers > 0 || repliedAt - sentAt < countMsMax) return { ready, consumers }
-    // Measure the round-trip time with a call that involves no queue, because network latency could also explain the slow
-    // response. Never rely on a single slow call, since this process may have been paused.
+    // A slow response may mean that the queue was too busy to report its counts, but network latency could also explain it. So
+    // measure the round-trip time with a call that involves no queue. Never rely on a single slow call, since this process may
+    // have been paused.
     await brokerCall(options, action, channel.cancel('nobody'))
     roundTripMs = Math.min(roundTripMs, performance.now() - repliedAt)
     if (attempt === 0) continue

@@ -68,7 +68,10 @@ export class DeadLetters {
   readonly #queue: string
   readonly #group: string
   readonly #counts: InspectionSafeCounts
-  /** Serializes the calls in this process, so that only one call at a time requests the inspection lock from the broker. */
+  /**
+   * Serializes the calls in this process, so that only one call at a time asks the broker for the lock that is needed
+   * to inspect the topic's queues.
+   */
   readonly #mutex = new Semaphore(1)
   /** The timestamp in the name of the most recent dead letter, in microseconds since 1970. It increases with every dead letter. */
   #lastDiedUs = 0
@@ -107,8 +110,8 @@ export class DeadLetters {
       { exchange: '', routingKey: this.#queue, content: raw === null ? Buffer.from(message.body) : raw.content, properties },
     ]
     const send = (): Promise<Confirmation[]> => this.#host.publisher.send(outgoing)
-    // If the queue was full, wait for any inspection in this process to finish. The messages that an inspection holds do not
-    // count towards the queue's length, but they need their space again afterwards.
+    // If the dead letter queue was full, wait until this process has finished any inspection of it. An inspection holds messages
+    // unacknowledged. They do not count towards the queue's length during that time, but they need their space again afterwards.
     const confirmations = await (this.#wasFull ? this.#mutex.use(send) : send())
     this.#wasFull = confirmations[0] === 'refused'
     checkConfirmed(outgoing, confirmations)
@@ -138,7 +141,8 @@ export class DeadLetters {
       let latest = 0
       const chosen = requested
         .map((entry) => {
-          // A dead letter that was not added by a consumer has no original position. Sort it behind the entries that precede it.
+          // A dead letter that was not added by a consumer has no record of the message's original position in its partition.
+          // Sort it behind the dead letters that precede it in this list.
           const first = headerNumber(entry.raw, firstPositionHeader) ?? latest
           latest = Math.max(latest, first)
           return { ...entry, first }
@@ -205,8 +209,9 @@ export class DeadLetters {
       const eviction = evictions.find(({ queue }) => !own.includes(queue))
       return { raw, deadLetterName: copy === 0 ? name : `${name}-${copy}`, partition: partitionFor(raw, this.#host), eviction, rounds }
     })
-    // Dead letters that were evicted from this queue have returned behind newer ones, so restore the order by time. Within the
-    // same second, a higher eviction count means older, because an older dead letter has been inspected more often.
+    // Dead letters that a broker policy evicted from this queue have been put back behind newer ones, so restore the order by
+    // time. Within the same second, a higher eviction count means older, because inspections of the queue cause the evictions,
+    // and an older dead letter has been inspected more often.
     const isReordered = entries.some(({ rounds }) => rounds > 0)
     return isReordered ? entries.sort((a, b) => diedUsOf(a) - diedUsOf(b) || b.rounds - a.rounds) : entries
   }
@@ -238,9 +243,9 @@ function indexAfter(entries: readonly DeadLetterEntry[], name: string): number {
 }
 
 /**
- * The time at which a message became a dead letter, in microseconds since 1970. The broker records evictions in whole
- * seconds, and evicts when a consumer stops. An eviction is therefore placed at the end of its second, after the dead
- * letters that the consumer added in that second.
+ * The time at which a message became a dead letter, in microseconds since 1970. The broker evicts messages to the dead
+ * letters when a consumer stops, and records that time only in whole seconds. An evicted message is therefore dated to
+ * the end of its second, after the dead letters that the consumer added in that second.
  */
 const diedUsOf = ({ deadLetterName, raw, eviction }: DeadLetterEntry): number =>
   timeInName(deadLetterName) ?? (headerNumber(raw, diedHeader) ?? (eviction === undefined ? 0 : eviction.at + 999)) * 1_000
@@ -258,9 +263,9 @@ function timeInName(name: string): number | null {
 }
 
 /**
- * Returns the name of a dead letter. In two cases, the name is derived from a hash of the message. Other programs give
- * a dead letter no name. Headrace 0.1.0 and 0.2.0 could give the same name, which starts with a dash, to several dead
- * letters without a key.
+ * Returns the name that identifies a dead letter. The name is derived from a hash of the message in two cases: if
+ * another program stored the dead letter without a name, or if the stored name starts with a dash. Headrace 0.1.0 and
+ * 0.2.0 could give the same such name to several dead letters without a key.
  */
 function nameOf(raw: ConsumeMessage): string {
   const name = headerText(raw, deadLetterNameHeader)

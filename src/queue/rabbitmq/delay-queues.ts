@@ -31,7 +31,10 @@ export const clearedDelayHeaders: Readonly<Record<string, undefined>> = { [dueHe
  * late if the broker needs longer than this to move it.
  */
 const earlyMs = 250
-/** A message whose due time is at most this many milliseconds ahead is buffered, instead of being sent to another delay queue. */
+/**
+ * A delayed message whose due time is at most this many milliseconds ahead is buffered in memory, instead of being sent
+ * to another delay queue.
+ */
 const bufferMs = earlyMs + (delayStepsMs[0] as number)
 /**
  * When a delayed message arrives after its due time, messages that belong before it may still follow. Delivery
@@ -77,8 +80,9 @@ interface BufferedMessage {
 }
 
 /**
- * Buffers the delayed messages from a topic's intake queue whose due time is very near, or has already passed because
- * no consumer was running. Releases the messages at their due time, in their original order.
+ * Buffers delayed messages whose due time is very near, or has already passed because no consumer was running. The
+ * messages come from the topic's input queue (the intake). Releases the messages at their due time, in their original
+ * order.
  */
 export class DueBuffer {
   readonly #onDue: (due: readonly ConsumeMessage[]) => void
@@ -86,7 +90,10 @@ export class DueBuffer {
   #buffered: BufferedMessage[] = []
   #timer: NodeJS.Timeout | undefined
   #timerAt = Number.POSITIVE_INFINITY
-  /** The times at which the first and the most recent overdue message of the current burst arrived. Null if there is no such burst. */
+  /**
+   * While delayed messages arrive in a burst after their due time: the arrival times of the first and the most recent
+   * of these messages. Null if there is no such burst.
+   */
   #lateArrivals: { readonly since: number; readonly last: number } | null = null
 
   /** `onDue` receives the messages, in order, when their due time is reached. It is no longer called after `ended` has aborted. */
@@ -96,7 +103,10 @@ export class DueBuffer {
     ended.addEventListener('abort', () => clearTimeout(this.#timer), { once: true })
   }
 
-  /** Adds a message to the buffer. Returns false if the message is not delayed, or if its due time is more than `bufferMs` ahead. */
+  /**
+   * Adds a message to the in-memory buffer of delayed messages that are almost due. Returns false if the message is not
+   * delayed, or if its due time is more than `bufferMs` ahead.
+   */
   tryAdd(raw: ConsumeMessage): boolean {
     const dueAt = dueAtOf(raw)
     const now = Date.now()
@@ -107,7 +117,7 @@ export class DueBuffer {
     return true
   }
 
-  /** Schedules a flush for the given time, unless an earlier flush is already scheduled. */
+  /** Schedules the release of the due messages for the given time, unless an earlier release is already scheduled. */
   #scheduleFlush(at: number): void {
     if (at >= this.#timerAt || this.#ended.aborted) return
     clearTimeout(this.#timer)
@@ -123,7 +133,8 @@ export class DueBuffer {
     if (this.#lateArrivals !== null) {
       const { since, last } = this.#lateArrivals
       const quietAt = Math.min(last + quietMs, since + quietMaxMs)
-      // If `now` is before `since`, the clock was set back, so stop waiting for more late messages.
+      // If `now` is before `since`, the time at which the wait began, the clock was set back. So stop waiting for more delayed
+      // messages that arrive late.
       if (now < quietAt && now >= since) return this.#scheduleFlush(quietAt)
       this.#lateArrivals = null
     }
@@ -134,5 +145,5 @@ export class DueBuffer {
   }
 }
 
-/** Returns true if the broker has moved the message to the intake queue from a delay queue. */
+/** Returns true if the broker has moved the message from a delay queue to the topic's input queue (the intake). */
 const isFromDelayQueue = (raw: ConsumeMessage): boolean => raw.properties.headers?.['x-death'] !== undefined

@@ -18,15 +18,18 @@ import { idOf, messageFrom, partitionFor, republishProperties } from './message-
 type Visitor = (messages: readonly ConsumeMessage[], remove: RemoveMessages) => Promise<void>
 
 /**
- * The browse options for listing. A message cannot be delivered while a listing holds it. A listing therefore waits
- * only briefly for messages that were counted but may since have left the queue.
+ * The options for reading a delay queue in order to list its messages. A message cannot be delivered while a listing
+ * holds it. A listing therefore waits only briefly for messages that were counted but may since have left the queue.
  */
 const quickBrowse: BrowseOptions = { ...browseWholeQueue, quietMs: 100 }
 
 export class DelayedMessages {
   readonly #host: DeadLettersHost
   readonly #counts: InspectionSafeCounts
-  /** Serializes the calls in this process, so that only one call at a time requests the inspection lock from the broker. */
+  /**
+   * Serializes the calls in this process, so that only one call at a time asks the broker for the lock that allows
+   * inspecting the topic's queues.
+   */
   readonly #mutex = new Semaphore(1)
 
   constructor(host: DeadLettersHost) {
@@ -35,8 +38,8 @@ export class DelayedMessages {
   }
 
   /**
-   * Counts the delayed messages. Includes all ready messages in the intake queue, because the broker's count does not
-   * show which of them are still delayed.
+   * Counts the delayed messages. Includes all ready messages in the topic's input queue (the intake), because the
+   * broker's count does not show which of them are still delayed.
    */
   async count(channel: Channel): Promise<number> {
     const { name, options } = this.#host
@@ -45,8 +48,8 @@ export class DelayedMessages {
   }
 
   /**
-   * Lists a group's messages in the delay queues. Does not browse the intake queue, because it also contains messages
-   * from other clients, and a `delivery-limit` policy would then reorder them.
+   * Lists a group's messages in the delay queues. Does not browse the topic's input queue, because that queue also
+   * contains messages from other clients, and a `delivery-limit` policy would then reorder them.
    */
   async list(group: string, limit: number): Promise<QueueMessage[]> {
     const { name, consuming, options } = this.#host
@@ -116,8 +119,8 @@ export class DelayedMessages {
       removed.push(...chosen)
       for (const raw of chosen) missing.delete(idOf(raw) ?? '')
     }
-    // Hold the inspection lock across all queues. Otherwise, another process could move a message to a queue that has already
-    // been searched.
+    // Hold the topic's inspection lock until all of its queues have been searched. Otherwise, another process could move a
+    // message to a queue that has already been searched.
     const browseAll = async (lockChannel: Channel): Promise<void> => {
       const browseOptions = { ...browseWholeQueue, lockChannel }
       await this.#browseDelayQueues(take, browseOptions)
@@ -125,8 +128,8 @@ export class DelayedMessages {
       // two copies.
       await this.#browseIntake({ ...browseOptions, prefetch: intakePrefetch }, take)
       if (missing.size === 0) return
-      // Search the whole intake queue if it has more messages than the first pass could hold. This may reorder the queue, but
-      // missing a message would be worse, because the message would be delivered.
+      // Search the topic's whole input queue if it has more messages than the first search could prefetch. This may reorder the
+      // queue, but overlooking a message that must be removed would be worse, because it would be delivered.
       const { ready } = await queueStateOf(lockChannel, this.#host.options, intakeName(this.#host.name))
       if (ready > intakePrefetch) await this.#browseIntake(browseOptions, take)
     }
@@ -151,9 +154,9 @@ export class DelayedMessages {
   }
 
   /**
-   * Browses the delayed messages in the intake queue. While the topic has no consumer, messages stay in that queue
-   * between two delay queues. Only a second pass should hold more than `intakePrefetch` messages, because doing so can
-   * reorder them.
+   * Browses the delayed messages in the topic's input queue (the intake). While the topic has no consumer, messages
+   * stay in that queue on their way from one delay queue to the next. Only a second search of the queue should keep
+   * more than `intakePrefetch` messages unacknowledged, because doing so can reorder them.
    */
   async #browseIntake(browseOptions: BrowseOptions, visit: Visitor): Promise<void> {
     const waiting: Visitor = (messages, remove) =>

@@ -52,7 +52,10 @@ export interface RabbitmqStatus {
   readonly unconfirmed: number
   /** The current limit on the number of unconfirmed messages. */
   readonly confirmWindow: number
-  /** The number of messages that are waiting for capacity in the confirm window, for a connection, or for a broker alarm to clear. */
+  /**
+   * The number of messages that are waiting to be published until there are fewer unconfirmed messages, a connection is
+   * available, or a broker alarm clears.
+   */
   readonly waiting: number
   /** The number of times that the engine has reconnected to the broker. */
   readonly reconnects: number

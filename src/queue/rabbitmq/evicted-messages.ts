@@ -84,7 +84,7 @@ export async function rejectEvicted(channel: Channel, options: ResolvedOptions, 
   return () => rejected
 }
 
-/** Returns the number of messages that were evicted from a queue and are waiting to be restored. */
+/** Returns the number of messages that a `delivery-limit` policy has evicted from a queue, and that are waiting to be moved back. */
 export async function countEvicted(connection: RabbitConnection, options: ResolvedOptions, queue: string): Promise<number> {
   try {
     return (await withChannel(connection, options, (channel) => queueStateOf(channel, options, evictedQueueName(queue)))).ready
@@ -98,9 +98,9 @@ export async function countEvicted(connection: RabbitConnection, options: Resolv
 const isMissing = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'topic-unknown'
 
 /**
- * Moves evicted messages back to their queue. Resolves when all of them are back, or when no more arrive. `expected` is
- * the number of messages that the queue is known to have. It is needed because a message that is in transit between two
- * queues is counted in neither.
+ * Moves the messages that a `delivery-limit` policy has evicted back to their queue. Resolves when all of them are
+ * back, or when no more arrive. `expected` is the number of messages that the queue is known to have. It is needed
+ * because a message that is in transit between two queues is counted in neither.
  */
 export async function restoreEvicted(connection: RabbitConnection, options: ResolvedOptions, queue: string, expected = 0): Promise<void> {
   if (!hasEvictedQueue(queue)) return

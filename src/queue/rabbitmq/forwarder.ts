@@ -26,7 +26,7 @@ const retryMaxMs = 5_000
  * attempt delivers another duplicate to the groups whose queues are not full.
  */
 const refusedRetryMaxMs = 60_000
-/** The number of consecutive refusals after which a warning is emitted. */
+/** A warning is emitted after the destination has refused a forwarded message this many times in a row. */
 const refusalsBeforeWarning = 5
 
 export interface ForwardedMessage {
@@ -89,7 +89,8 @@ export class Forwarder {
       await pause(backoffMs(failures++, retryBaseMs, isRefused && exchange !== '' ? refusedRetryMaxMs : retryMaxMs), this.#lifetime.signal)
       for (const message of backlog.splice(0)) if (message.reroute?.() !== true) backlog.push(message)
     }
-    // This must run synchronously after the loop's last check of the backlog, so that the next added message starts a new backlog.
+    // This must run synchronously after the loop last found the destination's backlog empty, so that the next message for this
+    // destination starts a new backlog.
     this.#backlogs.delete(destination)
   }
 

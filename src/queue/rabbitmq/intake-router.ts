@@ -35,15 +35,18 @@ export class IntakeRouter {
     this.#host = host
   }
 
-  /** Starts the router. It runs until `stop` is called, and resumes after a lost connection. */
+  /**
+   * Starts routing messages from the topic's intake queue to their destination queues. Routing continues until `stop`
+   * is called, and resumes after a lost connection.
+   */
   start(): void {
     if (!this.#isStarted) detach(this.#run())
     this.#isStarted = true
   }
 
   /**
-   * Stops the router. Resolves when the messages in flight have reached their destinations, because the next process
-   * would otherwise forward them again.
+   * Stops routing messages from the topic's input queue. Resolves when the messages in flight have reached their
+   * destination queues, because the next process that routes would otherwise forward them again.
    */
   stop(): Promise<void> {
     return this.#lifetime.close()
@@ -58,13 +61,16 @@ export class IntakeRouter {
         await lifetime.track(this.#serve(channel))
         failures = 0
       } catch {
-        // The leases already report that the broker is unavailable, so the router only waits and retries.
+        // The partition leases already report that the broker is unavailable, so this routing loop only waits and retries.
       }
       await pause(backoffMs(failures, retryBaseMs, retryMaxMs), lifetime.signal)
     }
   }
 
-  /** Consumes the intake queue until the channel closes, the broker cancels the consumer, or `stop` is called. */
+  /**
+   * Consumes the topic's intake queue, whose messages still have to be routed to their destination queues. Ends when
+   * the channel closes, the broker cancels the consumer, or `stop` is called.
+   */
   async #serve(channel: Channel): Promise<void> {
     const { options, name } = this.#host
     const session = new Lifetime()
@@ -79,8 +85,8 @@ export class IntakeRouter {
     }
     const dueBuffer = new DueBuffer((due) => due.forEach(forward), session.signal)
     try {
-      // The queue for evicted messages may be missing if the topic is from an earlier release and was opened with `find` instead
-      // of `declare`.
+      // Declare the queue that receives the messages which a broker policy evicts. It may be missing if the topic is from an
+      // earlier release and was opened with `find` instead of `declare`.
       await declareEvicted(channel, options, intakeName(name))
       await rejectEvicted(channel, options, intakeName(name))
       await brokerCall(options, 'setting the prefetch', channel.prefetch(intakePrefetch))

@@ -99,8 +99,8 @@ function bytesOf(value: unknown, depth = 0): number {
 }
 
 /**
- * Removes the headers that Headrace never reads. If the rest is still too large, keeps only the key, the id and
- * `changes`, and adds an oversized header that makes the message malformed.
+ * Removes the headers that Headrace never reads. If the rest is still too large, keeps only the message's key, its id
+ * and the headers in `changes`, and adds an oversized header that makes the message malformed.
  */
 function truncateHeaders(
   headers: Readonly<Record<string, unknown>>,
@@ -187,7 +187,10 @@ export function idOf(raw: Message, body?: string): string | null {
   return id !== undefined && id.length <= messageIdCharactersMax && idPattern.test(id) ? id : null
 }
 
-/** Returns the deduplication key of a message, which consists of its id and its job. */
+/**
+ * Returns the deduplication key of a message, which consists of its id and its job name. The job name distinguishes
+ * publications that reuse an id.
+ */
 export const dedupeKeyOf = (raw: Message): string =>
   dedupeKey(idOf(raw) ?? '', jobOf({ headers: { [jobHeader]: headerText(raw, jobHeader) ?? '' } }))
 

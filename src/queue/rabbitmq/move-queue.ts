@@ -81,8 +81,9 @@ class QueueMove {
   }
 
   /**
-   * Moves the messages that have arrived in the meantime, until two consecutive checks find the source queue empty. One
-   * check is not enough, because a delivery can arrive after the count that already excludes it.
+   * Moves the messages that have arrived in the source queue since the move began, until two consecutive checks find
+   * that queue empty. One check is not enough, because the broker's message count can already exclude a message that is
+   * still on its way to this consumer.
    */
   async catchUp(): Promise<void> {
     const deadline = performance.now() + this.#host.options.timeoutMs

@@ -57,7 +57,10 @@ export interface ResolvedOptions {
   readonly timeoutMs: number
   readonly connectTimeoutMs: number
   readonly heartbeatSeconds: number
-  /** The bounds of the confirm window. `min` equals `max` if the window has a fixed size. */
+  /**
+   * The bounds of the confirm window, the number of messages that may be published but unconfirmed. `min` equals `max`
+   * if the window has a fixed size.
+   */
   readonly confirmWindow: WindowBounds
   readonly confirmWindowBytes: number
   readonly waitingMax: number
@@ -144,7 +147,7 @@ const numberBounds = {
   consumerTimeoutMs: { default: 30 * 60_000, min: 1_000, max: 365 * 86_400_000 },
 } as const
 
-/** The lower bound of the adaptive confirm window, in messages. */
+/** The lower bound of the adaptive limit on the number of published but unconfirmed messages. */
 const confirmWindowMin = 32
 
 const optionNames = ['url', 'tls', 'confirmWindow', ...Object.keys(numberBounds)]

@@ -51,7 +51,10 @@ import { againQueueName, deadLetterQueueName, leaseName, partitionQueueName, sch
 import { toDelayed } from './delay-queues.ts'
 import { propertiesOf } from './message-format.ts'
 
-/** A schedule's record is stored in a lease token, with one attempt count per field. The keys of these counts start with this prefix. */
+/**
+ * A schedule's state is stored with a lease: each field is saved as if it were the attempt count of a message. The keys
+ * of these counts start with this prefix.
+ */
 const scheduleKeyPrefix = 'due'
 /** The pause between two attempts to acquire a schedule that another process has locked, in milliseconds. */
 const scheduleRetryMs = 200
@@ -66,7 +69,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   readonly publisher: Publisher
   readonly #groups = new Map<string, DeadLetters>()
   readonly #paused = new Set<string>()
-  /** The most recent result of `consumers`, for each group. */
+  /** The most recent number of consumers that `consumers` returned for each group. */
   readonly #lastConsumerCounts = new Map<string, number>()
   readonly #leases = new Set<RabbitLease>()
   readonly #leaseQueues = new LeaseQueues(this)
@@ -177,7 +180,8 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
 
   async consumers(group: string): Promise<number> {
     this.#deadLetters(group)
-    // Every consumer of the group has exactly one subscription to the group's `again` queue, whichever partitions it currently holds.
+    // Count the subscriptions to the group's `again` queue, which holds messages that crashes have interrupted. Every consumer of
+    // the group has exactly one such subscription, whichever partitions it currently holds.
     const queue = againQueueName(this.name, group)
     const { consumers } = await probeQueue(this.consuming, this.options, queue)
     // A consumer releases partitions when the number of consumers changes. Report a changed number only if another consumer would
@@ -205,7 +209,8 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
         counts.push({
           partition,
           depth: ready + held + (partition === sharedPartition ? againState.ready : 0),
-          // Delayed messages and dead letters are not stored by partition, so both are counted under the shared partition.
+          // Delayed messages and dead letters are not stored by partition, so both are counted under the shared partition, which
+          // holds the messages without a key.
           delayed: partition === sharedPartition ? await this.#delayed.count(channel) : 0,
           dead: partition === sharedPartition ? dead : 0,
           oldestPublishedAt: lease?.peek(partition, 1)[0]?.publishedAt ?? null,
@@ -328,8 +333,8 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   }
 
   /**
-   * Terminates the leases of this process. Then stops the intake router, and waits until the messages that it has
-   * forwarded are confirmed.
+   * Terminates the leases of this process. Then stops forwarding messages from the topic's input queue (the intake),
+   * and waits until the broker has confirmed the messages that were already forwarded.
    */
   close(): Promise<void> {
     return this.#lifetime.close(() => {

@@ -68,8 +68,8 @@ export const evictedQueueName = (queue: string): string => `${queue}:evicted`
 export const hasEvictedQueue = (queue: string): boolean => /:(in|dead)$/.test(queue)
 
 /**
- * The number of messages that one process prefetches from the intake queue. An inspection of the intake queue must use
- * the same prefetch, or the messages could be reordered.
+ * The number of messages that one process prefetches from a topic's intake queue, which holds the messages that have no
+ * partition yet. An inspection of that queue must use the same prefetch, or the messages could be reordered.
  */
 export const intakePrefetch = 1_000
 
@@ -79,8 +79,8 @@ export const delayStepsMs = [100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000,
 const singleActiveConsumer = { 'x-single-active-consumer': true }
 
 /**
- * The arguments of a guarded queue. The broker moves evicted messages with confirms (at least once) only if the queue
- * refuses new messages when it is full.
+ * The arguments that guard a queue against losing messages, by sending its evicted messages to another queue. The
+ * broker moves evicted messages with confirms (at least once) only if the queue refuses new messages when it is full.
  */
 const guardArguments = (evictsTo: string): Record<string, string> => ({
   'x-overflow': 'reject-publish',
@@ -115,16 +115,16 @@ export function queuesOf(topic: string, group: string, partitions: number): Queu
       isOrdered: partition >= 0,
       routingKey: partitionName(partition),
     })),
-    // The dead letter queue is created last. A new queue briefly has no leader, and this is the one queue that other processes do
-    // not start consuming at that moment.
+    // The dead letter queue is created last. A new queue briefly has no leader, which is harmless only for this queue, because
+    // other processes do not start consuming it right away.
     { name: dead, evictsTo: evictedQueueName(dead), isOrdered: false },
   ]
 }
 
 /**
- * Creates the missing queues and exchanges of a topic, and returns true if all of its queues are guarded (see the top
- * of this file). The order of creation lets `hasFirstFormat` detect the topic's format, even if the declaration is
- * interrupted at any point.
+ * Creates the missing queues and exchanges of a topic, and returns true if all of its queues are guarded against losing
+ * evicted messages (see the top of this file). The order of creation lets `hasFirstFormat` detect the topic's storage
+ * format, even if the declaration is interrupted at any point.
  */
 export function declareTopic(
   connection: RabbitConnection,
@@ -158,8 +158,8 @@ export function declareTopic(
 }
 
 /**
- * Declares a queue, and returns true if it is guarded or false if it is an unguarded queue from an earlier release. A
- * missing queue is created as guarded if `guess` is true.
+ * Declares a queue. Returns true if the queue is guarded against losing messages when it is full, or false if it is an
+ * unguarded queue from an earlier release. A missing queue is created as guarded if `guess` is true.
  */
 export async function declareGuardedOrLegacy(
   connection: RabbitConnection,
@@ -177,7 +177,8 @@ export async function declareGuardedOrLegacy(
   } catch (first) {
     if (!isMismatch(first)) throw first
     return declareAs(!guess).catch((second: unknown) => {
-      // If the existing queue matches neither kind, throw the error that describes the arguments of a guarded queue.
+      // If the existing queue matches neither the current nor the legacy queue arguments, throw the error that describes the
+      // current arguments.
       throw guess && isMismatch(second) ? first : second
     })
   }

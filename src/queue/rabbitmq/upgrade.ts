@@ -1,7 +1,8 @@
 /**
- * Replaces the queues of an earlier release with guarded queues (see `topology.ts`). A queue's arguments cannot be
- * changed, and its name must stay the same because other programs use it. The upgrade therefore moves the messages to
- * `NAME:moving`, recreates the queue, and moves the messages back.
+ * Replaces the queues of an earlier release with guarded queues, which refuse new messages when they are full and move
+ * evicted messages to another queue (see `topology.ts`). A queue's arguments cannot be changed, and its name must stay
+ * the same because other programs use it. The upgrade therefore moves the messages to `NAME:moving`, recreates the
+ * queue, and moves the messages back.
  *
  * The upgrade never runs automatically at startup. Publishers cannot be listed or paused, and a message that is
  * published while its queue is briefly missing is lost.
@@ -14,9 +15,9 @@
  * | missing or guarded | has the queue's last messages | move the messages back |
  * | guarded | missing | none |
  *
- * During the upgrade, an exchange named `…:upgrading` marks each group, and another one marks the topic because of its
- * intake queue. A marked group or topic cannot be opened, because a consumer would start in the middle of the message
- * sequence.
+ * During the upgrade, an exchange named `…:upgrading` marks each group. Another one marks the topic, because the topic
+ * has its own input queue (the intake). A marked group or topic cannot be opened, because a consumer would start in the
+ * middle of the message sequence.
  */
 import type { Channel } from 'amqplib'
 import { pause } from '../../std/async/backoff.ts'
@@ -114,9 +115,9 @@ export async function upgradeTopic(host: BrokerContext, topic: string, groups: r
 }
 
 /**
- * Runs `run` while holding the messages of the delay queues unacknowledged, which keeps them from expiring into the
- * intake queue. A message that entered the intake queue just before its deletion would exist only in this process's
- * memory.
+ * Runs `run` while holding the delayed messages unacknowledged, which keeps them from expiring into the topic's intake
+ * queue (the queue for messages that have no partition yet). A message that entered the intake queue just before the
+ * upgrade deletes that queue would exist only in this process's memory.
  */
 function withDelayQueuesHeld<T>({ consuming, options }: BrokerContext, topic: string, run: () => Promise<T>): Promise<T> {
   return withChannel(consuming, options, async (channel) => {
@@ -160,7 +161,8 @@ async function checkUnused({ options }: BrokerContext, channel: Channel, queues:
   for (const [index, { name, routingKey }] of queues.entries()) {
     const { ready, consumers } = await queueStateOf(channel, options, name)
     if (consumers > 0) throw queueInUseError(name, 'consumes')
-    // Growth of the intake queue does not indicate a publisher, because the broker itself moves delayed messages there.
+    // Growth of the topic's intake (input) queue does not prove that a program is still publishing, because the broker itself
+    // moves delayed messages there.
     if (routingKey !== undefined && ready > (before[index] as number)) throw queueInUseError(name, 'publishes to')
   }
 }

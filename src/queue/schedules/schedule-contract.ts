@@ -4,12 +4,15 @@
 export type ScheduleRecord = Readonly<Record<string, number>>
 
 /**
- * Decides from a schedule's stored record whether to append the schedule's message, and which fields to change. The
- * engine may call a rule several times.
+ * A rule that decides from a schedule's stored record whether to append the schedule's message to the queue, and which
+ * fields of the record to change. The engine may call a rule several times.
  */
 export type ScheduleRule = (record: ScheduleRecord) => { readonly appends: boolean; readonly changes: ScheduleRecord }
 
-/** The maximum number of time spans in a schedule's record. Beyond this number, the least recently used span is dropped. */
+/**
+ * The maximum number of spans of already published times that are stored for a schedule. Beyond this number, the least
+ * recently used span is dropped.
+ */
 export const spansMax = 16
 
 export const latestField = ''
@@ -26,8 +29,9 @@ export const slots = Array.from({ length: spansMax }, (_, slot) => ({
 export const scheduleFields: readonly string[] = [latestField, ...slots.flatMap((slot) => Object.values(slot))]
 
 /**
- * The default rule, which is also the rule of earlier releases. It appends the message if a latest time is already
- * stored and `at` is later than that time.
+ * The default rule for whether to publish a schedule's message for the time `at`, which is also the rule of earlier
+ * releases. It appends the message if the schedule's latest published time is already stored and `at` is later than
+ * that time.
  */
 export const afterLatest =
   (at: number): ScheduleRule =>

@@ -15,7 +15,10 @@
 import { latestField, type ScheduleRecord, type ScheduleRule, slots, spansMax } from './schedule-contract.ts'
 import type { ScheduleTimes } from './schedule-times.ts'
 
-/** Records that all scheduled times of one definition have been published, from `from` (exclusive) to `to` (inclusive). */
+/**
+ * Records that the messages for all scheduled times of one definition (a cron expression with its time zone) have been
+ * published, from `from` (exclusive) to `to` (inclusive).
+ */
 interface Span {
   readonly definition: number
   readonly from: number
@@ -27,12 +30,15 @@ interface Span {
  * in milliseconds.
  */
 const clockSkewMaxMs = 10 * 60_000
-/** The `definition` value of a span that an earlier release published. Earlier releases did not store the definition. */
+/**
+ * The placeholder for the definition (cron expression and time zone) of a span of scheduled times that an earlier
+ * release published. Earlier releases did not store the definition.
+ */
 const unknownDefinition = -1
 
 /**
- * The rule for a running process whose clock has reached the scheduled time `at`. The message is appended unless the
- * record is empty or shows that time as published.
+ * Decides whether a running process publishes a schedule's message when its clock has reached the scheduled time `at`.
+ * The message is appended unless the schedule's stored record is empty or shows that time as published.
  */
 export const dueRule =
   (times: ScheduleTimes, at: number): ScheduleRule =>
@@ -43,8 +49,8 @@ export const dueRule =
   }
 
 /**
- * The rule for a process that is starting. It publishes the most recent scheduled time, if that time was missed while
- * the same definition was active.
+ * Decides whether a process that is starting publishes a schedule's message. It publishes the message for the most
+ * recent scheduled time, if that time was missed while the schedule had the same definition.
  */
 export const startRule =
   (times: ScheduleTimes, now: number): ScheduleRule =>
@@ -56,8 +62,8 @@ export const startRule =
   }
 
 function isMissed(spans: readonly Span[], times: ScheduleTimes, at: number, now: number): boolean {
-  // Earlier releases stored no definition. Their span is assumed to have the current definition if its latest time is one of that
-  // definition's scheduled times.
+  // Earlier releases did not store a schedule's definition (its cron expression and time zone). A span of published times from
+  // such a release is assumed to have the current definition if its latest time is one of that definition's scheduled times.
   const isOwn = ({ definition, to }: Span): boolean =>
     definition === unknownDefinition ? (times.upTo(to) ?? to) === to : definition === times.definition
   const wasInForce = spans[0] !== undefined && isOwn(spans[0]) && spans.some((span) => span.to < at && isOwn(span))
@@ -65,8 +71,9 @@ function isMissed(spans: readonly Span[], times: ScheduleTimes, at: number, now:
 }
 
 /**
- * Returns the start of the part of a span that counts as published. For a span with another definition, only the last
- * `clockSkewMaxMs` count, because the scheduled times of that definition are unknown.
+ * Returns the time from which a schedule's recorded time span counts as published. If the span was recorded under
+ * another cron expression or time zone, only its last `clockSkewMaxMs` count, because the scheduled times of that
+ * definition are unknown.
  */
 const startOf = ({ definition, from, to }: Span, times: ScheduleTimes): number =>
   definition === times.definition ? from : Math.max(from, to - clockSkewMaxMs)
@@ -80,7 +87,10 @@ function withPublished(spans: readonly Span[], { definition, upTo }: ScheduleTim
   ]
 }
 
-/** Makes the definition the active one without marking `at` as published, because a running process may be about to publish that time. */
+/**
+ * Makes this definition (cron expression and time zone) the schedule's active one. Does not mark the time `at` as
+ * published, because a running process may be about to publish the message for that time.
+ */
 function withBegun(spans: readonly Span[], { definition }: ScheduleTimes, at: number): Span[] {
   const existing = spans.find((span) => span.definition === definition && span.from <= at && at <= span.to)
   return [existing ?? { definition, from: at, to: at }, ...spans.filter((span) => span !== existing)]

@@ -105,8 +105,8 @@ export class Schedules {
       for (; from <= now && now < next && !lifetime.isClosed; now = Date.now())
         await pause(Math.min(next - now, clockPollMs), lifetime.signal)
       if (lifetime.isClosed || now < next) continue
-      // If several scheduled times have passed, publish only the last one. If the clock has jumped ahead by mistake, the first
-      // one is really still in the future.
+      // If several scheduled times have passed, publish a message only for the last one. If the clock has jumped ahead by
+      // mistake, the first of those times is really still in the future.
       const at = times.upTo(now) ?? next
       const append = (): Promise<void> => this.#options.append(name, new Date(at), schedule, dueRule(times, at))
       // Report and retry every error, because any error can be transient here. For example, a missing topic may be declared

@@ -118,8 +118,8 @@ export class SqliteLease implements QueueLease {
 
   async extend(): Promise<boolean> {
     if (this.#isEnded) return false
-    // An extension may need to wake waiting consumers, because it can free the messages of a dead consumer or discover that the
-    // lease is lost.
+    // Extending the lease may require waking waiting consumers, because the extension can free the messages of a dead consumer or
+    // discover that the lease is lost.
     const touched = new Set<string>()
     const extend = (): boolean => {
       const isExtended = this.#engine.store.leases.extend(this.#lease, this.#ttlMs)
@@ -154,7 +154,7 @@ export class SqliteLease implements QueueLease {
     })
     if (!hasWork) return []
     const messages = await this.#step(() => {
-      // The group may have been paused since the read-only check.
+      // The consumer group may have been paused since the read-only check for available messages above.
       if (store.isPaused(topic, group)) return []
       for (const place of places) {
         while (isDue(place)) store.promote(place, Date.now())

@@ -48,13 +48,13 @@ export const queueStatements = {
   expiredMembers: `select epoch from member where topic = ?1 and name = ?2 and not (${isLive})`,
   leave: 'delete from member where topic = ?1 and name = ?2 and epoch = ?3',
   /**
-   * Frees the messages that a lease on the shared partition holds. ?5 is 1 if the lease's consumer died, which marks
-   * the messages as interrupted.
+   * Frees the messages that a lease holds in the shared partition (the messages without a key). Parameter ?5 is 1 if
+   * the lease's consumer died, which marks the messages as interrupted.
    */
   releaseMessages: `update message set holder = null, interrupted = max(interrupted, ?5) where ${inPartition} and holder = ?4 and position between 1 and (
     select iif(is_bounded, reached, next) from place join member using (topic, name) where ${inPartition} and member.epoch = ?4)`,
 
-  /** Returns a row if more than ?4 groups have a message with this id in the partition. */
+  /** Returns a row if the number of consumer groups that have a message with this id in the partition is greater than parameter ?4. */
   isThere: 'select 1 from message indexed by message_id where topic = ?1 and id = ?2 and partition = ?3 limit 1 offset ?4',
   lowest: `select min(position) as position from message where ${inPartition}`,
   put: `insert into message (topic, partition, name, position, ${fields}, due, redriven, origin)
@@ -77,7 +77,7 @@ export const queueStatements = {
   claim: `update message set holder = ?5 where ${inPartition} and position = ?4`,
   record: `update message set attempts = ?5, crashes = ?6, interrupted = 0 where ${inPartition} and position = ?4`,
   /**
-   * Deletes the messages at positions ?4 to ?5. In the shared partition, only the messages that the lease with epoch ?6
+   * Deletes the messages at positions ?4 to ?5. Among messages without a key, only those that the lease with epoch ?6
    * holds are deleted.
    */
   remove: `delete from message where ${inPartition} and position between ?4 and ?5 and (partition >= 0 or holder = ?6)`,
@@ -99,8 +99,8 @@ export const queueStatements = {
     select headers, max(published_at) as published_at, redriven from message indexed by message_id where topic = ?1 and name = ?2 and id = ?3) m
     where g.topic = ?1 and g.name = ?2`,
   /**
-   * Stores the status 'cancelled' for the tracked messages at positions ?4 to ?5, with the expiry time ?6. An existing
-   * 'done' status is kept, unless it belongs to another job.
+   * Stores the status 'cancelled' for the messages at positions ?4 to ?5 whose status is tracked, with the expiry time
+   * ?6. An existing 'done' status is kept, unless it belongs to another job (a separate publication with the same id).
    */
   keepCancelled: `insert into status (topic, name, id, status, until) select topic, name, id, ${cancelledSql(job)}, ?6 from message
     where ${inPartition} and position between ?4 and ?5 and ${hasHeaderSql('headers', trackHeader)}

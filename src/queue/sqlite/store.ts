@@ -122,8 +122,9 @@ export class QueueStore {
         tail = { tails: places, capacity: topic.messages_max - Math.max(...places.map(({ held }) => held)) }
         tailsByPartition.set(partition, tail)
       }
-      // A plain message is a duplicate if any group still has its id. A job (a message on a topic that reuses ids) is a duplicate
-      // only if all groups do, and otherwise goes to each group that has finished the previous job.
+      // A plain message is a duplicate if any consumer group still has a message with its id. A job (a message on a topic that
+      // reuses ids) is a duplicate only if all groups still have one, and otherwise goes to each group that has finished the
+      // previous job with that id.
       if (this.#sql.isThere.get(topic.n, id, partition, jobOf(message) === '' ? 0 : groups.length - 1) !== undefined) return 'duplicate'
       if (tail.capacity <= 0) return 'full'
       tail.capacity -= 1
@@ -272,8 +273,9 @@ export class QueueStore {
   }
 
   /**
-   * Returns true if a status may be stored for a job. A job that is still queued may store any status. A purged job may
-   * store only its result, and only while no newer job has a status.
+   * Returns true if a status may be stored for a job, which is one publication of a message whose id may be reused. A
+   * job that is still queued may store any status. A purged job may store only its result, and only while no newer job
+   * with that id has a status.
    */
   mayReport(topic: TopicRow, group: string, id: string, job: string, status: string): boolean {
     if (this.#sql.hasJob.get(topic.n, group, id, job) !== undefined) return true

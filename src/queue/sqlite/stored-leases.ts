@@ -57,8 +57,8 @@ export class StoredLeases {
 
   /**
    * Extends a lease, and returns false if the lease is lost. An expired lease on an ordered partition remains valid
-   * until another consumer requests the partition. An expired lease on the shared partition remains valid until another
-   * consumer of the group extends its own lease.
+   * until another consumer requests the partition. An expired lease on the shared partition (the messages without a
+   * key) remains valid until another consumer of the group extends its own lease.
    */
   extend({ topic, group, partition, epoch }: LeasedPartition, ttlMs: number): boolean {
     if (partition !== sharedPartition)
@@ -77,7 +77,7 @@ export class StoredLeases {
     this.#sql.leave.run(topic.n, group, epoch)
   }
 
-  /** Returns the number of unexpired leases on the shared partition. */
+  /** Returns the number of unexpired leases on the shared partition, which holds the messages without a key. */
   countShared(topic: TopicRow, group: string): number {
     return (this.#sql.members.get(topic.n, group, nowUs()) as { n: number }).n
   }

@@ -100,7 +100,7 @@ export class SqliteTopic implements QueueTopic {
 
   async purge(group: string): Promise<number> {
     const { store } = this.#engine
-    // Read the counts as part of a group commit, so that they include all appends that were called earlier.
+    // Read the message counts as part of a group commit, so that they include the messages of all earlier `append` calls.
     const counts = await this.#engine.step(false, () => store.counts(this.#row, group, Date.now()))
     return purgeInSteps(counts, (partition, last) =>
       this.#engine.step(true, () => store.purge(this.#row, group, partition, last, Date.now())),

@@ -22,7 +22,10 @@ export interface MessageStatus {
 
 /** A message status in the form that the engine stores. */
 export interface StoredStatus extends Partial<MessageStatus> {
-  /** The job that this status belongs to. This field must come last in the JSON text, because SQL statements search for it there. */
+  /**
+   * The job (one publication of a reused message id) that this status belongs to. This field must come last in the JSON
+   * text, because SQL statements search for it there.
+   */
   readonly job?: string
   /**
    * For a dead letter, identifies the stay in the queue that ended in failure. A stay lasts from a publication or a
@@ -35,7 +38,7 @@ export const unknownStatus: MessageStatus = Object.freeze({ state: 'unknown', pr
 
 /** Returns the status text that an engine stores when it cancels a tracked message. */
 export const cancelledText = (job: string): string => `{"state":"cancelled","job":"${job}"}`
-/** Like `cancelledText`, but returns a SQL expression. `job` is a SQL expression too. */
+/** Like `cancelledText`, but returns the status text of a cancelled message as a SQL expression. `job` is a SQL expression too. */
 export const cancelledSql = (job: string): string => `'${cancelledText(`' || ${job} || '`)}'`
 /**
  * How long the status of a cancelled message is retained, in milliseconds. The value is fixed, because the caller that

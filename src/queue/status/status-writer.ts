@@ -81,8 +81,8 @@ export class StatusWriter {
   }
 
   /**
-   * Serializes a final status, and omits the last progress if the status cannot be serialized with it. Without a final
-   * status, the message would never finish.
+   * Serializes a message's final status, and omits the last progress report if the status cannot be serialized with it.
+   * Without a final status, the message would never finish.
    */
   #serializeWithReason(status: StoredStatus): string {
     try {

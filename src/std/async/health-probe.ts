@@ -24,7 +24,7 @@ const thresholdMsDefault = 2_200
 const gapMsMax = 1_000
 /** The interval between two polls of the health state, in milliseconds. */
 export const pollMs = 250
-/** While probes succeed, a probe is sent only once in this many polls. */
+/** The health state is polled periodically. While health probes succeed, a probe is sent only once in this many polls. */
 const pollsPerProbe = 2
 
 export class SustainedFailure {
@@ -114,7 +114,7 @@ export class HealthProbe {
 
   #poll(): void {
     this.#polls += 1
-    // The lifetime does not track the probe, so that closing never waits for an unresponsive server.
+    // The health probe runs detached from the lifetime, so that closing never waits for an unresponsive server.
     if (this.#running === null && (this.#failure !== null || this.#polls % pollsPerProbe === 0)) detach(this.probeNow())
     const reason = this.#failure !== null ? errorMessage(this.#failure.error) : this.#running !== null ? this.#noResponseReason : null
     if (reason !== null) this.#problem.record(reason)

@@ -28,7 +28,7 @@ export class Lifetime {
   #abortController: AbortController | null = null
   #closed: Promise<void> | null = null
 
-  /** `closedError` creates the error that callers receive once the lifetime is closed. */
+  /** `closedError` creates the error that callers receive once `close()` has been called. */
   constructor(closedError: () => Error = () => new Error('It is closed.')) {
     this.#closedError = closedError
   }
@@ -132,8 +132,9 @@ export class Lifetime {
   }
 
   /**
-   * Closes the lifetime. The first call runs `shutdown` immediately. `shutdown` determines the order in which resources
-   * are closed, and how long to wait for `settled()`. The default only waits for `settled()`.
+   * Closes this object, after which no new call starts and no timer fires. The first call of `close` runs `shutdown`
+   * immediately. `shutdown` determines the order in which resources are closed, and how long to wait for the work in
+   * flight (`settled()`). The default only waits for that work.
    */
   close(shutdown: () => PromiseLike<unknown> | undefined = () => this.settled()): Promise<void> {
     if (this.#closed !== null) return this.#closed

@@ -11,7 +11,7 @@ interface Page<T> {
   count: number
 }
 
-/** The number of consecutive keys in one page. It is a power of two. */
+/** The number of consecutive keys that the map stores in one array (a page). It is a power of two. */
 const pageSize = 256
 
 export class SequenceMap<T extends object> {

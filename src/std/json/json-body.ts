@@ -67,8 +67,8 @@ const bodySource: JsonSource = {
 }
 
 /**
- * The largest body that is tested against `flatObject`. The limit bounds the cost of `flatName`, which searches the
- * rest of the text for a duplicate of each name.
+ * The maximum size of a body that is tested with the regular expression for simple JSON objects (`flatObject`). The
+ * limit bounds the cost of `flatName`, which searches the rest of the text for a duplicate of each property name.
  */
 const flatBytesMax = 512
 const flatName = /"([A-Za-z]\w*)":(?!.*"\1":)/.source

@@ -28,7 +28,7 @@ export function jsonDepth(value: unknown, max: number): number {
  */
 export function jsonText(value: unknown): string {
   const text = JSON.stringify(value)
-  // Infinity is serialized as null, so only the few texts that contain 'null' need the full check.
+  // Infinity is serialized as null, so the value has to be searched for Infinity only in the rare case that its JSON contains 'null'.
   if (text.includes('null') && hasInfinity(value))
     throw new HeadraceError('body-not-json', 'A number is too large: the largest is 1.8e308. Send it as a string.')
   return text

@@ -36,7 +36,7 @@ const syntaxError = (at: number, what: string, remedy: string): JsonSyntaxError 
 export function findJsonSyntaxError(text: string): JsonSyntaxError | null {
   const closers: string[] = []
   let expected: Expected = 'value'
-  /** The index at which the previous token began. */
+  /** The index in the text at which the previous JSON token began. */
   let last = -1
   for (let at = skipWhitespace(text, 0); ; ) {
     const character = text[at]

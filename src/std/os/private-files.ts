@@ -129,7 +129,7 @@ export function publishFile(path: string, text: string): void {
   rmSync(fresh, { force: true })
   const file = createFile(fresh)
   const hasOwner = old !== undefined && succeeds(() => fchownSync(file, old.uid, old.gid))
-  // If the old owner could not be preserved, the old mode might lock out the program that reads the file, so add 0644.
+  // If the replaced file's owner could not be preserved, its mode might lock out the program that reads the file, so add 0644.
   attempt(() => fchmodSync(file, ((old?.mode ?? 0) & 0o777) | (hasOwner ? 0 : 0o644)))
   writeAndClose(file, text)
   renameSync(fresh, path)

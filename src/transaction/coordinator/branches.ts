@@ -36,7 +36,7 @@ export class Branches {
   /** The row lock timeout that `waitForRows` has set. Null while the transaction's initial timeout applies. */
   #lockTimeoutMs: number | null = null
   #vote: AbortVote | null = null
-  /** The value that `#vote` had when the current savepoint was opened. Undefined if no savepoint is open. */
+  /** The reason to abort the transaction (`#vote`), as it was when the current savepoint was opened. Undefined if no savepoint is open. */
   #voteBeforeSavepoint: AbortVote | null | undefined
   /**
    * Detects statements that come from outside the open savepoint. `isOwn` returns true if the running code is inside

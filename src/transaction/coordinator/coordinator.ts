@@ -201,8 +201,8 @@ class OpenCoordinator implements Coordinator {
         stats.recordTransaction(tx.usedDatabases, true, attempt, retriesMax)
         return result.value
       }
-      // A database that cannot prepare must be home. The coordinator learns that a server cannot prepare only from the first
-      // connection, so an early attempt may have chosen the wrong home.
+      // A database that cannot prepare must be the transaction's home, which stores its decision. The coordinator learns that a
+      // server cannot prepare only from the first connection, so an early attempt may have chosen the wrong home.
       const hadWrongHome =
         HeadraceError.is(result.error) && result.error.code === 'protocol-unavailable' && this.#homeFor(databases, rest.home) !== tx.home
       // An error from the caller's own code does not indicate a database problem, so it is neither retried nor counted in the statistics.
@@ -289,8 +289,8 @@ class OpenCoordinator implements Coordinator {
       release()
       this.#slots.release()
     }
-    // The transaction may have been cancelled since it acquired its slot. `OpenTransaction` would miss that, because its listener
-    // is called only for a later cancellation.
+    // The transaction may have been cancelled since it acquired its concurrency slot. `OpenTransaction` would miss that, because
+    // its listener is called only for a later cancellation.
     if (cancellation.isCancelled) {
       onEnd()
       throw cancellation.reason
@@ -352,8 +352,8 @@ class OpenCoordinator implements Coordinator {
   #shouldCheckNesting(): boolean {
     if (this.#nestingChecks > nestingChecksMax) return false
     this.#nestingChecks += 1
-    // Disabling the shared AsyncLocalStorage is safe. Any other coordinator that still checks for nesting enables it again with
-    // `scopes.run`.
+    // Disabling the shared AsyncLocalStorage is safe. Any other coordinator that still uses it to detect nested transactions
+    // enables it again with `scopes.run`.
     if (this.#nestingChecks > nestingChecksMax) scopes.disable()
     return this.#nestingChecks <= nestingChecksMax
   }

@@ -73,7 +73,7 @@ export class DecisionCleaner {
     })
   }
 
-  /** Stops all further deletions. Recovery later finds the remaining decisions. */
+  /** Stops all further deletions of the decisions and markers of finished transactions. Recovery later finds the remaining decisions. */
   abort(): void {
     this.#isAborted = true
     this.#lifetime.end()
@@ -89,8 +89,8 @@ export class DecisionCleaner {
   }
 
   /**
-   * Runs one cleanup round over all pending entries. A database that fails is skipped until the next round, so that it
-   * delays the other databases only once.
+   * Runs one round of deleting the decisions and commit markers of all finished transactions that await cleanup. A
+   * database that fails is skipped until the next round, so that it delays the other databases only once.
    */
   async #runRound(): Promise<void> {
     const entries = [...this.#pending.values()]

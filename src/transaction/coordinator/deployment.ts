@@ -34,7 +34,10 @@ export interface Deployment {
   isExternal(name: string): boolean
   /** Returns the database with this name. Throws 'option-invalid' if there is no such database. */
   participant(name: string): Participant
-  /** Returns the log that stores the decision for this gid, or null if this process is not connected to that log. */
+  /**
+   * Returns the decision log that stores the commit decision for this gid, or null if this process is not connected to
+   * that decision log.
+   */
   homeOf(gid: GidParts): DecisionLog | null
   /** Closes the database connections that the deployment opened itself. */
   close(): Promise<void>

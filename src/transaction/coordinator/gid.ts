@@ -43,7 +43,10 @@ export interface GidParts {
   readonly number: number
 }
 
-/** The home part of a gid when no database can store a decision. Such a transaction writes to at most one database. */
+/**
+ * The part of a global transaction id that identifies where the decision is stored, for the case that no database can
+ * store one. Such a transaction writes to at most one database.
+ */
 export const noHomeTag = 'nohome'
 
 /** Returns the six-character digest that identifies a decision log in a gid. */
@@ -124,7 +127,10 @@ export class GidSource {
     return node === this.#options.node && this.#incarnations.includes(incarnation)
   }
 
-  /** Starts a new incarnation: later gids have a new random part, and their sequence numbers restart. */
+  /**
+   * Starts a new incarnation (identity) of the coordinator: later global transaction ids have a new random part, and
+   * their sequence numbers restart.
+   */
   renew(): void {
     const draw = this.#options.randomInt ?? randomInt
     const random = Array.from({ length: randomLength }, () => draw(36).toString(36)).join('')

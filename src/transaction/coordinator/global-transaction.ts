@@ -291,8 +291,8 @@ export class OpenTransaction implements GlobalTransaction {
   }
 
   /**
-   * Waits for the `decide` function. If it is still running `settleWaitMs` after the transaction timed out or was
-   * cancelled, it is treated as a commit whose response was lost.
+   * Waits for the `decide` function, which commits the transaction's decision. If the function is still running
+   * `settleWaitMs` after the transaction timed out or was cancelled, it is treated as a commit whose response was lost.
    */
   async #awaitDecision<T>(deciding: Promise<T>): Promise<T> {
     const { clock, limits, phaseTwo } = this.#dependencies

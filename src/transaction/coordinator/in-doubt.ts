@@ -58,7 +58,7 @@ export interface Doubt {
  */
 export type DoubtVerdict = 'commit' | 'abort' | 'forget'
 
-/** Reading a log stops once this many commit decisions have been found. */
+/** Reading a decision log stops once this many commit decisions have been found. */
 const decisionsMax = 10_000
 /**
  * The number of transactions that are inspected concurrently. Additional inspections would only wait for connections,
@@ -173,7 +173,7 @@ async function assertHomeAgrees(
     // The commit in home may still be in progress, so do not overrule home. Home is reachable: it listed its decisions a moment
     // ago, or it reports that this decision's key is locked.
     if (state !== 'away' || (HeadraceError.is(error) && error.code === 'sql-busy')) throw error
-    // Home cannot be queried, so the operator's verdict applies.
+    // Home cannot be queried for the transaction's decision, so the operator's choice of commit or abort applies.
     return
   }
   if (decision?.verdict === verdict) return

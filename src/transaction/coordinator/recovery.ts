@@ -100,7 +100,7 @@ interface PassState {
   forgotten: number
 }
 
-/** The state that recovery stores for a gid between passes. Times come from the monotonic clock. */
+/** The state that recovery remembers about a transaction from one recovery pass to the next. Times come from the monotonic clock. */
 interface Observation {
   readonly firstSeenAt: number
   /** The database that most recently listed the gid. */
@@ -185,8 +185,8 @@ export class Recovery {
     const semaphore = new Semaphore(limits.recoveryCallsMax)
     await this.#recoverBranches(pass, semaphore)
     await Promise.all([...deployment.logs.values()].map((log) => this.#cleanUpDecisions(log, pass, semaphore)))
-    // Keep the observation of a gid while its database is unavailable. Otherwise a database that repeatedly fails and recovers
-    // would restart the gid's grace period forever.
+    // Remember when a gid was first seen, even while its database is unavailable. Otherwise a database that repeatedly fails and
+    // recovers would forever restart the grace period that recovery gives the transaction.
     for (const [gid, { listedBy }] of this.#observations)
       if (!pass.seen.has(gid) && !pass.unlisted.has(listedBy)) this.#observations.delete(gid)
     const unavailable = Object.keys(pass.away)
@@ -295,8 +295,8 @@ export class Recovery {
   }
 
   /**
-   * Cleans up the decisions of one log. Decisions that must be retained come first in the list, so the page size is
-   * increased until a page also includes newer decisions.
+   * Deletes the decisions that one decision log no longer needs. The log lists its oldest decisions first, and these
+   * may have to be retained, so the page size is increased until a page also includes newer decisions.
    */
   async #cleanUpDecisions(log: DecisionLog, pass: PassState, semaphore: Semaphore): Promise<void> {
     const { limits, deployment } = this.#dependencies
@@ -316,8 +316,9 @@ export class Recovery {
   }
 
   /**
-   * Confirms the branches of a decision that this coordinator is not working on, then queues the decision for deletion.
-   * Returns 'goes' if the decision is deleted now or after a grace period, and 'stays' if it must be retained.
+   * Ensures that all branches of a decided transaction have ended, unless this coordinator is still working on the
+   * transaction. Then queues the decision for deletion. Returns 'goes' if the decision is deleted now or after a grace
+   * period, and 'stays' if it must be retained.
    */
   async #cleanUpDecision({ gid, verdict, participants }: Decision, log: DecisionLog, pass: PassState): Promise<'stays' | 'goes'> {
     const { clock, decisionCleaner, gids, limits, live } = this.#dependencies

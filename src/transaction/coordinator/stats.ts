@@ -18,7 +18,10 @@ export interface ParticipantStats {
   readonly statementFailures: number
   readonly prepareFailures: number
   readonly commitFailures: number
-  /** The fraction of transaction attempts in which this database did not fail. This is pᵢ in the success model. */
+  /**
+   * The fraction of transaction attempts in which this database did not fail. This is pᵢ in the formula for the success
+   * rate of an attempt, P = ∏ pᵢ.
+   */
   readonly success: number
 }
 
@@ -30,7 +33,10 @@ export interface SetStats {
   readonly transactions: number
   readonly transactionCommits: number
   readonly measuredTry: Share
-  /** The predicted success rate of one attempt: the product ∏ pᵢ of the success rates of the databases in the set. */
+  /**
+   * The predicted success rate of one attempt of a transaction: the product ∏ pᵢ of the success rates of the databases
+   * that the transaction uses.
+   */
   readonly predictedTry: number
   readonly measured: Share
   /** The predicted success rate of a whole transaction, including its allowed retries. */
@@ -50,8 +56,8 @@ export interface TransactionStats {
 }
 
 /**
- * The maximum number of database sets that have separate statistics. All further sets are counted together, in one
- * entry with an empty list of databases.
+ * Statistics are recorded for each set of databases that a transaction uses, up to this number of sets. All further
+ * sets are counted together, in one entry with an empty list of databases.
  */
 const setsMax = 64
 

@@ -26,8 +26,8 @@ export async function abortUnlessDecided(log: DecisionLog, gid: string, particip
   if (parts === null) throw new HeadraceError('internal', `'${gid}' is not a gid.`)
   const decision = await log.decideAbort(gid, participants)
   if (decision.verdict === 'commit') return 'commit'
-  // Check for the retirement record after reading the decision, not before. Recovery marks a coordinator incarnation as retired
-  // before it deletes any of that incarnation's decisions.
+  // Check whether the transaction's coordinator instance is marked as retired after reading the decision, not before. Recovery
+  // marks an instance as retired before it deletes any of that instance's decisions.
   return (await log.decision(retirementGid(parts))) === null ? 'abort' : 'lost'
 }
 

@@ -48,17 +48,27 @@ export interface EtcdDecisions extends DecisionLog, AsyncDisposable {
   close(): Promise<void>
 }
 
-/** The maximum number of decisions that one etcd transaction deletes. One operation is reserved for the write to the `repeats` key. */
+/**
+ * The maximum number of decisions that one etcd transaction deletes. One operation is reserved for the write to the
+ * `repeats` key, which prevents a late request from recreating a deleted decision.
+ */
 const deletesMax = operationsMax - 1
-/** The maximum number of attempts for a write that fails because the revision of the `repeats` key has changed. */
+/**
+ * The maximum number of attempts for a write that fails because the etcd key `repeats` has a new revision. That key
+ * changes when a decision is deleted while a request for it may still arrive.
+ */
 const attemptsMax = 10
 /**
- * The maximum number of gids that are remembered as having no request in flight. Deleting the decision of an older gid
- * changes the `repeats` key, which costs every other process one extra write attempt.
+ * The maximum number of global transaction ids (gids) that are remembered as having no etcd request in flight. Deleting
+ * the decision of a gid that is no longer remembered changes the etcd key `repeats`, which guards against late
+ * requests. That costs every other process one extra write attempt.
  */
 const settledGidsMax = 20_000
 
-/** The keys that a read returned, and the revision that the `repeats` key had at the same moment. */
+/**
+ * The etcd keys that a read returned, and the revision that the `repeats` key had at the same moment. That key is
+ * written when a decision is deleted that a late request could recreate.
+ */
 interface ReadResult {
   readonly items: readonly KeyValue[]
   readonly repeats: bigint
@@ -67,8 +77,8 @@ interface ReadResult {
 /** The result of one request to create a decision's key. */
 interface InsertResult {
   /**
-   * The decision that etcd now stores. Null if there is no decision, and the insert failed because the revision of the
-   * `repeats` key had changed.
+   * The decision that etcd now stores. Null if there is no decision, and the insert failed because the `repeats` key,
+   * which keeps late requests from recreating deleted decisions, had a new revision.
    */
   readonly stored: Decision | null
   readonly wasRetried: boolean
@@ -87,7 +97,10 @@ class EtcdDecisionLog implements EtcdDecisions {
   readonly prefix: string
   readonly #connection: EtcdConnection
   readonly #keys: { readonly gid: string; readonly deployment: string; readonly repeats: string }
-  /** The last known revision of the `repeats` key. If it is out of date, the next write fails once and is retried. */
+  /**
+   * The last known revision of the etcd key `repeats`, which every write compares so that a late request cannot
+   * recreate a deleted decision. If this revision is out of date, the next write fails once and is retried.
+   */
   #repeatsRevision = 0n
   /** The gids of transactions that were begun through this log object and have no request in flight. */
   readonly #settledGids = new Set<string>()

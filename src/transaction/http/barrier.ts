@@ -71,8 +71,9 @@ export interface BranchCall {
 }
 
 /**
- * The result of a call that passed through the barrier. `outcome` is `done` if the handler ran now, `repeated` if the
- * call was handled earlier and `answer` is its stored result, or `empty` if there was nothing to undo.
+ * The result of a saga, TCC or three-phase commit call that passed through `barrier`, the guard against duplicated and
+ * out-of-order calls. `outcome` is `done` if the handler ran now, `repeated` if the call was handled earlier and
+ * `answer` is its stored result, or `empty` if there was nothing to undo.
  */
 export interface BarrierEnd<T> {
   readonly outcome: 'done' | 'repeated' | 'empty'
@@ -112,8 +113,9 @@ export function branchCall(headers: Readonly<Record<string, string | readonly st
 }
 
 /**
- * Calls `run` at most once for each call, in the transaction of `database`, and stores the result as JSON. If `run`
- * throws, you must roll back that transaction. The barrier then has no record of the call.
+ * Calls `run` at most once for each call of a saga, TCC transaction or three-phase commit, even if the call is
+ * repeated. Does so in the transaction of `database`, and stores the result as JSON. If `run` throws, you must roll
+ * back that transaction. No record of the call then remains.
  *
  * Throws 'call-late' or 'call-early' if the call is out of order, and 'result-invalid' if the result is not JSON of at
  * most 64 KiB.
@@ -137,13 +139,13 @@ export async function barrier<T>(database: Database, call: BranchCall, run: () =
 }
 
 /**
- * Deletes the barrier rows of transactions whose last call arrived before `before`, in milliseconds since 1970. Returns
- * the number of deleted rows. Retain the rows for longer than any call can be delayed.
+ * Deletes the barrier's rows (one for each received call) of transactions whose last call arrived before `before`, in
+ * milliseconds since 1970. Returns the number of deleted rows. Retain the rows for longer than any call can be delayed.
  */
 export async function pruneBarrier(database: Database, before: number, limit = 1_000): Promise<number> {
   const found = await database.sql<{ gid: string }>`select gid from saga_barrier group by gid having max(at) < ${before} limit ${limit}`
   const gids = found.map(({ gid }) => gid)
-  // Check again under a lock, because new calls may have arrived since the first query.
+  // Check the age of each transaction's rows again under a lock, because new calls may have added rows since the first query.
   const rows = await database.selectIn<{ gid: string; at: number }>(table, 'gid', gids, { columns: ['gid', 'at'], lock: true })
   const fresh = new Set(rows.filter(({ at }) => Number(at) >= before).map(({ gid }) => gid))
   return database.deleteIn(
@@ -176,11 +178,12 @@ async function lockOpeningRow(database: Database, call: BranchCall, rowOperation
   const touchRow = () =>
     database.updateMany(table, ['gid', 'branch', 'operation'], [{ gid, branch, operation: rowOperation, at: Date.now() }])
   if ((await touchRow()) === 1) return false
-  // Refuse this call, although its opening call may be about to commit. Without the opening call's row to lock, a compensation
-  // could run concurrently with this call.
+  // Refuse this call, although the call that opens its branch (such as the `try` of a `confirm`) may be about to commit. Without
+  // the opening call's row to lock, a compensation could run concurrently with this call.
   if (!(operation in compensatedOperationOf)) throw earlyCallError(call)
   if (await insertRow(database, call, rowOperation)) return true
-  // Another call inserted the opening row between the update and the insert above, so lock that row now.
+  // Another call inserted the row of the branch's opening call (such as a TCC `try`) between the update and the insert above, so
+  // lock that row now.
   await touchRow()
   return false
 }
@@ -252,8 +255,9 @@ export interface CallReply {
 }
 
 /**
- * Handles one call in one transaction, protected by the barrier. Returns the HTTP status and the JSON body for the
- * response. Never throws.
+ * Handles one call from a saga, TCC transaction or three-phase commit in one database transaction. The barrier makes
+ * duplicate, late and out-of-order calls harmless. Returns the HTTP status and the JSON body for the response. Never
+ * throws.
  *
  *   server.post('/wallet', async (request, reply) => {
  *     const { status, body } = await receiveCall({ headers: request.headers, transaction, handlers: { try, confirm, cancel } })

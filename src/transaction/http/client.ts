@@ -186,8 +186,8 @@ class UndiciClient implements HttpClient {
   }
 
   /**
-   * Destroys the connections, which makes the calls in flight fail. Their slots pass to the queued calls, which are
-   * then refused immediately.
+   * Destroys the connections, which makes the calls in flight fail. Their concurrency slots pass to the queued calls,
+   * which are then refused immediately.
    */
   close(): Promise<void> {
     return this.#lifetime.close(async () => {

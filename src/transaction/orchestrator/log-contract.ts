@@ -56,7 +56,7 @@ export interface RunWrite {
   readonly id: string
   /** The epoch under which the writer owns the run. */
   readonly epoch: number
-  /** The number of records that the writer expects the run to have before this write. */
+  /** The number of records that the writer expects the run's journal to have before this write. */
   readonly after: number
   /** The records to append, each as JSON. The list may be empty. */
   readonly records: readonly string[]
@@ -66,12 +66,15 @@ export interface RunWrite {
 
 export interface ClaimRequest {
   readonly owner: string
-  /** Only runs of these owners are claimed. The empty string selects runs without an owner. */
+  /**
+   * Only runs that are currently assigned to these processes are taken over. The empty string selects runs that are
+   * assigned to no process.
+   */
   readonly from: readonly string[]
-  /** Only runs with these definition names are claimed. */
+  /** The process takes over only runs whose definition has one of these names. */
   readonly names: readonly string[]
   readonly limit: number
-  /** The ids of runs that must not be claimed. Default: none. */
+  /** The ids of runs that this process must not take ownership of. Default: none. */
   readonly except?: readonly string[]
 }
 
@@ -89,7 +92,7 @@ export interface RunCensus {
   readonly status: 'running' | 'parked'
   /** The number of runs with this name and status. Always at least 1. */
   readonly count: number
-  /** The start time of the oldest counted run, in milliseconds since 1970. */
+  /** The start time of the oldest run with this name and status, in milliseconds since 1970. */
   readonly oldestStartedAt: number
 }
 
@@ -126,11 +129,11 @@ export interface SagaLog {
    */
   redrive(id: string, record: string): Promise<boolean>
   /**
-   * Records a heartbeat of `owner`. Returns the heartbeat counters of all owners of running runs, and of all processes
-   * that have sent a heartbeat and have not been removed by `leave`.
+   * Records a heartbeat of the orchestrator process `owner`. Returns the heartbeat counters of all processes that are
+   * executing runs, and of all processes that have sent a heartbeat and have not been removed by `leave`.
    */
   beat(owner: string): Promise<OwnerHeartbeat[]>
-  /** Releases all runs of an owner, and deletes the owner's heartbeat. */
+  /** Releases all runs that the process `owner` is executing, and deletes the heartbeat of that process. */
   leave(owner: string): Promise<void>
   /**
    * Deletes the runs that completed or were undone before `before` (milliseconds since 1970), together with their

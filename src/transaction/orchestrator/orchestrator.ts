@@ -239,7 +239,8 @@ class LogOrchestrator implements Orchestrator {
     await deadline.wait(this.#lifetime.settled())
     for (const entry of this.#entries.values()) this.#abandonEntry(entry, new RunLeft('closing'))
     this.#waitersLifetime.end()
-    // Starts and claims in flight may still assign runs to this process. Wait for them, so that `leave()` below releases those runs too.
+    // Calls in flight that start runs or claim unowned runs may still assign runs to this process. Wait for these calls, so that
+    // `leave()` below releases those runs too.
     await deadline.waitWithGrace(this.#lifetime.settled())
     await deadline.waitWithGrace(this.#ownership.leave())
   }
@@ -256,13 +257,13 @@ class LogOrchestrator implements Orchestrator {
     return { created, run }
   }
 
-  /** Polls the log for runs to claim, and for the results of the runs that callers are waiting for. */
+  /** Polls the saga log for runs that this process can take on, and for the results of the runs that callers are waiting for. */
   async #pollLoop(): Promise<void> {
     const { pollMs, logRetryBaseMs, logRetryMaxMs } = this.#limits
     const { signal } = this.#lifetime
     const pause = (ms: number, until: AbortSignal): Promise<void> => this.#clock.pause(ms, until)
     for (let failures = 0; !signal.aborted; ) {
-      // Run the polls concurrently and independently. A log that refuses writes may still be able to report which runs have ended.
+      // Run the polls concurrently and independently. A saga log that refuses writes may still be able to report which runs have ended.
       const polls = await Promise.allSettled([
         this.#isWorker && this.#claims.poll(),
         this.#waiters.poll((id) => this.#entries.has(id)),
@@ -310,21 +311,21 @@ class LogOrchestrator implements Orchestrator {
     entry.run?.leave(reason)
   }
 
-  /** Waits for a free slot, then executes the run. Never throws. */
+  /** Waits until the limit on concurrent runs allows another run, then executes the run. Never throws. */
   async #executeRun(stored: StoredRun, entry: RunEntry): Promise<void> {
     const hasSlot = await this.#slots.acquire(entry.abortController.signal)
     try {
       if (hasSlot) await this.#drive(stored, entry)
     } catch (error) {
       const abandoned = error instanceof RunLeft ? error : null
-      // The log may still assign the run to this process, so schedule a sweep to claim it again. This holds even if the run was
-      // taken over, because the new owner may be this process, through a claim whose response was lost.
+      // The saga log may still assign the run to this process, so schedule a sweep, which finds and resumes such runs. This holds
+      // even if the run was taken over: this process may itself have taken it over, through a request whose response was lost.
       if (abandoned?.why !== 'closing') this.#scheduleSweep()
       if (abandoned?.why === 'log') this.#publishEvent(stored, 'lost', runError(abandoned.cause).code)
       if (abandoned?.why === 'taken') this.#publishEvent(stored, 'lost', 'saga-taken')
     } finally {
-      // Remove the entry in the same event loop turn in which the sweep was scheduled. A sweep skips the runs in `#entries`, so
-      // it would otherwise miss this run.
+      // Remove the run from `#entries` in the same event loop turn in which the sweep was scheduled. A sweep reclaims the runs
+      // that are assigned to this process but are not in `#entries`, so it would otherwise miss this run.
       if (this.#entries.get(stored.id) === entry) this.#entries.delete(stored.id)
       if (hasSlot) this.#slots.release()
       if (this.#claims.canClaimMore) this.wake()
@@ -334,8 +335,8 @@ class LogOrchestrator implements Orchestrator {
   async #drive(stored: StoredRun, entry: RunEntry): Promise<void> {
     const definition = this.#definitions.get(stored.name)
     if (definition === undefined) return
-    // Wait for a sweep in flight. The sweep could claim this run again under a higher epoch, which would abort the run in the
-    // middle of its first call.
+    // Wait for any sweep in flight, which reclaims the runs that the saga log has already assigned to this process. The sweep
+    // could claim this run again under a higher epoch, which would abort the run in the middle of its first call.
     if (this.#claims.sweeping !== null) await withAbort(this.#claims.sweeping, entry.abortController.signal)
     const records = stored.records === 0 ? [] : await this.#log.records(stored.id)
     if (entry.abortController.signal.aborted) throw new RunLeft('closing')
@@ -361,7 +362,7 @@ class LogOrchestrator implements Orchestrator {
       this.#onRunEnded(stored, status, error)
     } catch (error) {
       if (isInstance(error, RunLeft)) {
-        // Persist the results that are already known, so that the next owner does not repeat those calls.
+        // Persist the results that are already known, so that the process that takes over the run does not repeat those calls.
         if (error.why === 'closing' && !run.left.aborted) await run.flush()
         throw error
       }

@@ -43,7 +43,10 @@ export interface CallSpec {
   readonly operation: string
   readonly limits: CallLimits
   run(context: CallContext): unknown
-  /** Stops further attempts when it aborts. The attempt in flight is notified through its own signal, and is awaited until its timeout. */
+  /**
+   * When this signal aborts, no further attempts of the call are made. The attempt in flight is notified through its
+   * own signal, and is awaited until its timeout.
+   */
   readonly signal?: AbortSignal
 }
 
@@ -302,8 +305,8 @@ export class OwnedRun {
       })
     } catch (error) {
       if (!mayHaveArrived || !isTakenOver(error)) throw error
-      // Check whether an earlier attempt was applied. No other process writes under this epoch, so a matching record count and
-      // status prove that it was.
+      // Check whether an earlier attempt of this write was applied. No other process writes under this epoch, so the write was
+      // applied if the stored run has the expected record count and status.
       const [run] = await log.read([write.id])
       const { epoch, after, records, end } = write
       if (run?.epoch !== epoch || run.records !== after + records.length || run.status !== (end?.status ?? 'running')) throw error

@@ -20,8 +20,8 @@ import type { OrchestratorLimits } from './options.ts'
 export interface OwnershipOptions {
   readonly owner: string
   /**
-   * The prefix that the owner names of this node share across restarts, up to and including the last colon. Null if the
-   * `node` option is not set.
+   * The prefix that the names of this node's orchestrator processes share across restarts, up to and including the last
+   * colon. Null if the `node` option is not set.
    */
   readonly nodePrefix: string | null
   readonly log: SagaLog
@@ -74,8 +74,8 @@ export class Ownership {
         failures += 1
       }
       const retryMs = backoffMs(Math.max(0, failures - 1), limits.logRetryBaseMs, limits.logRetryMaxMs, random)
-      // After a failure, never wait longer than the normal heartbeat interval. The first process that reaches the log again
-      // starts timing the heartbeats of the other processes.
+      // After a failure, never wait longer than the normal heartbeat interval. The first process that reaches the saga log again
+      // starts timing the heartbeats of the other processes, and could consider this process dead.
       await clock.pause(failures === 0 ? limits.beatMs : Math.min(limits.beatMs, retryMs), this.#lifetime.signal)
     }
   }
@@ -93,13 +93,13 @@ export class Ownership {
         await log.leave(owner)
         onRunsReleased()
       } catch {
-        // Ignore the failure. The next heartbeat detects the dead owner again, and the release is retried.
+        // Ignore the failure. The next heartbeat detects the dead orchestrator again, and retries the release of its runs.
       }
     }
     this.#isReleasing = false
   }
 
-  /** Returns the owners that are considered dead, so that their runs may be taken over. */
+  /** Returns the names of the orchestrator processes that are considered dead, so that their runs may be taken over. */
   #findDeadOwners(heartbeats: readonly OwnerHeartbeat[]): string[] {
     const { nodePrefix, limits, clock } = this.#options
     const now = clock.now()

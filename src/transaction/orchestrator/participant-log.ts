@@ -58,12 +58,15 @@ export interface ParticipantSagaLogOptions {
 const batchMax = 256
 
 /**
- * When a query finds no rows, the log checks whether row-level security hides them. A passed check stays valid for this
- * many milliseconds.
+ * When a query finds no rows, the saga log checks whether row-level security hides them. A passed check stays valid for
+ * this many milliseconds.
  */
 const rowSecurityCheckMs = 60_000
 const rowSecuritySql = [inaccessibleTablesSql([runTable, recordTable])]
-/** The row security query, in the form that a template tag function such as `sql` expects. */
+/**
+ * The query that checks whether row-level security hides rows of the saga log, in the form that a template tag function
+ * such as `sql` expects.
+ */
 const rowSecurityTemplate = Object.assign([...rowSecuritySql], { raw: rowSecuritySql })
 
 type Settle = () => void
@@ -152,7 +155,7 @@ class ParticipantLog implements SagaLog {
   async claim({ owner, from, names, limit, except = [] }: ClaimRequest): Promise<StoredRun[]> {
     const known = new Set(except)
     const ids: string[] = []
-    // Rotate the definition name that is queried first. Otherwise a definition with many runs could starve the other definitions.
+    // Rotate which saga definition is queried first. Otherwise a definition with many runs could starve the other definitions.
     const first = this.#claimCount++ % Math.max(1, names.length)
     for (const other of from) {
       for (const name of [...names.slice(first), ...names.slice(0, first)]) {

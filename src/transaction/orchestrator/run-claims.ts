@@ -33,9 +33,9 @@ export class RunClaims {
   #sweepAt = Number.POSITIVE_INFINITY
   #sweeping: Promise<unknown> | null = null
   #sweepAttempts = 0
-  /** The number of runs that have ended in this process since the last claim of unowned runs. */
+  /** The number of runs that have ended in this process since it last claimed unowned runs from the saga log. */
   #endedCount = 0
-  /** True if the last claim of unowned runs returned a full batch, so more such runs may be waiting. */
+  /** True if the last claim of unowned runs returned as many runs as it requested, so more such runs may be waiting. */
   #mayBeMore = false
 
   constructor(dependencies: RunClaimsDependencies) {
@@ -46,23 +46,24 @@ export class RunClaims {
     return Math.max(1, this.#sweepAt - this.#dependencies.clock.now())
   }
 
-  /** True if this process has a free slot, and more unowned runs are probably waiting in the log. */
+  /** True if this process has capacity for another run, and more unowned runs are probably waiting in the saga log. */
   get canClaimMore(): boolean {
     const { localRuns, limits } = this.#dependencies
     return this.#mayBeMore && localRuns.size < limits.runsMax
   }
 
   /**
-   * The promise of the sweep in flight, or null. It never rejects. The sweep may reclaim a run that this process has
-   * just started, and so increase that run's epoch.
+   * The promise of the sweep in flight, or null. It never rejects. A sweep claims the runs that the saga log has
+   * already assigned to this process, so it may reclaim a run that this process has just started, and increase that
+   * run's epoch.
    */
   get sweeping(): Promise<unknown> | null {
     return this.#sweeping
   }
 
   /**
-   * Schedules a sweep, which claims the runs that the log may have assigned to this process without its knowledge. The
-   * delay grows exponentially while the log keeps failing.
+   * Schedules a sweep, which picks up the runs that the saga log may have assigned to this process without its
+   * knowledge. The delay grows exponentially while the saga log keeps failing.
    */
   scheduleSweep(): void {
     const { limits, random } = this.#dependencies
@@ -70,20 +71,24 @@ export class RunClaims {
     this.#sweepAttempts += 1
   }
 
-  /** Records that a run has ended in this process. This shows that the log works, so the backoff for sweeps is reset. */
+  /**
+   * Records that a run has ended in this process. This shows that the saga log works, so the backoff is reset for
+   * sweeps, which search for runs that were assigned to this process without its knowledge.
+   */
   recordRunEnded(): void {
     this.#sweepAttempts = 0
     this.#endedCount += 1
   }
 
   /**
-   * Runs the sweep if its time has come, then claims unowned runs. Returns true if more runs may be available
-   * immediately. Rethrows errors from the log.
+   * If a sweep is due, picks up the runs that were assigned to this process without its knowledge. Then takes over
+   * unowned runs. Returns true if more runs may be available immediately. Rethrows errors from the saga log.
    */
   async poll(): Promise<boolean> {
     const { limits, clock, localRuns } = this.#dependencies
     if (clock.now() >= this.#sweepAt) await this.#sweep()
-    // While locally started runs fill the queue, reserve every second slot that becomes free for unowned runs from the log.
+    // While runs that this process started are queued for execution, reserve half of the capacity that ending runs free for
+    // unowned runs from the saga log.
     const share = Math.min(Math.ceil(this.#endedCount / 2), this.#queueCapacity())
     this.#endedCount = 0
     return this.#claim('', Math.max(limits.runsMax - localRuns.size, share))
@@ -92,7 +97,8 @@ export class RunClaims {
   async #sweep(): Promise<void> {
     const { owner, limits, clock } = this.#dependencies
     const capacity = this.#queueCapacity()
-    // A write that this process gave up on may still take effect at any later time. So after the log has failed once, sweep periodically.
+    // A write that this process gave up on may still take effect at any later time. So after the saga log has failed once,
+    // periodically look for runs that it has assigned to this process without the process knowing.
     this.#sweepAt = clock.now() + (capacity > 0 ? limits.leaseMs : limits.pollMs)
     const sweep = this.#claim(owner, capacity)
     this.#sweeping = sweep.catch(() => undefined)
@@ -108,8 +114,8 @@ export class RunClaims {
   }
 
   /**
-   * Returns how many more runs this process can accept. The capacity is one claim batch larger than the limit for local
-   * starts, so that local starts cannot use all of it.
+   * Returns how many more runs this process can accept. The capacity exceeds the limit for runs that are started in
+   * this process by `claimBatchMax`, so that there is always room for runs that are taken over from the saga log.
    */
   #queueCapacity(): number {
     const { limits, localRuns } = this.#dependencies

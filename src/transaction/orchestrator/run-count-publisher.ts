@@ -26,8 +26,8 @@ export class RunCountPublisher {
   }
 
   /**
-   * Returns one entry for each definition name and status, even if there are no such runs, so that a count that drops
-   * to 0 is still reported.
+   * Returns one run count for each combination of definition name (such as a saga's name) and status, even if there are
+   * no such runs, so that a count that drops to 0 is still reported.
    */
   #countsByNameAndStatus(found: readonly RunCensus[]): DiagnosticEvents['headrace:saga-census']['runs'] {
     const now = Date.now()

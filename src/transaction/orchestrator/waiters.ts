@@ -51,8 +51,8 @@ export class Waiters {
     const ids = [...this.#byId.keys()].filter((id) => !isOwn(id))
     for (let from = 0; from < ids.length; from += idsPerReadMax) {
       const batch = ids.slice(from, from + idsPerReadMax)
-      // Resolve only the waiters that exist before the read. A later waiter may be waiting for a run that was started or redriven
-      // after the log was read.
+      // Resolve only the waiting callers that were registered before the saga log is read. A later caller may be waiting for a
+      // run that was started or redriven after that read.
       const waitersById = batch.map((id) => [id, [...(this.#byId.get(id) ?? [])]] as const)
       const found = new Map((await this.#log.read(batch)).map((run) => [run.id, run]))
       for (const [id, waiters] of waitersById) resolveIfEnded(waiters, found.get(id))

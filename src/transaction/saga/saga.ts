@@ -247,7 +247,7 @@ async function runForward(run: OwnedRun, stages: readonly Stage[]): Promise<bool
   return true
 }
 
-/** Returns true if a final step has taken effect, or may have taken effect. */
+/** Returns true if a final saga step (one that cannot be undone) has taken effect, or may have taken effect. */
 function mayHaveRunFinalStep(
   state: RunState,
   stages: readonly Stage[],

@@ -47,7 +47,7 @@ export interface TccParticipant<Input, Result> {
   try(context: TccTryContext<Input>): Result | Promise<Result>
   /** Makes the reservation permanent. It must eventually succeed. */
   confirm(context: TccFinishContext<Input, Result>): unknown
-  /** Releases the reservation, if there is one. It must eventually succeed. */
+  /** Releases the reservation that `try` made, if there is one. This call must eventually succeed. */
   cancel(context: TccFinishContext<Input, Result | undefined>): unknown
   /** The retry and timeout limits of `try`. Default: 5 retries. */
   readonly tryLimits?: Optional<CallLimits> | undefined

@@ -26,8 +26,8 @@ export class MetadataCheck {
   }
 
   /**
-   * Discards the results of earlier checks. Call it when the transaction may have released its table locks, because
-   * other sessions may then alter the tables.
+   * Forgets which tables have been checked against their cached metadata. Call it when the transaction may have
+   * released its table locks, because other sessions may then alter the tables.
    */
   invalidate(): void {
     this.#checked.clear()

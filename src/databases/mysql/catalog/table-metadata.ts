@@ -66,7 +66,8 @@ export class TableMetadataCache {
     const [schema, tableName] = splitTableName(name)
     const where = `table_schema = ${schema === null ? 'database()' : this.#quote(schema)} and table_name = ${this.#quote(tableName)}`
     const query = async (text: string) => rowsOf((await connection.run(text, { ...options, shape: `looking up the table ${name}` }))[0])
-    // Read the definition first. The check after the first statement then detects any change that happens during the following queries.
+    // Read the table's definition first. The definition is compared again after the first statement on the table, which then
+    // detects any change that happens during the following metadata queries.
     const definition = await query(definitionQuery(name)).then(definitionOf, nullIfInaccessible)
     const [table] = await query(`select engine as engine from information_schema.tables where ${where}`)
     if (table === undefined && definition === null)

@@ -202,7 +202,10 @@ function foldKey({ kind, collation }: Column, key: string): string | null {
  */
 export const isNonstandardDatetime = (column: Column, key: string): boolean => column.kind === 'moment' && foldKey(column, key) === null
 
-/** Returns true if the column comparison is certain to treat all these keys as different. Each key has one literal per column. */
+/**
+ * Returns true if the server is certain to treat all these keys as different when it compares them in these columns.
+ * Each key has one literal per column.
+ */
 export function areDistinct(columns: readonly Column[], keys: readonly (readonly string[])[]): boolean {
   if (keys.length < 2 || columns.every(({ kind }) => kind === 'exact' || kind === 'bytes')) return true
   const seen = new Set<string>()

@@ -105,7 +105,8 @@ export async function upsert(
 
   const matchesOwnKey = key.map((name) => `${input.target}.${name} = values(${name})`).join(' and ')
   const guard = noopAssignment(`${uint64Max} + ((${matchesOwnKey}) is not true) > 0`, input.target, key[0])
-  // A failed statement writes nothing, so the chunk can be bisected to find the row that conflicts on another key.
+  // A failed statement writes nothing, so its rows can be bisected to find the row that conflicts on a unique key other than the
+  // upsert key.
   const writeGuarded = async (rows: readonly Literals[]): Promise<number> => {
     try {
       return await write({ ...input, rows }, [guard])

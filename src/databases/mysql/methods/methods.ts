@@ -258,15 +258,16 @@ class MethodExecution implements StatementSender {
   }
 
   /**
-   * Returns the number of matches, including repeated keys. The count query runs after the update, so it sees all
-   * `matched` rows and also any rows that other sessions have inserted since. Throws 'sql-conflict' if there are such
-   * new rows.
+   * Returns the number of input rows that matched a table row in an update, including input rows that repeat a key. The
+   * count query runs after the update, so it sees all `matched` rows and also any rows that other sessions have
+   * inserted since. Throws 'sql-conflict' if there are such new rows.
    */
   #countMatches(table: TableMetadata, matched: number, count: Row | undefined): number {
     const repeatCount = Number(count?.['again'] ?? 0)
     if (repeatCount === 0) return matched
     const reached = Number(count?.['reached'])
-    // For a view the two counts may differ, because several rows of the view can map to one matched table row.
+    // For a view, the UPDATE and the count query may report different numbers of rows, because several rows of the view can map
+    // to one matched table row.
     if (reached === matched || table.engine === null) return reached + repeatCount
     const { name } = this.#options
     throw new HeadraceError(
@@ -304,7 +305,8 @@ class MethodExecution implements StatementSender {
     const distinct = new Map<string, Literals>()
     for (const key of keys) {
       const literals = columns.map((column, position) => keyLiteral(column, key[position], this.#options.quote))
-      // A key that the column cannot hold is still included. The column may have been altered, and only running a statement detects that.
+      // Include a key value even if the column's known type cannot hold it. The column may have been altered, and only running a
+      // statement detects that.
       if (!key.includes(null)) distinct.set(literals.join(), literals)
     }
     return [...distinct.values()]

@@ -128,8 +128,8 @@ function literalOfId({ columns }: TableMetadata, autoIncrement: string, id: bigi
 }
 
 /**
- * Returns a unique key for which every row has values, or null if there is none. A key that the column may round is
- * used only if the table has no AUTO_INCREMENT column.
+ * Returns a unique key for which every row has values, or null if there is none. A key whose values the database may
+ * round when storing them is used only if the table has no AUTO_INCREMENT column.
  */
 function providedUniqueKey(input: LiteralRows): readonly string[] | null {
   const { table, rows } = input

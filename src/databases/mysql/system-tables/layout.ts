@@ -53,11 +53,14 @@ export function layoutsIn(systemDatabase: string | null): Layouts {
   }
 }
 
-/** Returns the table names of a layout, without the database qualifier. */
+/** Returns the names of Headrace's tables in the given layout (naming scheme), without the database qualifier. */
 export const tableNamesOf = ({ branches, decisions, epochs, meta }: Layout): string[] =>
   [branches, decisions, epochs, meta].map((table) => table.slice(table.lastIndexOf('.') + 1))
 
-/** Returns a select-list expression that detects which layout the database has. `layoutOf` interprets the result. */
+/**
+ * Returns a select-list expression that detects which of the two layouts of Headrace's tables the database has.
+ * `layoutOf` interprets the result.
+ */
 export const layoutColumn = (systemDatabase: string | null): string => `(select count(*) from information_schema.columns
   where table_schema = ${databaseNameSql(systemDatabase)} and table_name = 'headrace_branch' and column_name = 'ending') as is_first`
 

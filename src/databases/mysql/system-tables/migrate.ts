@@ -107,7 +107,8 @@ async function applyMigration(
   if (!(await checkLocation()) && systemDatabase !== null) {
     await createDatabaseIfMissing(query, name, systemDatabase)
     await runDynamicSql(query, createMetaWithNoteSql(systemDatabase))
-    // Check again, because a concurrent migration of another user database may have claimed the location first.
+    // Check again, because a concurrent migration of another user database may already have claimed the same location for
+    // Headrace's tables.
     await checkLocation()
   }
   const layouts = layoutsIn(systemDatabase)

@@ -75,7 +75,7 @@ export async function moveTables(query: QueryFunction, name: string, location: s
   return [`Moved the tables of Headrace from ${from} to ${to}.`]
 }
 
-/** Returns the deployments whose owner has a session that is visible to this account. */
+/** Returns the deployment names of the apps whose owner has a MySQL session that is visible to this account. */
 async function findRunningOwners(query: QueryFunction, epochs: string): Promise<string[]> {
   const rows = await query(`select distinct cast(deployment as char) as deployment from ${epochs}`)
   const running: string[] = []

@@ -64,8 +64,8 @@ export function decisionInsert(layout: Layout, { gid, verdict, participants, dec
  * Returns two statements. The first raises the epochs, and locks their rows until the branch ends. The second reads the
  * resulting epochs.
  *
- * - Each handle has separate rows, because the branches of one transaction in the same database must not wait for each
- *   other.
+ * - Each declared database name has separate rows, because the branches of one transaction in the same physical
+ *   database must not wait for each other.
  * - The rows are locked exclusively, because MariaDB releases shared locks when a branch is prepared.
  * - The insert comes first. Reading a missing row would take a gap lock, and two sessions that both insert the first
  *   row would block each other.

@@ -229,7 +229,8 @@ export class DatabaseMethods {
       const groups = groupsOf(input, 'stored')
       const selectList = mergedSelectList(set, groups, changed, add)
       const from = `from ${set.numbered} group by ${groups.groupBy}${predicates[0] === undefined ? '' : `, ${outsideIndexSql(input, set.columns, predicates[0])}`}`
-      // OFFSET stops the planner from evaluating the condition that records the row positions before the sort.
+      // OFFSET forces the planner to sort the input rows first. Otherwise it could evaluate the outer condition, which records
+      // each row's position for RETURNING, before the sort.
       source =
         returning === undefined
           ? `(select ${selectList} ${from}) as s`
@@ -257,8 +258,9 @@ export class DatabaseMethods {
   }
 
   /**
-   * Builds an INSERT that returns the given columns and the positions of the input rows. `source` must have the column
-   * `places`. If `source` is null, there is only one input row, and its position is the expression `singleRowPosition`.
+   * Builds an INSERT that returns the given columns and the positions of the input rows. `source` supplies the input
+   * rows, and must have their positions in the column `places`. If `source` is null, there is only one input row, and
+   * its position is the expression `singleRowPosition`.
    */
   #returning(head: string, conflict: string, source: string | null, columns: readonly string[], singleRowPosition = '1'): string {
     const recordPositions = source === null ? '' : "and set_config('headrace.places', s.places::text, true) <> '' "

@@ -54,9 +54,9 @@ export function identityOf(uniqueKeys: readonly UniqueKey[]): string {
 }
 
 /**
- * Merges the results of single-row upserts into one result. Each upsert has returned the row's identity (see
- * `identityOf`) in the positions column. This function replaces each identity with the positions of the input rows that
- * wrote that row.
+ * Merges the results of single-row upserts into one result. Each upsert has returned the written row's primary key (see
+ * `identityOf`) in the extra column that normally lists input positions. This function replaces each primary key with
+ * the positions of the input rows that wrote that row.
  */
 export function mergeRowResults(results: readonly Result[]): Result {
   const written = new Map<unknown, Row>()

@@ -26,7 +26,10 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row } from '../../contract.ts'
 import { allPrivileges, systemTablesPlacement } from './tables.ts'
 
-/** The text that is replaced with the actual schema. The leading space prevents a match inside the name of a prepared transaction. */
+/**
+ * The table name prefix in SQL statements in which the default schema is replaced with the actual schema. The leading
+ * space prevents a match inside the name of a prepared transaction.
+ */
 const defaultPrefix = ' headrace.headrace_'
 
 /** Catalog information about Headrace's existing tables: whether the account can access them, and which layout they have. */
@@ -102,15 +105,18 @@ export class SystemSchema {
     return this.#isResolved
   }
 
-  /** Marks the cached location as stale. Call this after the tables were created, or moved to the schema `named`. */
+  /**
+   * Marks the cached location (the schema) of Headrace's tables as stale. Call this after the tables were created, or
+   * moved to the schema `named`.
+   */
   invalidate(named = this.#configuredName): void {
     this.#configuredName = named
     this.#isResolved = false
   }
 
   /**
-   * Queries the current location of the tables, without using the cached location. Throws 'tables-outdated' if the
-   * tables exist in two schemas.
+   * Queries which schema currently contains Headrace's tables, without using the cached location. Throws
+   * 'tables-outdated' if the tables exist in two schemas.
    */
   async locate(connection: PostgresConnection): Promise<TableLocation> {
     const named = this.#configuredName

@@ -56,7 +56,10 @@ export function selectMarker(gid: string, participant: string): string {
 /** Selects the gids in $1 that the participant $2 has committed. */
 export const selectMarked = 'select gid from headrace.headrace_branch where gid = any($1::text[]) and participant = $2 and committed'
 
-/** Implements `Participant.exchange` as a single statement, because a pooler could send a second statement to a different server. */
+/**
+ * Implements `Participant.exchange`, which conditionally adds one decision and deletes other decisions and markers. It
+ * is a single statement, because a pooler could send a second statement to a different server.
+ */
 export const exchangePart = ({ needs, adds, drops }: Exchange, participant: string): PipelineStatement => ({
   text: `with found as (select cardinality($1::text[]) = count(*) as whole from (
   select gid from headrace.headrace_branch where gid = any($1::text[]) and participant = $2 and committed

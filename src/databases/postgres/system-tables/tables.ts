@@ -46,8 +46,9 @@ export const systemTables: Tables = {
 }
 
 /**
- * Returns the migration steps that are required for the version in the 'tables' row of `headrace_meta`. The steps for
- * home leave that row at 1, because a database that is not a home works with or without those steps.
+ * Returns the migration steps that are required for the version in the 'tables' row of `headrace_meta`. The steps that
+ * create home's tables leave that version at 1, because a database that is not a home works with or without those
+ * steps.
  */
 export const systemTablesFor = (version: number): Tables =>
   version === 1 ? { ...systemTables, steps: systemTables.steps.slice(0, 1) } : systemTables
@@ -77,8 +78,9 @@ export const isClaimedSql = (app: string, decisions: string): string =>
   `(select bool_or(gid = '${claimGidOf(app)}') from ${decisions} where starts_with(gid, '${claimPrefix}'))`
 
 /**
- * Returns PL/pgSQL that sets `is_ours` to whether the tables in the schema `other` belong to the app, judging by their
- * home row or their claim rows. `is_ours` is null if the ownership cannot be determined.
+ * Returns PL/pgSQL that sets `is_ours` to whether Headrace's tables in the schema `other` belong to the app, judging by
+ * the app that is recorded in `headrace_home` or `headrace_decision`. `is_ours` is null if the ownership cannot be
+ * determined.
  */
 const ownershipCheckSql = (app: string | undefined): string =>
   app === undefined
@@ -106,10 +108,10 @@ begin
 end;`
 
 /**
- * Returns PL/pgSQL that fails the migration if it would create a second, empty home in addition to the tables that the
- * search path finds. New tables are allowed if the existing tables belong to another app. Unless they are known to
- * belong to another app, existing tables in a dedicated schema are ignored only in two cases: they are unused, or the
- * app's name is unknown and an option has chosen their schema.
+ * Returns PL/pgSQL that fails the migration if it would create a second, empty home in addition to the Headrace tables
+ * that the search path finds. New tables are allowed if the existing tables belong to another app. If the existing
+ * tables may belong to this app and are in a dedicated schema, new tables are allowed only in two cases: the existing
+ * tables are unused, or the app's name is unknown and an option has chosen their schema.
  */
 const refuseSecondHome = (
   app: string | undefined,

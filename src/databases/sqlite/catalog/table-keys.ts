@@ -20,7 +20,7 @@ export interface TableKeyInfo {
   /** The quoted names of the columns that identify a row. Empty for a view. */
   readonly identity: readonly string[]
   readonly hasTriggers: boolean
-  /** The file's `schema_version` at the time when these keys were read. */
+  /** The SQLite file's `schema_version` at the time when the table's keys were read. */
   readonly version: unknown
 }
 

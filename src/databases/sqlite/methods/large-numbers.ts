@@ -71,7 +71,7 @@ export class LegacyKeys {
 
   /**
    * Rewrites the keys for a database method that finds rows by `keyColumns`. Unless these columns form a unique key,
-   * the result matches rows in both the legacy and the current spelling.
+   * the result matches a large integer both in the text form that earlier releases stored and in the current form.
    */
   forLookup(table: string, keyColumns: readonly string[], rows: PackedRows): PackedRows {
     const info = this.#tableFor(table, rows)
@@ -82,15 +82,18 @@ export class LegacyKeys {
   }
 
   /**
-   * Rewrites the keys for a database method that may insert rows, so that the new rows conflict with rows in the legacy
-   * spelling on every unique key.
+   * Rewrites the keys for a database method that may insert rows. Earlier releases stored a large integer in a text
+   * column with a trailing '.0', and the new rows must conflict with such rows on every unique key.
    */
   forInsert(table: string, rows: PackedRows): PackedRows {
     const info = this.#tableFor(table, rows)
     return info === null ? rows : info.keys.reduce((spelled, key) => this.#applyLegacySpelling(table, info, key, spelled, true), rows)
   }
 
-  /** Returns the table's text columns and their unique keys, or null if these rows cannot match a key in the legacy spelling. */
+  /**
+   * Returns the table's text columns and their unique keys. Returns null if these rows cannot match a key that an
+   * earlier release stored as a large integer with a trailing '.0'.
+   */
   #tableFor(table: string, rows: PackedRows): TextKeyInfo | null {
     if (!rows.isUniform || !rows.values.some(isLargeInteger)) return null
     const info = this.#tables.get(table) ?? this.#read(table)
@@ -120,8 +123,8 @@ export class LegacyKeys {
     const spellings = columns.map((column, index) => {
       if (!textColumns.has(column) || !key.includes(column)) return null
       const numbers = rows.values.filter((value, at) => at % width === index && isLargeInteger(value))
-      // Search the table here only for a single-column key. A column of a composite key may not be the first column of any index,
-      // so searching it would scan the whole table.
+      // Search the table here for numbers in the text format of earlier releases, but only for a single-column key. A column of a
+      // composite key may not be the first column of any index, so searching it would scan the whole table.
       return this.#legacySpellings(numbers, key.length === 1 ? { table, column } : null)
     })
     if (spellings.every((each) => each === null)) return rows
@@ -150,8 +153,8 @@ export class LegacyKeys {
   }
 
   /**
-   * Maps each number to its legacy spelling. If `scope` is set, includes only the spellings that exist in that column.
-   * Returns null if the map would be empty.
+   * Maps each number to its legacy spelling: the text that earlier releases stored for it, such as '4915112345678.0'.
+   * If `scope` is set, includes only the spellings that exist in that column. Returns null if the map would be empty.
    */
   #legacySpellings(numbers: Values, scope: { table: string; column: string } | null): ReadonlyMap<unknown, SqlValue | undefined> | null {
     if (numbers.length === 0) return null

@@ -32,7 +32,8 @@ export function replaceFiles(home: string, replacements: readonly Replacement[])
   // Store paths relative to home's folder. The next start may see that folder under a different path, for example in a container.
   const toRelative = (path: string): string => relative(dirname(home), path)
   const text = JSON.stringify(replacements.map(({ fresh, path }) => ({ fresh: toRelative(fresh), path: toRelative(path) })))
-  // Give the manifest to the OS user who owns the new files, because that user may have to finish the replacement.
+  // Give the manifest, which lists the files to replace, to the OS user who owns the new files, because that user may have to
+  // finish the replacement.
   writeFile(`${manifest}.new`, text, replacements.at(-1)?.fresh)
   fsyncPath(`${manifest}.new`)
   for (const folder of foldersOf(replacements)) fsyncPath(folder)

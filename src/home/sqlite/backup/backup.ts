@@ -124,15 +124,16 @@ export function copyError(error: unknown): unknown {
 }
 
 /**
- * Completes copied files that are not in use yet. Opens the last file as home, applies missing redo to the other files,
- * and leaves each database as a single file without a WAL.
+ * Turns copies of an app's SQLite files into consistent databases. The copies must not be in use yet. Opens the last
+ * file as home, applies missing redo to the other files, and leaves each database as a single file without a WAL.
  */
 export async function finalizeCopies(copies: readonly FileOptions[], onProgress: OnProgress): Promise<HomeCounts> {
   onProgress({ phase: 'completing', bytes: null })
   const home = copies.at(-1) as FileOptions
   const opened = await openSqliteHome({ home, others: copies.slice(0, -1), servers: null, queue: null, outcomeRetentionMs: 0 })
   try {
-    // The copy was taken while this command was being attempted. That is not the command's fault, so the attempt must not count against it.
+    // The backup was taken while this command was being attempted. That is not the command's fault, so the attempt must not count
+    // against it.
     if (opened.lastAttempted !== null) await opened.recordKill(opened.lastAttempted.position)
     return await opened.counts()
   } finally {
@@ -232,8 +233,8 @@ async function sumsOf(copies: readonly FileOptions[], isRunning: boolean, onProg
   const [throttle, yieldToLoop] = [createThrottle(isRunning), createThrottle(false)]
   const sizes = copies.map(({ path }) => statSync(path).size)
   const count = countBytes(onProgress, 'summing', sizes)
-  // If the copies fit in the page cache, this sequential read loads them into the cache. SQLite's integrity check would otherwise
-  // read them from disk one page at a time.
+  // If the backup files fit in the page cache, this sequential read loads them into the cache. SQLite's integrity check would
+  // otherwise read them from disk one page at a time.
   const fitsInCache = sizes.reduce((sum, size) => sum + size) < freeMemoryBytes() / 2
   let text = ''
   for (const { path } of copies) {

@@ -3,7 +3,10 @@
 export interface CopyProgress {
   /** The phases run in the listed order. A restore computes the checksums while it copies, and has no 'checking' phase. */
   readonly phase: 'copying' | 'completing' | 'summing' | 'checking'
-  /** The progress of the current phase, summed over all files. Null while SQLite does the work, because SQLite reports no progress. */
+  /**
+   * The progress of the current phase of the backup or restore, summed over all files. Null while SQLite does the work,
+   * because SQLite reports no progress.
+   */
   readonly bytes: { readonly done: number; readonly total: number } | null
 }
 

@@ -83,7 +83,7 @@ export async function restoreApp(files: readonly RestoredFile[], onProgress: OnP
         if (hash.digest('hex') !== sum) throw corruptBackupError(dirname(copy), `${copy} does not match its checksum`)
       }
       const counts = await finalizeCopies(fresh, onProgress)
-      // Home's lock protects the files in home's folder. Check that no program has the files in other folders open.
+      // Home's lock protects only the files in home's folder. For each file in another folder, check that no program has it open.
       for (const { path } of files) if (dirname(path) !== dirname(home.path)) refuseOpen(path)
       return counts
     } catch (error) {

@@ -23,7 +23,10 @@ import { frameHeaderBytes, headerBytes } from '../wal-check.ts'
 
 /** How long to wait for another program that holds an exclusive lock on the file, in milliseconds. */
 const busyMs = 1_000
-/** The maximum number of attempts to begin the snapshot between two commits. An attempt takes a few microseconds. */
+/**
+ * The maximum number of attempts to begin the snapshot's read transaction at a moment when no other process commits. An
+ * attempt takes a few microseconds.
+ */
 const beginAttemptsMax = 10_000
 /**
  * The number of checkpoints to run in a row. Each checkpoint misses the commits that happen while it runs, and this
@@ -62,7 +65,7 @@ export class Snapshot {
     }
   }
 
-  /** An upper bound on the total size of all chunks. */
+  /** An upper bound on the total size of the snapshot's chunks, in bytes. */
   get bytes(): number {
     return (this.#pages + this.#frames) * this.#pageBytes
   }
@@ -133,7 +136,7 @@ function begin(reader: DatabaseSyncInstance, path: string): number {
       reader.exec('begin; pragma schema_version')
       const { log, checkpointed } = observer.prepare('pragma wal_checkpoint(noop)').get() as WalPages
       const isKnown = log >= 0 || pragma(reader, 'journal_mode') !== 'wal'
-      // Use no frames of a fully checkpointed WAL, because SQLite may restart that WAL at any time. Otherwise use all frames,
+      // Copy no frames from a fully checkpointed WAL, because SQLite may restart that WAL at any time. Otherwise copy all frames,
       // because a partial checkpoint may have skipped any of them.
       if (isKnown && pragma(observer, 'data_version') === before) return log === checkpointed ? 0 : log
       reader.exec('rollback')

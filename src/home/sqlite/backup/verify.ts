@@ -30,8 +30,8 @@ export const fullCheckRowsMax = 20_000
 const rowBytes = 1_024
 
 /**
- * Selects the range of outcome rows that must exist. The pages of ids refer to all rows except the newest, so they
- * reveal rows that are missing at either end.
+ * Selects the range of outcome rows that must exist. The stored lists of command ids (`headrace_id_page`) refer to all
+ * outcome rows except the newest, so they reveal rows that are missing at either end.
  */
 const selectRowRange = `select min(n) as first, max(n) as last from (
   select min(n) as n from headrace_outcome union all select max(n) from headrace_outcome
@@ -60,7 +60,10 @@ export async function verifyCopies(copies: readonly FileOptions[], throttle: Thr
   for (const [index, damage] of damages.entries()) if (damage !== null) throw damagedCopy(copies[index] as FileOptions, damage)
 }
 
-/** Verifies every row of outcomes, and returns the number of rows. Progress is reported as if these rows made up the whole file. */
+/**
+ * Verifies the checksum of every row of outcomes in the backup of home, and returns the number of rows. Progress is
+ * reported as if these rows made up the whole file.
+ */
 async function checkOutcomes(home: FileOptions, reader: DatabaseSyncInstance, throttle: Throttle, onProgress: OnProgress): Promise<number> {
   const page = reader.prepare(oldestPage).get() as { last: number; ids: Uint8Array } | undefined
   const { first, last } = reader.prepare(selectRowRange).get(page === undefined ? null : firstRowOf(page)) as {

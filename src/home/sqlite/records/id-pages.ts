@@ -12,17 +12,21 @@ import { FingerprintIndex, type BulkLoad } from '../../fingerprint-index.ts'
 import { corruptFileError } from './checksum.ts'
 import type { AppFile } from '../file.ts'
 
-/** A page is written once this many ids have accumulated. */
+/** Command ids are written to disk as one page once this many have accumulated in memory. */
 const idsPerPage = 4_096
 const bytesPerId = 8
-/** A page of ids is written before it is full if its outcomes would otherwise be stored longer than their retention by this fraction. */
+/**
+ * Outcomes expire together with the index page that lists their ids. A page is written before it is full if its
+ * outcomes would otherwise exceed their retention time by this fraction.
+ */
 const overdueShareMax = 1 / 4
 const rowMask = 2 ** 24 - 1
 
 /**
- * A stored page of ids. `ids` has two 32-bit words per id. The first word is the low 32 bits of the id's fingerprint.
- * The second word has the high 8 bits of the fingerprint, and 24 bits for the distance from the id's row to `last`. A
- * page of version 1 has no `bits`, and its fingerprints lack the high 8 bits.
+ * A stored page with the fingerprints (40-bit hashes) of command ids. `ids` has two 32-bit words per id. The first word
+ * is the low 32 bits of the id's fingerprint. The second word has the high 8 bits of the fingerprint, and 24 bits for
+ * the distance from the id's outcome row to the row number `last`. A page of version 1 has no `bits`, and its
+ * fingerprints lack the high 8 bits.
  */
 interface PageRow {
   readonly last: number
@@ -38,7 +42,7 @@ const wordsOf = ({ ids }: Pick<PageRow, 'ids'>): Uint32Array => new Uint32Array(
 const fingerprintAt = (words: Uint32Array, at: number): number => (words[at] as number) + ((words[at + 1] as number) >>> 24) * 2 ** 32
 const rowAt = (words: Uint32Array, at: number, last: number): number => last - ((words[at + 1] as number) & rowMask)
 
-/** Returns the row number of the first id in a page. */
+/** Returns the number of the outcome row that holds the first command id in a stored page of ids. */
 export const firstRowOf = (page: Pick<PageRow, 'last' | 'ids'>): number => rowAt(wordsOf(page), 0, page.last)
 
 function addTo(load: BulkLoad, words: Uint32Array, place: number): void {
@@ -49,25 +53,36 @@ export class IdPages {
   readonly #file: AppFile
   readonly #index: FingerprintIndex | null
   /**
-   * The last row number of each page of ids. In the fingerprint index, the first of these pages has the number
-   * `#dropped`, and the ids that are not yet in a page have the number after the last page.
+   * The last outcome row number in each stored page of command ids. In the in-memory index from id fingerprints to page
+   * numbers, the first of these pages has the number `#dropped`, and the ids that are not yet in a page have the number
+   * after the last page.
    */
   readonly #lastRows: number[] = []
   #dropped = 0
-  /** Pages with a number below this value are in the format of version 1, which has shorter fingerprints. */
+  /**
+   * The stored pages of id fingerprints (short hashes of command ids) with a page number below this value are in the
+   * format of version 1, which has shorter fingerprints.
+   */
   #version1Until = 0
-  /** The ids that are not yet in a page, as a flat list of pairs: fingerprint, row number. */
+  /**
+   * The command ids that are not yet written to a page on disk, as a flat list of pairs: the id's fingerprint (a short
+   * hash), and the row number of its outcome.
+   */
   #tail: number[] = []
-  /** The commit times of the oldest and the newest id that is not yet in a page, measured in the total time that home has been open. */
+  /**
+   * The commit times of the oldest and the newest command id that is not yet written to a page of ids on disk, measured
+   * in the total time that home has been open.
+   */
   #tailOpenMs = 0
   #lastOpenMs = 0
   #size = 0
-  /** The first row number of the oldest page. Null if there are no pages. */
+  /** The first outcome row number in the oldest stored page of command ids. Null if there are no pages. */
   #first: number | null = null
 
   /**
-   * Reads and verifies all pages of ids. If `isIndexed` is false, no index is built, and ids cannot be looked up.
-   * Throws 'data-corrupt'.
+   * Reads and verifies all stored pages of ids, each of which lists the hashes and row numbers of a few thousand
+   * command ids. If `isIndexed` is false, no in-memory index is built, and ids cannot be looked up. Throws
+   * 'data-corrupt'.
    */
   constructor(file: AppFile, isIndexed: boolean) {
     this.#file = file
@@ -92,12 +107,15 @@ export class IdPages {
     return this.#size
   }
 
-  /** The last row number of the newest page. Null if there are no pages. */
+  /** The number of the last outcome row whose ids have been written to a page of ids on disk. Null if there are no pages. */
   get last(): number | null {
     return this.#lastRows.at(-1) ?? null
   }
 
-  /** Adds committed ids to the in-memory tail and to the index. `pairs` has the fingerprint and the row number of each id, in row order. */
+  /**
+   * Adds committed command ids to the index, and to the in-memory list of ids that are not yet written to a page on
+   * disk. `pairs` has the fingerprint and the row number of each id, in row order.
+   */
   addToTail(pairs: readonly number[], openMs: number): void {
     if (this.#tail.length === 0) this.#tailOpenMs = openMs
     this.#lastOpenMs = openMs
@@ -110,15 +128,18 @@ export class IdPages {
   }
 
   /**
-   * Like `addToTail`, but for ids of the open transaction, which are added when it commits. Also writes a page if there
-   * are enough ids to fill one.
+   * Adds command ids to the index like `addToTail`, but only when the open transaction commits. Also writes the ids
+   * that are only in memory to a page on disk, if there are enough of them to fill one.
    */
   insert(pairs: readonly number[], openMs: number): void {
     this.#file.afterCommit(() => this.addToTail(pairs, openMs))
     if (this.#tail.length + pairs.length >= idsPerPage * 2) this.#writePage([...this.#tail, ...pairs], openMs)
   }
 
-  /** Returns the numbers of the rows that contain an id with one of these fingerprints, in ascending order. Throws 'data-corrupt'. */
+  /**
+   * Returns the numbers of the outcome rows that contain a command id with one of these fingerprints (short hashes), in
+   * ascending order. Throws 'data-corrupt'.
+   */
   rowsOf(fingerprints: readonly number[]): number[] {
     const index = this.#index as FingerprintIndex
     const byPlace = new Map<number, Set<number>>()
@@ -133,7 +154,8 @@ export class IdPages {
     const rows = new Set<number>()
     for (const [place, wanted] of byPlace) {
       const last = this.#lastRows[place - this.#dropped]
-      // Filter by the low 10 bits first. `Set` lookups are slow for numbers beyond 32 bits, and only a few ids of a page match.
+      // Filter by the low 10 bits of each fingerprint first. `Set` lookups are slow for numbers beyond 32 bits, and only a few of
+      // the scanned ids match.
       const prefilter = new Uint8Array(1_024)
       for (const fingerprint of wanted) prefilter[fingerprint & 1_023] = 1
       if (last === undefined) {
@@ -150,19 +172,22 @@ export class IdPages {
   }
 
   /**
-   * Returns true if the ids that are not yet in a page are too old to wait for a full page. Their outcomes would
-   * otherwise be stored much longer than their retention.
+   * Returns true if the command ids that are not yet written to a page on disk are too old to wait until they fill a
+   * page. Their outcomes would otherwise be stored much longer than their retention.
    */
   isTailOverdue(openMs: number, retentionMs: number): boolean {
     return this.#tail.length > 0 && openMs - this.#tailOpenMs >= retentionMs * overdueShareMax
   }
 
-  /** Writes the ids that are not yet in a page as a new page, even if that page is not full. */
+  /** Writes the command ids that are not yet on disk in a page of the id index as a new page, even if that page is not full. */
   flushTail(): void {
     if (this.#tail.length > 0) this.#writePage(this.#tail, this.#lastOpenMs)
   }
 
-  /** Returns the row range of the oldest page of ids, or null unless that page was written at or before `openMsMax`. */
+  /**
+   * Returns the range of outcome rows that the oldest stored page of command ids covers. Returns null unless that page
+   * was written at or before `openMsMax`, which is measured in the total time that home has been open.
+   */
   oldest(openMsMax: number): { readonly first: number; readonly last: number } | null {
     const [last] = this.#lastRows
     const isOld =
@@ -171,8 +196,8 @@ export class IdPages {
   }
 
   /**
-   * Removes the ids up to and including `row` from the oldest page, and returns their number. The ids stay in the
-   * in-memory index until the whole page is deleted.
+   * Removes the command ids up to and including outcome row `row` from the oldest stored page of id fingerprints, and
+   * returns their number. The ids stay in the in-memory index until the whole page is deleted.
    */
   dropUpTo(row: number): number {
     const page = this.#read(this.#lastRows[0] as number)

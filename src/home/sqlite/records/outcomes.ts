@@ -1,9 +1,9 @@
 /**
  * Stores the outcomes of commands, and with them the ids of the commands that have finished.
  *
- * Outcomes are only appended, with up to 32 outcomes of one batch per row. They are found through the pages of ids
- * (id-pages.ts). Every row has a checksum, and a row that a page refers to must exist. So an id cannot be lost
- * silently, which would let its command be applied twice.
+ * Outcomes are only appended, with up to 32 outcomes of one batch per row. They are found through stored pages that map
+ * the hashes of ids to rows (id-pages.ts). Every row has a checksum, and a row that a page refers to must exist. So an
+ * id cannot be lost silently, which would let its command be applied twice.
  *
  * Outcomes expire by the total time that home has been open. They are deleted a few rows at a time, oldest first.
  */
@@ -37,7 +37,7 @@ export class Outcomes {
   readonly pages: IdPages
   readonly #file: AppFile
   readonly #fingerprintOf: (id: string) => number
-  /** The number of the next row to be written. */
+  /** The number of the next row to be written to the table of outcomes. */
   #next: number
   #batchBytes = 0
 
@@ -99,15 +99,16 @@ export class Outcomes {
   delete(ids: readonly string[]): void {
     const deleted = new Set(ids)
     for (const n of this.#rowsOf(ids)) {
-      // Leave the id in the row, so that the row has as many entries as its page of ids lists.
+      // Leave the deleted outcome's id in the row, so that the row still has as many entries as the index of command ids
+      // (id-pages.ts) lists for it.
       const after = this.#read(n).map((values): Values => (deleted.has(values[0]) ? [values[0]] : values))
       this.#file.statement('update headrace_outcome set outcomes = ?, crc = ? where n = ?').run(...withChecksum(after, n), n)
     }
   }
 
   /**
-   * Deletes the first rows of the given range, which must be the range of the oldest page of ids. Returns the number of
-   * outcomes that were removed.
+   * Deletes the first outcome rows of the given range, which must be the rows that the oldest stored page of ids refers
+   * to. Returns the number of outcomes that were removed.
    *
    * A failed outcome is appended again if `stays` returns true for its position. If `stays` is null, no outcome is
    * retained, and the rows are not read.

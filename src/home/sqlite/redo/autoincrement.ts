@@ -27,8 +27,8 @@ export function changedCounters(before: Counters, after: Counters): Counters {
 }
 
 /**
- * Writes the counters that a batch changed. Replaying rows also advances counters, so all other counters are reset to
- * their values from `before` the replay.
+ * Writes the AUTOINCREMENT counters that a batch changed. Replaying the batch's rows also advances counters, so all
+ * other counters are reset to their values from `before` the replay.
  */
 export function restoreCounters(prepare: Prepare, before: Counters, changed: Counters): void {
   const insert = prepare(

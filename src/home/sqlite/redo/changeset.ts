@@ -62,7 +62,7 @@ export function withInserts(changeset: Uint8Array, table: string, rows: Readonly
   return Buffer.concat(parts)
 }
 
-/** Returns the rows that `withInserts` has appended to a changeset. */
+/** Returns the rows (each a name and a blob) that `withInserts` has appended to a SQLite changeset as inserts into `table`. */
 export function insertsIn(tables: readonly TableChanges[], table: string): Map<string, Buffer> {
   const rows = (tables.find((each) => each.table === table)?.changes ?? []).map(({ after }) => after as [{ text: Buffer }, Buffer])
   return new Map(rows.map(([{ text }, blob]) => [text.toString(), blob]))

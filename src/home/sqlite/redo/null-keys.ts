@@ -39,8 +39,8 @@ export class NullKeyGuard {
   }
 
   /**
-   * Creates the temporary triggers for the current tables. The caller must have dropped the old triggers, and must have
-   * no transaction open.
+   * Creates the temporary triggers that detect null primary keys in the current tables. The caller must have dropped
+   * the old triggers, and must have no transaction open.
    */
   watch(): void {
     const { database } = this.#file

@@ -15,8 +15,8 @@ import { type Prepare, RowStash, storedTable } from './stored-table.ts'
 type Parameter = null | string | number | bigint | Uint8Array
 
 /**
- * Applies the changes. Returns false, and changes nothing, if the file does not contain the rows that the changes were
- * originally made to.
+ * Applies recorded row changes (redo) to a SQLite file. Returns false, and changes nothing, if the file does not
+ * contain the rows that the changes were originally made to.
  */
 export function replay(prepare: Prepare, tables: readonly TableChanges[]): boolean {
   prepare('savepoint headrace_replay').run()
@@ -34,7 +34,8 @@ function replayTable(prepare: Prepare, { table: name, isKey, changes }: TableCha
   const table = storedTable(prepare, name)
   if (table.columns.length < isKey.length) return false
   const columns = table.columns.slice(0, isKey.length)
-  // A change always includes the values of the key columns. Their expressions must not refer to the row, or SQLite could not use the index.
+  // A change in a changeset always includes the values of the key columns. The SQL expressions for these values must not refer to
+  // the stored row, or SQLite could not use the index to find it.
   const oldValues = columns.map((column, index) => valueSql(index, isKey[index] ? 'null' : `t.${column}`))
   const row = `${table.target} as t where (${columns}) is (${oldValues})`
   const next = table.columns.map((column, index) =>

@@ -11,8 +11,8 @@ import { type Prepare, RowStash, rowidNames, type StoredTable, storedTable } fro
 export class RowidRecorder {
   readonly #file: AppFile
   /**
-   * The watched tables, each with the query that returns its list of changed rowids. The triggers identify a table by
-   * its index in this array.
+   * The tables whose rowid changes are recorded by temporary triggers, each with the query that returns its list of
+   * changed rowids. The triggers identify a table by its index in this array.
    */
   #tables: readonly { readonly name: string; readonly query: string }[] = []
 
@@ -60,8 +60,9 @@ function triggersOf({ target, keys, rowid }: StoredTable, index: number): string
 }
 
 /**
- * Builds the query that returns a table's recorded rowids and keys as JSONB. JSON has no blobs, so a blob becomes an
- * array that holds its hex string. `quote` preserves all digits of a real.
+ * Builds the query that returns, as JSONB, the rowids and keys of the table's rows that the batch inserted or gave a
+ * new key or rowid. JSON has no blobs, so a blob becomes an array that holds its hex string. `quote` preserves all
+ * digits of a real.
  */
 function listQuery({ target, keys, rowid }: StoredTable, index: number): string {
   const values = keys.map(
@@ -72,8 +73,8 @@ function listQuery({ target, keys, rowid }: StoredTable, index: number): string 
 }
 
 /**
- * Gives the replayed rows of a table their original rowids. Rows may have to swap rowids, so all affected rows are
- * removed before any is reinserted.
+ * After redo has been replayed, gives the table's rows their original rowids. Rows may have to swap rowids, so all
+ * affected rows are removed before any is reinserted.
  */
 export function restoreRowids(prepare: Prepare, name: string, list: Uint8Array): void {
   const table = storedTable(prepare, name)

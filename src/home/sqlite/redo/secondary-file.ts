@@ -28,8 +28,8 @@ import { type Prepare, quoted } from './stored-table.ts'
 const numbersTable = 'headrace_numbers'
 
 /**
- * Records the last batch of a file that has no file marker, such as a file from the first release. Changes to `table`
- * are skipped during replay.
+ * Records the last batch that was applied to a SQLite file without Headrace's current metadata row (the file marker),
+ * such as a file from the first release. Changes to `table` are skipped when redo is replayed.
  */
 interface LegacyMarker {
   readonly table: string
@@ -66,8 +66,8 @@ export class SecondaryFile {
   }
 
   /**
-   * Returns the redo of the open transaction, and sets the file marker to `batch`. Returns null if nothing has changed.
-   * Throws 'table-without-key' or 'statement-refused'.
+   * Returns the redo of the open transaction, and records `batch` in the file as its last batch. Returns null if
+   * nothing has changed. Throws 'table-without-key' or 'statement-refused'.
    */
   prepare(batch: number): Uint8Array | null {
     this.#nullKeys.check()

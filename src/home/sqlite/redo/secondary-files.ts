@@ -26,9 +26,9 @@ const lockedWaitMs = 100
 export class SecondaryFiles {
   readonly #secondaries: ReadonlyMap<string, SecondaryFile>
   readonly #redo: RedoLog
-  /** The files that failed to commit a batch that home has already committed. */
+  /** The SQLite files that failed to commit a batch that home has already committed. */
   readonly #behind = new Set<SecondaryFile>()
-  /** The files that were locked when a batch last tried to begin on them, each with the time of that attempt. */
+  /** The SQLite files that were locked when a batch last tried to begin a transaction on them, each with the time of that attempt. */
   readonly #lockedAt = new Map<SecondaryFile, number>()
 
   constructor(secondaries: ReadonlyMap<string, SecondaryFile>, redo: RedoLog) {

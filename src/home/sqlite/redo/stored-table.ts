@@ -83,7 +83,10 @@ export class RowStash {
     return this.#prepare(`insert into ${this.#name} select ${row}, ${values ?? table.columns.map((column) => `t.${column}`)} from ${from}`)
   }
 
-  /** Moves the stashed rows back into the original table. A row gets a new rowid only if another program has used the row's old rowid. */
+  /**
+   * Moves the rows that were stashed in the temporary table back into the original table. A row gets a new rowid only
+   * if another program has used the row's old rowid.
+   */
   restore(onConflict: 'abort' | 'ignore'): void {
     const { target, columns, rowid } = this.#table
     const statements =

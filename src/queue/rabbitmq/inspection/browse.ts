@@ -25,15 +25,18 @@ import { probeQueue } from './queue-probes.ts'
 import type { ResolvedOptions } from '../options.ts'
 import { hasEvictedQueue, intakeName } from '../topology.ts'
 
-/** The maximum number of messages that one inspection sees. */
+/** The maximum number of messages that one inspection of a RabbitMQ queue reads. */
 export const browseMax = 10_000
 /** The largest prefetch that AMQP's 16-bit count allows. It is used for queues that are only inspected and have no regular consumer. */
 export const prefetchMax = 65_535
-/** How long to wait for held messages to return to their queue, and the polling interval during that wait. Both are in milliseconds. */
+/**
+ * How long to wait for the unacknowledged messages of an inspection to return to their queue, and the polling interval
+ * during that wait. Both are in milliseconds.
+ */
 const requeueWaitMs = 2_000
 const requeuePollMs = 5
 
-/** Acknowledges messages that the inspection holds. Resolves when they have been removed from the queue. */
+/** Acknowledges messages that were consumed to inspect a queue. Resolves when they have been removed from the queue. */
 export type RemoveMessages = (messages: readonly ConsumeMessage[]) => Promise<void>
 
 type Visitor<T> = (messages: readonly ConsumeMessage[], remove: RemoveMessages) => Promise<T>
@@ -46,7 +49,7 @@ export interface BrowseOptions {
    * expired, and the inspection proceeds with fewer messages than it counted.
    */
   readonly quietMs: number
-  /** The channel from `withInspectionLock`, if the caller already holds the inspection lock. */
+  /** The channel from `withInspectionLock`, if the caller already holds the lock for inspecting the topic's queues. */
   readonly lockChannel?: Channel
 }
 
@@ -65,19 +68,22 @@ export async function browse<T>(host: InspectionHost, queue: string, visit: Visi
   }
   const run = async (channel: Channel): Promise<T> => {
     const isIntake = queue === intakeName(name)
-    // An inspection whose process was killed, or that runs in an earlier release, can hold messages without holding the inspection lock.
+    // Another inspection of the queue can hold unacknowledged messages without holding the inspection lock, if its process was
+    // killed or runs an earlier release.
     if (!isIntake) await waitForNoConsumers(channel, options, queue)
     await restoreEvicted(consuming, options, queue)
     const { ready, consumers } = await queueStateOf(channel, options, queue)
     if (consumers > 0 && !isIntake) throw queueInUseError(queue, ready, consumers)
-    // If the intake queue has a consumer, there is nothing to inspect, because that consumer forwards the messages immediately.
+    // If the topic's input queue (the intake) has a consumer, there is nothing to inspect, because that consumer forwards the
+    // messages immediately.
     if (consumers > 0 || ready === 0) return visitEmpty()
     const { result, remaining } = await holdAndVisit(host, queue, ready, visit, browseOptions)
     try {
       await waitForNoConsumers(channel, options, queue)
       if ((await queueStateOf(channel, options, queue)).ready < remaining) await restoreEvicted(consuming, options, queue, remaining)
     } catch {
-      // The inspection has already taken effect, so return its result even if the broker has just become unavailable.
+      // The operation on the queue's messages has already taken effect, so return its result even if the broker has just become
+      // unavailable.
     }
     return result
   }

@@ -51,9 +51,9 @@ export async function findPartitions(
 }
 
 /**
- * Returns true if a topic was created in the first release's format. Such a topic has an intake queue but no delay
- * queues. A declaration creates the `first-format` marker before it adds delay queues to such a topic. A new topic gets
- * its intake queue only after its delay queues.
+ * Returns true if a topic was created in the first release's format. Such a topic has an intake (input) queue but no
+ * delay queues. Declaring such a topic creates a `first-format` exchange, which records the format, before it adds
+ * delay queues. A new topic gets its intake queue only after its delay queues.
  */
 export async function hasFirstFormat(connection: RabbitConnection, options: ResolvedOptions, topic: string): Promise<boolean> {
   const isPresent = (queue: string): Promise<boolean> => hasQueue(connection, options, queue)
@@ -77,8 +77,8 @@ async function declaredPartitions(connection: RabbitConnection, options: Resolve
 export async function definedPartitions(connection: RabbitConnection, options: ResolvedOptions, topic: string): Promise<number> {
   if (!(await hasQueue(connection, options, definitionName(topic)))) throw topicUnknown(topic)
   try {
-    // Declare with the invalid length -1, so that the broker's error reveals the real number. This cannot create the queue, even
-    // if it has just been deleted.
+    // Declare the queue that records the number of partitions with the invalid length -1, so that the broker's error reveals the
+    // real number. This cannot create the queue, even if it has just been deleted.
     await withChannel(connection, options, (channel) => declareDefinition(channel, options, topic, -1))
   } catch (error) {
     const known = HeadraceError.is(error) && error.code === 'topic-differs' ? error.details?.['partitions'] : undefined

@@ -29,8 +29,8 @@ const countLockHolders = async ({ name, options }: InspectionHost, channel: Chan
   (await queueStateOf(channel, options, definitionName(name))).consumers
 
 /**
- * Calls `run` while holding the inspection lock. Waits up to `timeoutMs` for the lock. `run` may use the lock's channel
- * to query the state of queues.
+ * Calls `run` while holding the lock that lets only one process at a time inspect a topic's queues. Waits up to
+ * `timeoutMs` for the lock. `run` may use the lock's AMQP channel to query the state of queues.
  */
 export function withInspectionLock<T>(host: InspectionHost, run: (channel: Channel) => Promise<T>): Promise<T> {
   const { name, consuming, options } = host
@@ -54,7 +54,10 @@ export function withInspectionLock<T>(host: InspectionHost, run: (channel: Chann
   })
 }
 
-/** Returns the number of messages in the intake queue. If an inspection may be holding them, waits for that inspection to finish. */
+/**
+ * Returns the number of messages in the topic's intake queue, where messages wait to be routed to their partitions. If
+ * an inspection of the queue may be holding them unacknowledged, waits for that inspection to finish.
+ */
 export async function countIntake(host: InspectionHost, channel: Channel): Promise<number> {
   const readState = (on: Channel): Promise<QueueState> => queueStateOf(on, host.options, intakeName(host.name))
   const { ready, consumers } = await readState(channel)
@@ -63,9 +66,9 @@ export async function countIntake(host: InspectionHost, channel: Channel): Promi
 }
 
 /**
- * Counts the messages of queues that may be under inspection. The broker's count excludes the messages that an
- * inspection holds. Admission control and metrics cannot wait for the inspection to finish, so they get the last count
- * from before it started.
+ * Counts the messages of queues that may be under inspection. An inspection reads messages by holding them
+ * unacknowledged, and the broker's count excludes those messages. Admission control and metrics cannot wait for the
+ * inspection to finish, so they get the last count from before it started.
  */
 export class InspectionSafeCounts {
   readonly #host: InspectionHost
@@ -81,7 +84,7 @@ export class InspectionSafeCounts {
     if (state.consumers > 0) {
       const last = this.#last.get(queue)
       const isRecent = last !== undefined && performance.now() - last.at < countAgeMsMax
-      // The count is at least 1, because an inspection never consumes an empty queue.
+      // The message count is at least 1, because an inspection is consuming this queue, and an inspection never consumes an empty queue.
       if (isRecent && (await countLockHolders(host, channel)) > 0) return Math.max(last.ready, state.ready, 1)
       state = await withInspectionLock(host, (lockChannel) => queueStateOf(lockChannel, host.options, queue))
     }

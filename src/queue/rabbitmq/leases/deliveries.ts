@@ -22,7 +22,7 @@ interface Source {
   readonly untaken: Deque<Delivered>
   /** The number of messages that are delivered and not yet acknowledged. */
   held: number
-  /** The time until which another delivery from this source is expected, from `performance.now()`. */
+  /** The time until which the broker is expected to deliver another message from this queue, from `performance.now()`. */
   expectMoreUntil: number
 }
 
@@ -57,7 +57,7 @@ export class Deliveries {
 
   /**
    * Removes an acknowledged message. `prefetch` is the number of unacknowledged messages that the broker allows for the
-   * message's source.
+   * message's source, which is its ordered partition or its priority.
    */
   remove({ position, partition }: Delivered, prefetch: number): void {
     const source = this.#sourceOf(partition)
@@ -100,15 +100,18 @@ export class Deliveries {
     return withdrawn
   }
 
-  /** Makes a taken or withdrawn message available to `take` again, unless the message has been acknowledged in the meantime. */
+  /**
+   * Makes a message available to `take` again after `take` or `withdraw` removed it from the available messages, unless
+   * the message has been acknowledged in the meantime.
+   */
   offerAgain(delivered: Delivered): void {
     if (this.get(delivered.position) !== undefined) this.#sourceOf(delivered.partition).untaken.push(delivered)
   }
 
   /**
    * Returns the next messages. If none can be taken now, returns the number of milliseconds to wait before calling
-   * again. While a delivery is expected from a source that is earlier in the priority order, messages from later
-   * sources are held back.
+   * again. While the broker is expected to deliver a message of a priority whose turn comes first, messages of the
+   * other priorities are held back.
    */
   take(messagesMax: number, bytesMax: number): Delivered[] | number {
     let waitMs = 0

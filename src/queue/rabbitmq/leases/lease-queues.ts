@@ -1,4 +1,7 @@
-/** Manages the queues on which leases are claimed (see `lease-token.ts`). Each queue is created when its lease is first requested. */
+/**
+ * Manages the RabbitMQ queues through which consumers compete for partition leases (see `lease-token.ts`). Each queue
+ * is created when its lease is first requested.
+ */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { isRetryable } from '../../../std/async/retry.ts'
 import { withChannel } from '../channel-calls.ts'
@@ -7,8 +10,8 @@ import { LeaseToken, type BrokerContext } from './lease-token.ts'
 import { declareLease } from '../topology.ts'
 
 /**
- * How long to wait for a new lease queue to become ready, in milliseconds. After this time the claim fails, and the
- * next claim probes the queue again.
+ * How long to wait for a new lease queue (the RabbitMQ queue on which a lease is requested) to become ready, in
+ * milliseconds. After this time the lease request fails, and the next request probes the queue again.
  */
 const readyTimeoutMs = 1_000
 
@@ -20,7 +23,10 @@ export class LeaseQueues {
     this.#host = host
   }
 
-  /** Claims the lease on a lease queue. Returns null if another consumer holds the lease, or if the queue is not ready yet. */
+  /**
+   * Requests a partition's lease through the RabbitMQ queue that represents this lease. Returns null if another
+   * consumer holds the lease, or if the queue is not ready yet.
+   */
   async claim(queue: string): Promise<LeaseToken | null> {
     const { consuming, options } = this.#host
     if (!this.#ready.has(queue)) {
@@ -31,12 +37,12 @@ export class LeaseQueues {
     try {
       const { consumers } = await probeQueue(consuming, options, queue)
       if (consumers > 0) return null
-      // Do not start a claim that a broker alarm would block. The claim would count as a delivery of the lease record, and a
-      // policy may limit the number of deliveries.
+      // Do not request the lease if a broker alarm would block the request. Each request counts as a delivery of the message that
+      // stores the lease's state, and a policy may limit the number of deliveries.
       if (this.#host.publisher.isBlocked) await this.checkClaimable()
       return await LeaseToken.claim(this.#host, queue)
     } catch (error) {
-      // The lease queue has been deleted. The next call recreates it.
+      // The RabbitMQ queue through which the lease is acquired has been deleted. The next call recreates it.
       if (HeadraceError.is(error) && error.code === 'topic-unknown') this.#ready.delete(queue)
       throw error
     }

@@ -47,7 +47,10 @@ interface LeaseRecord {
   readonly kind: 'claim' | 'lease'
   readonly nonce: string
   readonly epoch: number
-  /** The highest position that may have been assigned to a message. It is 0 in a claim. */
+  /**
+   * The highest position that may have been assigned to a message of the partition. It is 0 in a record that only
+   * requests the lease (a claim).
+   */
   readonly reserved: number
   readonly isHeld: boolean
   /** The numbers of attempts and crashes of each unfinished message, by message id. */
@@ -55,16 +58,19 @@ interface LeaseRecord {
 }
 
 /**
- * How long to wait for a claim to be delivered back after the broker has confirmed it, in milliseconds, and the maximum
- * number of claims to send.
+ * A process requests the lease by publishing a *claim* message and receiving it back. These limits are how long to wait
+ * for a claim after the broker has confirmed it, in milliseconds, and the maximum number of claims to send.
  */
 const claimWaitMs = 200
 const claimsMax = 6
-/** The number of positions that one lease record reserves. This is more than a lease can deliver before it writes its next record. */
+/**
+ * The number of message positions that a lease holder reserves each time that it stores its state (the lease record) in
+ * the broker. This is more than the holder can deliver before it writes its next record.
+ */
 const positionsBlock = 2 ** 30
 /**
- * A lease record is replaced when it reaches the lower of two ages: a fixed time in milliseconds, and a fraction of the
- * broker's consumer timeout.
+ * The message that records a lease's state is replaced when it reaches the lower of two ages: a fixed time in
+ * milliseconds, and a fraction of the broker's consumer timeout.
  */
 const recordAgeMaxMs = 4 * 60_000
 const recordAgeShare = 1 / 4
@@ -85,7 +91,7 @@ export class LeaseToken {
   #reserved = 0
   #previousDied = false
   readonly #writes = new Coalescer(() => this.#write())
-  /** The nonce of the current lease record. */
+  /** The unique id (nonce) of the message that currently stores this lease's state in the broker. */
   #currentNonce = ''
   #isReleased = false
   #stopRenewing = (): void => {}
@@ -132,7 +138,7 @@ export class LeaseToken {
     return this.#reserved
   }
 
-  /** Calls `listener` once when the token is lost, or immediately if it is already lost. */
+  /** Calls `listener` once when the lease that this token represents is lost, or immediately if it is already lost. */
   onLost(listener: () => void): void {
     this.#lifetime.onClose(listener)
   }
@@ -156,8 +162,9 @@ export class LeaseToken {
   }
 
   /**
-   * Resolves when the broker has proved that this process still holds the lease. The proof is normally a newly written
-   * lease record. During a broker alarm, it is a response on the token's channel.
+   * Resolves when the broker has proved that this process still holds the lease. The proof is normally a newly
+   * published message that records the lease's state. During a memory or disk alarm of the broker, it is a response on
+   * the AMQP channel that holds the lease.
    */
   async confirm(): Promise<void> {
     const { publisher, options } = this.#host
@@ -182,7 +189,10 @@ export class LeaseToken {
     await this.close()
   }
 
-  /** Closes the token's channel, which makes the lease available to the next consumer that claims it. */
+  /**
+   * Closes the AMQP channel that holds or requests the partition's lease, which makes the lease available to the next
+   * consumer that requests it.
+   */
   close(): Promise<void> {
     this.#lifetime.end()
     return closeChannel(this.#host.options, this.#channel)
@@ -191,14 +201,16 @@ export class LeaseToken {
   async #claim(): Promise<boolean> {
     const consuming = this.#channel.consume(this.#queue, (raw) => this.#onDelivery(raw))
     await brokerCall(this.#host.options, `consuming '${this.#queue}'`, consuming)
-    // Send the claim several times. A holder that releases the lease in the meantime has already discarded the first claims.
+    // Send the message that claims the lease several times. The current holder discards such messages, so if it releases the
+    // lease in the meantime, the first ones are already gone.
     for (let claims = 1; !(await this.#send({ kind: 'claim', epoch: 0, reserved: 0, isHeld: false, tries: {} }, claimWaitMs)); claims++)
       if (this.#lifetime.isClosed || claims >= claimsMax) return false
     const records = [...this.#heldRecords].flatMap(({ record }) => (record?.kind === 'lease' ? record : []))
-    // Select the record by its epoch, because a record that an earlier holder published can arrive after the records of the next holder.
+    // Select the current lease record by its epoch, because a record that an earlier holder published can arrive after the
+    // records of the next holder.
     const newest = Math.max(...records.map(({ epoch }) => epoch))
     const last = records.findLast(({ epoch }) => epoch === newest)
-    // Using the wall clock keeps the epoch increasing even if the lease queue has been deleted.
+    // Using the wall clock keeps the epoch increasing even if the RabbitMQ queue that stores the previous epoch has been deleted.
     this.#epoch = Math.max((last?.epoch ?? 0) + 1, Date.now() * 1_000)
     this.#base = last?.reserved ?? 0
     this.#previousDied = last?.isHeld === true
@@ -212,17 +224,18 @@ export class LeaseToken {
   }
 
   /**
-   * Replaces the lease record before it gets too old. A broker that is low on memory accepts no new record, but it
-   * needs its consumers more than ever. In that case the lease is kept, and the next interval retries. The lease is
-   * lost if a confirmed record is not delivered back to this token.
+   * Replaces the lease record (the message that stores the lease's state) before it gets too old. A broker that is low
+   * on memory accepts no new record, but it needs its consumers more than ever. In that case the lease is kept, and the
+   * next interval retries. The lease is lost if a confirmed record is not delivered back to this lease holder.
    */
   async #renew(): Promise<void> {
     if (!(await this.#reserve().catch(isRetryable))) this.#lifetime.end()
   }
 
   /**
-   * Requeues the lease records that could not be replaced in time. The broker then redelivers them to this token, which
-   * is the single active consumer. This restarts the consumer timeout without publishing anything.
+   * Requeues the lease records (unacknowledged messages that store the lease's state) that could not be replaced by
+   * newer records in time. The broker then redelivers them to this lease holder, which is the single active consumer.
+   * This restarts the broker's consumer timeout without publishing anything.
    */
   #requeueOldRecords(ageMaxMs: number): void {
     for (const held of this.#heldRecords) {
@@ -232,7 +245,7 @@ export class LeaseToken {
     }
   }
 
-  /** Reserves another block of positions. Returns false if the lease is lost. */
+  /** Reserves another block of position numbers for the partition's messages. Returns false if the lease is lost. */
   async #reserve(): Promise<boolean> {
     this.#reserved = Math.max(this.#reserved, this.#base) + positionsBlock
     if (!Number.isSafeInteger(this.#reserved))
@@ -240,7 +253,7 @@ export class LeaseToken {
     return this.#writes.run()
   }
 
-  /** Replaces the lease record. Returns false if the lease is lost. */
+  /** Replaces the message in the lease's queue that stores the state of the lease. Returns false if the lease is lost. */
   async #write(): Promise<boolean> {
     const attemptCounts = Object.fromEntries(this.#attemptCounts)
     const record = { kind: 'lease', epoch: this.#epoch, reserved: this.#reserved, isHeld: !this.#isReleased, tries: attemptCounts } as const
@@ -256,8 +269,8 @@ export class LeaseToken {
   }
 
   /**
-   * Publishes a record and waits until the broker delivers it back to this token. Returns false if the record does not
-   * arrive in time, or if the lease is lost.
+   * Publishes a record to the lease's queue, and waits until the broker delivers it back to this consumer. Returns
+   * false if the record does not arrive in time, or if the lease is lost.
    */
   async #send(content: Omit<LeaseRecord, 'nonce'>, waitMs: number, nonce = newNonce()): Promise<boolean> {
     const record: LeaseRecord = { ...content, nonce }

@@ -43,8 +43,9 @@ export const finishMsMax = 5_000
 const ageChecksPerTimeout = 30
 
 /**
- * The tag of a lease's first consumer. An ordered lease uses it for its partition. A shared lease uses it for the
- * `again` queue, which holds messages that were interrupted by crashes.
+ * The AMQP consumer tag of a lease's first consumer. A lease on an ordered partition uses the tag for that partition. A
+ * lease on the messages without a key uses it for the `again` queue, which holds messages that were interrupted by
+ * crashes.
  */
 export const firstTag = 'headrace'
 
@@ -99,7 +100,10 @@ export abstract class RabbitLease implements QueueLease {
 
   abstract record(records: readonly Tried[]): Promise<boolean>
   abstract putBack(message: QueueMessage, counts: Tries, delayMs: number): Promise<void>
-  /** Ensures that no message stays unacknowledged until the broker's consumer timeout. `lifetime.settled()` waits for a running refresh. */
+  /**
+   * Refreshes the messages that this lease holds, so that none stays unacknowledged until the broker's consumer
+   * timeout. `lifetime.settled()` waits for a refresh that is in progress.
+   */
   protected abstract refresh(): Promise<void>
   /** Removes a message from `deliveries` when the message is acknowledged. */
   protected abstract remove(held: Delivered): void
@@ -204,7 +208,10 @@ export abstract class RabbitLease implements QueueLease {
     detach(this.#end(false))
   }
 
-  /** Raises the prefetch so that one `take` can return the given number of messages. Returns null if the prefetch does not need to grow. */
+  /**
+   * Raises the channel's prefetch count so that one call of `take` can return the given number of messages. Returns
+   * null if the count does not need to grow.
+   */
   protected growPrefetch(_messagesMax: number): Promise<void> | null {
     return null
   }
@@ -220,7 +227,7 @@ export abstract class RabbitLease implements QueueLease {
     })
   }
 
-  /** Starts the lease's first consumer. */
+  /** Starts the first AMQP consumer of this partition lease. */
   protected async begin(queue: string, partition: number | null, prefetch: number): Promise<this> {
     try {
       await this.consume(firstTag, queue, partition, prefetch)
@@ -241,7 +248,8 @@ export abstract class RabbitLease implements QueueLease {
       if (raw === null) this.markLost()
       else this.deliver(raw, partition ?? partitionFor(raw, this.host))
     }
-    // Issue both calls synchronously. An acknowledgement also sets the prefetch, and must not run between them.
+    // Issue the `prefetch` and `consume` calls synchronously. Acknowledging a message also sets the channel's prefetch, and must
+    // not happen between the two calls.
     const calls = [channel.prefetch(prefetch), channel.consume(queue, deliver, { consumerTag })]
     await brokerCall(this.host.options, `consuming '${queue}'`, Promise.all(calls))
   }

@@ -1,10 +1,10 @@
 /**
- * The lease on an ordered partition. Its token (see `lease-token.ts`) guarantees that there is only one holder at a
- * time.
+ * The lease on an ordered partition in RabbitMQ. Its token (see `lease-token.ts`) guarantees that there is only one
+ * holder at a time.
  *
- * A smaller prefetch would not keep the lease within the broker's consumer timeout. Other keys would be stuck behind a
- * slow key, and consumers with different prefetch counts would reorder the messages (see
- * `queue/rabbitmq/inspection/browse.ts`).
+ * The broker closes a consumer that leaves a message unacknowledged for longer than the consumer timeout. A smaller
+ * prefetch would not avoid this timeout. Other keys would be stuck behind a slow key, and consumers with different
+ * prefetch counts would reorder the messages (see `queue/rabbitmq/inspection/browse.ts`).
  *
  * Instead, the lease *refetches* its messages. It closes its channel and receives the same messages, in the same order,
  * on a new channel. This is safe because the token keeps all other consumers out. During a refetch, handlers keep
@@ -32,8 +32,8 @@ import { headerNumber, idOf, redrivenHeader, dedupeKeyOf } from '../message-form
 const ageShareMax = 2 / 3
 
 /**
- * Returns the key under which the lease token stores the attempt counts of a message. The key includes the number of
- * redrives, because the counts from before a redrive remain stored if the lease holder was killed.
+ * Returns the key under which a message's attempt counts are stored with the partition's lease. The key includes the
+ * number of redrives, because the counts from before a redrive remain stored if the lease holder was killed.
  */
 const attemptsKey = (dedupeId: string, redriven = 0): string => (redriven === 0 ? dedupeId : `${dedupeId} ${redriven}`)
 const attemptsKeyOf = (message: QueueMessage): string => attemptsKey(dedupeKey(message.id, jobOf(message)), message.redriven)
@@ -41,9 +41,15 @@ const attemptsKeyOf = (message: QueueMessage): string => attemptsKey(dedupeKey(m
 export class OrderedLease extends RabbitLease {
   readonly #token: LeaseToken
   readonly #queue: string
-  /** The refetch that is in progress, or null. This promise never rejects. */
+  /**
+   * The refetch (receiving the unacknowledged messages again on a new channel) that is in progress, or null. This
+   * promise never rejects.
+   */
   #refetching: Promise<void> | null = null
-  /** The messages that have not yet been redelivered during a refetch. They are in reverse order, so the next expected message is last. */
+  /**
+   * The messages that were returned to the broker to avoid its consumer timeout (a refetch), and have not yet been
+   * redelivered. They are in reverse order, so the next expected message is last.
+   */
   #awaitingRedelivery: Delivered[] = []
   readonly #allRedelivered = new Wakeup()
 
@@ -54,7 +60,10 @@ export class OrderedLease extends RabbitLease {
     token.onLost(() => this.markLost())
   }
 
-  /** Opens a lease and starts consuming the partition. The token must already be granted. */
+  /**
+   * Opens a lease and starts consuming the partition. `token`, the request for exclusive access to the partition, must
+   * already be granted.
+   */
   static async open(host: LeaseHost, leaseOptions: LeaseOptions, token: LeaseToken): Promise<OrderedLease> {
     const lease = new OrderedLease(host, leaseOptions, token, await openChannel(host.consuming, host.options))
     return lease.begin(lease.#queue, leaseOptions.partition, host.options.prefetch)
@@ -97,7 +106,7 @@ export class OrderedLease extends RabbitLease {
   protected override deliver(raw: ConsumeMessage, partition: number): void {
     const awaited = this.#awaitingRedelivery.pop()
     if (awaited !== undefined) return this.#onRedelivered(awaited, raw)
-    // A block of reserved positions is so large that this should never happen. The check guarantees that no position is ever
+    // The lease reserves so many message positions that they should never run out. This check guarantees that no position is ever
     // assigned twice.
     if (this.lastPosition >= this.#token.reserved) return this.markLost()
     super.deliver(raw, partition)
@@ -124,7 +133,8 @@ export class OrderedLease extends RabbitLease {
   }
 
   protected override async close(isReleased: boolean): Promise<void> {
-    // Close the channel before giving up the token, so that the next holder finds the unacknowledged messages back in their queue.
+    // Close the channel before giving up the partition's lease, so that the next holder finds the unacknowledged messages back in
+    // their queue.
     await super.close(isReleased)
     await (isReleased ? this.#token.release(this.lastPosition) : this.#token.close())
   }
@@ -140,8 +150,8 @@ export class OrderedLease extends RabbitLease {
     try {
       await this.#flushAcks()
     } catch {
-      // No message has been requeued yet, so the next periodic check can retry. Do not await the close, because acknowledgements
-      // are blocked until this method returns.
+      // No message has been requeued yet, so the next periodic check can retry the switch to a new channel. Do not await the
+      // closing of the unused channel, because acknowledgements are blocked until this method returns.
       return detach(closeChannel(options, next))
     }
     lifetime.throwIfClosed()
@@ -165,7 +175,8 @@ export class OrderedLease extends RabbitLease {
 
   #onRedelivered(held: Delivered, raw: ConsumeMessage): void {
     if (!raw.content.equals(held.raw.content) || idOf(raw) !== idOf(held.raw)) return this.markLost()
-    // Copy only the delivery tag. The `redelivered` flag of the new delivery would make the message count as interrupted.
+    // Copy only the delivery tag from the redelivered message. Its `redelivered` flag would make the message count as interrupted
+    // by a consumer's crash.
     held.raw.fields.deliveryTag = raw.fields.deliveryTag
     held.deliveredAt = performance.now()
     if (this.#awaitingRedelivery.length === 0) this.#allRedelivered.wake()

@@ -22,8 +22,9 @@ export const requeueAfter = (held: Delivered, { attempts, crashes }: Tries, dela
 })
 
 /**
- * Prepares the return of a message whose handler has not started. A copy loses the `redelivered` flag, so a message
- * with that flag has the interrupted attempt added to its counts.
+ * Prepares to requeue a message whose handler has not started. The message is republished as a copy, which loses the
+ * `redelivered` flag. So if that flag is set, the interrupted attempt is added to the message's attempt and crash
+ * counts.
  */
 export function requeueUnstarted(held: Delivered): Requeue {
   const count = (header: string): number => (headerNumber(held.raw, header) ?? 0) + (held.raw.fields.redelivered ? 1 : 0)

@@ -32,8 +32,8 @@ import { dedupeKeyOf } from '../message-format.ts'
 /** The fraction of the consumer timeout for which a message may wait for its handler to start. */
 const waitShareMax = 1 / 6
 /**
- * The fraction of the consumer timeout for which a parked message may stay in the lease. The fraction is large, because
- * a policy may limit how often a message is requeued.
+ * The fraction of RabbitMQ's consumer timeout for which this consumer may hold a message that it could not republish (a
+ * parked message). The fraction is large, because a broker policy may limit how often a message is requeued.
  */
 const parkShareMax = 2 / 3
 
@@ -57,7 +57,10 @@ const fillPollMs = 5
  */
 const requeuedMax = 20_000
 
-/** True if a parked message cannot be taken again immediately, because it was interrupted by a crash or its retry is not yet due. */
+/**
+ * True if a message that waits in this lease for its next attempt cannot be handled again immediately, because it was
+ * interrupted by a crash or its retry is not yet due.
+ */
 const staysParked = ({ held, dueAt }: Requeue): boolean => held.raw.fields.redelivered || dueAt > Date.now()
 
 export class SharedLease extends RabbitLease {
@@ -69,14 +72,17 @@ export class SharedLease extends RabbitLease {
   #tags: readonly string[] = []
   #firstPrefetch = 0
   #overdue = 0
-  /** The parked messages, each with the function that cancels its timer, or null if it has no timer. */
+  /**
+   * The messages that stay in this lease until their next attempt, because the broker is not accepting republished
+   * copies. Each maps to the function that cancels its retry timer, or to null if it has no timer.
+   */
   readonly #parked = new Map<Requeue, (() => void) | null>()
   /** The retry state of the messages that this lease has requeued, by message id and job. */
   readonly #requeued = new Map<string, Omit<Requeue, 'held'> & { readonly isInterrupted: boolean }>()
 
   /**
-   * Opens a lease that at first consumes only the group's `again` queue. The lease starts consuming the priority queues
-   * when `take` is first called.
+   * Opens a lease that at first consumes only the group's `again` queue, which holds messages that more than one crash
+   * has interrupted. The lease starts consuming the priority queues when `take` is first called.
    */
   static async open(host: LeaseHost, leaseOptions: LeaseOptions): Promise<SharedLease> {
     const channel = await openChannel(host.consuming, host.options)
@@ -124,7 +130,7 @@ export class SharedLease extends RabbitLease {
 
   protected async refresh(): Promise<void> {
     const overdue = this.deliveries.all().findLast((held) => this.#isOverdue(held))?.position ?? 0
-    // Probe for an alarm first, because the broker reports an alarm only to connections that publish.
+    // Probe for a memory or disk alarm first, because the broker reports an alarm only to connections that publish.
     if (overdue > 0) await this.lifetime.untilClosed(this.host.publisher.probeAlarm())
     this.#overdue = overdue
     const waiting = this.deliveries.withdraw(overdue).map(requeueUnstarted)
@@ -149,8 +155,8 @@ export class SharedLease extends RabbitLease {
     this.#clearParked()
     const fresh = this.deliveries.all().filter(({ raw }) => !raw.fields.redelivered)
     await this.#sendBack(fresh.map((held) => parked.get(held) ?? requeueUnstarted(held)))
-    // These messages were acknowledged one by one, because unacknowledged messages lie between them. No consumer is left whose
-    // cancellation could prove that the queues have all acknowledgements, so wait for a fixed time.
+    // These messages were acknowledged one by one, because unacknowledged messages lie between them. Cancelling a consumer would
+    // prove that the broker has passed all acknowledgements to its queues. But no consumer is left, so wait for a fixed time.
     if (this.unflushedAcks > immediateAcksMin) await pause(ackFlushMs)
   }
 
@@ -160,7 +166,8 @@ export class SharedLease extends RabbitLease {
 
   /**
    * Returns messages to their queues as copies. If a queue refuses a copy that is not delayed, the copy goes to the
-   * group's `again` queue, which publishers cannot fill. Messages that still cannot be returned are parked.
+   * group's `again` queue, which publishers cannot fill. Messages that still cannot be returned stay unacknowledged
+   * with this consumer.
    */
   async #sendBack(messages: readonly Requeue[]): Promise<void> {
     const { name } = this.host
@@ -184,7 +191,8 @@ export class SharedLease extends RabbitLease {
     const { name, publisher } = this.host
     // Skip the messages that the lease no longer holds. They were purged, or were requeued when the channel closed.
     const messages = candidates.filter(({ held }) => this.#holds(held))
-    // Publish nothing during a broker alarm. The copies would arrive after the alarm ends, and would duplicate the original messages.
+    // Do not republish messages while a broker alarm blocks publishing. The copies would arrive after the alarm ends, and would
+    // duplicate the original messages.
     if (messages.length === 0 || publisher.isBlocked) return messages
     const copies = messages.map((message) => requeueCopyOf(name, message, queueOf(message)))
     const confirmations = await publisher.send(copies)
@@ -206,7 +214,8 @@ export class SharedLease extends RabbitLease {
       message,
       isInterrupted ? null : this.lifetime.after(Math.max(0, dueAt - Date.now()), 'idle', () => this.#unpark(message)),
     )
-    // Wake a waiting `take`, which raises the prefetch to compensate for the parked message.
+    // Wake a `take` call that is waiting for messages. It raises the prefetch count, because the message that stays in this lease
+    // until its retry uses up part of that count.
     if (staysParked(message)) this.wake()
   }
 

@@ -81,7 +81,10 @@ interface ConfirmFrame {
 const unroutableKey = 'headrace:'
 /** The approximate size of a message without its body, in bytes. */
 const overheadBytes = 300
-/** The fraction of the confirm window that must be free before more messages are published. */
+/**
+ * The fraction of the confirm window (the limit on published but unconfirmed messages) that must be free before more
+ * messages are published.
+ */
 const refillShare = 0.25
 const reopenBaseMs = 20
 const reopenMaxMs = 1_000
@@ -260,8 +263,8 @@ export class Publisher {
       this.#firstTag += 1
     }
     this.#window.recordConfirms(before - this.#inFlight, this.#waiting.length > 0, performance.now())
-    // Confirms arrive one or two at a time. Wait until a part of the window is free, because publishing in larger batches costs
-    // the operating system and the broker less.
+    // Publisher confirms arrive one or two at a time. Wait until the number of unconfirmed messages is well below its limit (the
+    // window), because publishing in larger batches costs the operating system and the broker less.
     if (this.#inFlight <= this.#window.size * (1 - refillShare)) this.#pump()
   }
 
@@ -290,8 +293,8 @@ export class Publisher {
       try {
         if (this.#failures > 0) await pause(backoffMs(this.#failures - 1, reopenBaseMs, reopenMaxMs), this.#lifetime.signal)
         const model = await this.#connection.acquire(this.#options.timeoutMs)
-        // Opening the channel has no timeout. Each `send` call has its own timeout, and a blocked broker would not read a second
-        // request either.
+        // Opening the channel has no timeout. Each `send` call has its own timeout, and a broker that blocks this connection
+        // would not read a second request to open a channel either.
         this.#attachChannel(await this.#lifetime.untilClosed(model.createConfirmChannel()))
       } catch (error) {
         const cause = channelError(this.#options.target, 'opening a channel', error)

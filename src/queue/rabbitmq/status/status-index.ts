@@ -15,10 +15,13 @@ import { queuedIdentityOf, dedupeKey } from '../../job-identity.ts'
 import { cancelledText, parseStatus } from '../../status/status-contract.ts'
 import { statusLogBytes } from '../topology.ts'
 
-/** Used in place of a group name for an entry that applies to all groups. */
+/** Used in place of a consumer group's name in an entry of the message status index that applies to all groups. */
 export const allGroups = '*'
 
-/** One message in a note. `dueAt` is in milliseconds since 1970, or 0 if the message is not delayed. */
+/**
+ * One message in a note (a record of a queue operation in the status stream). `dueAt` is in milliseconds since 1970, or
+ * 0 if the message is not delayed.
+ */
 type NoteEntry = readonly [id: string, job: string, stay: string, dueAt: number]
 
 /** The start and end times of a purge, in milliseconds since 1970. */
@@ -27,7 +30,10 @@ interface Purge {
   readonly purgedAt: number
 }
 
-/** The kind of change that a note records. 'moved' is like 'queued', but does not make the job the newest job of its message id. */
+/**
+ * The kind of change to a tracked message that a note in the status stream records. 'moved' is like 'queued', but does
+ * not make this job (one publication of a message id) the newest job of that id.
+ */
 export type Change = 'queued' | 'moved' | 'cancelled'
 export type Note = { readonly change: Change; readonly messages: readonly NoteEntry[] } | Purge
 
@@ -39,24 +45,25 @@ export function toNoteEntry(message: NotedMessage): NoteEntry {
 }
 
 interface Entry {
-  /** A sequence number that reflects the entry's order in the stream. */
+  /** A sequence number that reflects the entry's order in the topic's stream of message statuses. */
   readonly order: number
   readonly text: string
   readonly dueAt: number
 }
 
 /**
- * The kind of an entry determines the meaning of its text:
+ * The kind of an entry in the status index determines the meaning of its text:
  * - 'status': the status of the message.
- * - 'stay': the identifier of the message's current stay in the queue, or '' if the message was cancelled.
- * - 'job': the job that was most recently queued under the message id.
+ * - 'stay': the identifier of the message's current stay in the queue (from its publication or redrive until it
+ *   leaves), or '' if the message was cancelled.
+ * - 'job': the job (one publication of a reusable message id) that was most recently queued under the message id.
  * - 'reported': the job that most recently reported a status under the message id.
  */
 type Kind = 'status' | 'stay' | 'job' | 'reported'
 
 /**
- * The number of characters that a full index drops at once. Entries are dropped in bulk, because every iteration from
- * the start of a Map has to skip the slots of the deleted entries.
+ * The total size, in characters, of the entries that the status index drops at once when it is full. Entries are
+ * dropped in bulk, because every iteration from the start of a Map has to skip the slots of the deleted entries.
  */
 const droppedCharacters = statusLogBytes / 64
 
@@ -93,7 +100,7 @@ export class StatusIndex {
     const status = report?.text ?? null
     const { state, death } = parseStatus(status)
     const [publishedAt = 0] = (stay?.text ?? '').split(' ').map(Number)
-    // Consumers of version 0.2.0 do not record in `death` which stay of the message ended.
+    // Consumers of version 0.2.0 do not record in `death` which publication or redrive of the message ended as a dead letter.
     const isDead = state === 'dead' && (newest === report || (death ?? `${publishedAt} 0`) === stay?.text)
     if (state === 'done' || isDead) return { status, queued: 'gone' }
     if (newest === stay && stay.text === '') return { status: cancelledText(job), queued: 'gone' }

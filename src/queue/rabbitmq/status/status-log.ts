@@ -30,15 +30,21 @@ import { declareStatuses, statusStreamName, statusLogBytes } from '../topology.t
 import { headerText } from '../message-format.ts'
 
 const groupHeader = 'headrace:group'
-/** The `message_id` of a note in the status stream. It cannot collide with a real message id, because ids contain no spaces. */
+/**
+ * The `message_id` of a note, an entry in the status stream that records an operation such as a publish or a purge. It
+ * cannot collide with a real message id, because ids contain no spaces.
+ */
 const noteId = 'a note'
 /** The prefix of the `message_id` of a catch-up mark. A stream reader that receives its mark has read all earlier entries. */
 const markPrefix = 'mark '
-/** The maximum number of messages that one note in the status stream lists. */
+/**
+ * The maximum number of messages that one note lists. A note is an entry in the stream of message statuses that records
+ * a change by a publisher or an operator.
+ */
 const noteMessagesMax = 200
 /** The number of stream entries that the broker sends in advance (the prefetch). */
 const readAhead = 1_000
-/** The minimum time for which the stream reader keeps running after the last status request, in milliseconds. */
+/** The minimum time for which this process keeps reading the stream of message statuses after the last status request, in milliseconds. */
 const idleMs = 60_000
 
 export class StatusLog {
@@ -50,7 +56,10 @@ export class StatusLog {
    * before the stream exists, and would then close the connection that publishes to the stream.
    */
   #declared: Promise<void> | null = null
-  /** The index that the current stream reader fills. It is reset to null as soon as that reader stops. */
+  /**
+   * The in-memory index of message statuses, which the current reader of the status stream fills. It is reset to null
+   * as soon as that reader stops.
+   */
   #index: Promise<StatusIndex> | null = null
   #wasUsed = false
   #hasWarned = false
@@ -77,16 +86,16 @@ export class StatusLog {
   }
 
   /**
-   * Writes a note that tracked messages were appended. Like `noteChange` and `notePurge`, this method never rejects,
-   * because the operation that it records has already succeeded.
+   * Records in the topic's stream of message statuses that tracked messages were appended. Like `noteChange` and
+   * `notePurge`, this method never rejects, because the operation that it records has already succeeded.
    */
   noteAppend(messages: readonly NotedMessage[]): Promise<void> {
     return this.#warnOnFailure(this.#appendNotes(allGroups, notesOf('queued', messages)))
   }
 
   /**
-   * Writes a note that an operator changed messages. Untracked messages are left out. This process sees the change as
-   * soon as the call resolves.
+   * Records in the stream of message statuses that an operator changed messages. Messages whose status is not tracked
+   * are left out. This process sees the change as soon as the call resolves.
    */
   async noteChange(group: string, change: Change, messages: readonly NotedMessage[]): Promise<void> {
     const notes = notesOf(change, messages)
@@ -148,7 +157,8 @@ export class StatusLog {
 
   async #catchUp(): Promise<void> {
     const { publisher, options } = this.#host
-    // During a broker alarm, the catch-up mark cannot be written. No other entry can be written either, so there is nothing to wait for.
+    // During a broker alarm, this process cannot append the entry that would show when it has read the whole status stream. No
+    // other entry can be written either, so there is nothing to wait for.
     if (this.#index === null || publisher.isBlocked) return
     const mark = markPrefix + randomUUID()
     const caughtUp = deferred<void>()
@@ -201,19 +211,21 @@ export class StatusLog {
       channel.on('close', () => reader.end())
       reader.onClose(() => {
         detach(closeChannel(options, channel))
-        // Wake all watchers. They query their status again, which starts a new stream reader.
+        // Wake all callers that wait for a message's status to change. They query the status again, which starts a new reader of
+        // the status stream.
         this.#wake(this.#watchers.keys())
       })
       await this.#consume(channel, reader, (raw) => {
         if (raw.properties.messageId === mark) return caughtUp.resolve(true)
         bytes += String(raw.properties.messageId).length + raw.content.length
-        // The reader has read more than the stream can hold, so the broker must have dropped the catch-up mark before the reader
-        // reached it.
+        // More has been read than the stream can hold, so the broker must already have dropped the entry that was appended to
+        // mark the end of the catch-up.
         if (bytes > 2 * statusLogBytes) caughtUp.resolve(true)
         try {
           this.#applyEntry(index, raw)
         } catch {
-          // Ignore an invalid note that another program wrote. Throwing here would close the channel every time that the stream is read.
+          // Ignore an invalid entry that another program wrote to the status stream. Throwing here would close the channel every
+          // time that the stream is read.
         }
       })
       for (let before = bytes; (await withTimeout(caughtUp.promise, options.timeoutMs)) === timedOut; before = bytes)
